@@ -13,8 +13,8 @@ use super::input::{coerce, coerce_inputs, value_to_json, GraphqlVariables};
 use super::schema::{base_type_name, GraphqlSchema, INTROSPECTION_ROOT, MUTATION, QUERY, SUBSCRIPTION};
 use super::GraphqlError;
 
-/// Maximum nesting depth of a query. The limit is checked before parsing, and it also rejects recursive
-/// fragments. Introspection queries are about half as deep.
+/// Maximum nesting depth of a GraphQL query. The limit is checked before parsing. It also rejects recursive
+/// fragments, whose depth is infinite. A standard introspection query has about half this depth.
 const MAX_QUERY_DEPTH: usize = 30;
 /// Maximum number of fields in a query. The fields of a fragment count once per use. Top-level fields have a
 /// separate, lower limit, because each of them calls the resolver.
@@ -32,7 +32,8 @@ pub struct SelectedGraphqlField {
     pub arguments: Json,
     /// The name of the field's type, without list and non-null wrappers.
     pub type_name: &'static str,
-    /// The selected subfields. An empty list selects the whole value.
+    /// The subfields that the query selects from this field. If the list is empty, the field's whole value is
+    /// returned.
     pub subfields: Vec<SelectedGraphqlField>,
 }
 
@@ -104,8 +105,8 @@ fn parse(text: &str) -> Result<GraphqlQueryDocument<'_>, GraphqlError> {
     if max_nesting_depth(text) > MAX_QUERY_DEPTH {
         return Err(too_deep());
     }
-    // The parser panics on multi-byte whitespace, because it splits the character when it strips the
-    // indentation of a block string.
+    // The `graphql_parser` crate panics if a block string (`"""…"""`) is indented with non-ASCII whitespace,
+    // because it strips the indentation by bytes and splits the character.
     let blank = |c: char| c.is_whitespace() && !c.is_ascii();
     if text.contains("\"\"\"") && text.contains(blank) {
         return Err(
@@ -136,8 +137,8 @@ fn too_deep() -> GraphqlError {
     format!("the query is nested deeper than {MAX_QUERY_DEPTH} levels").into()
 }
 
-/// Returns the maximum nesting depth of brackets in `text`. Brackets inside strings are counted too, but no
-/// real query has enough of them to matter.
+/// Returns the maximum nesting depth of brackets in the query `text`. Brackets inside string literals are
+/// counted too. That can overestimate the depth, but not by enough to reject a real query.
 fn max_nesting_depth(text: &str) -> usize {
     let (mut current, mut max_depth) = (0usize, 0);
     for byte in text.bytes() {

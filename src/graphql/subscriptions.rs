@@ -59,7 +59,7 @@ impl GraphqlWebSocketProtocol {
     }
 }
 
-/// Determines when subscribers are sent an update.
+/// Determines whether a GraphQL subscriber is sent a query result that has not changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SubscriptionUpdatePolicy {
     /// Send the result even if it is unchanged.
@@ -142,8 +142,9 @@ impl GraphqlSubscriptions {
         }
     }
 
-    /// Executes all subscriptions again and sends the results according to `policy`. A client that has not
-    /// read its previous update is skipped. That client gets the current state with a later update.
+    /// Executes the queries of all subscriptions again and sends the results according to `policy`. A client
+    /// that has not yet read its previous update gets no new one. It receives the current state in a later
+    /// update.
     pub fn publish_updates(
         &mut self,
         server: &mut HttpServer,
@@ -189,8 +190,9 @@ impl GraphqlWebSocketSession {
         }
     }
 
-    /// Handles a client message and returns the replies. `remaining_capacity` is the number of subscriptions
-    /// that the server still accepts. An error is the code with which the connection must be closed.
+    /// Handles a client message and returns the replies. `remaining_capacity` is the number of further
+    /// subscriptions that the server accepts. On error, returns the WebSocket close code with which the
+    /// connection must be closed.
     fn handle_message(
         &mut self,
         text: &str,
@@ -209,7 +211,8 @@ impl GraphqlWebSocketSession {
                 Ok(vec![json!({"type": "connection_ack"}).to_string()])
             }
             (GraphqlWebSocketProtocol::Legacy, "start") => {
-                // In the legacy protocol, reusing an ID replaces the earlier subscription.
+                // In the legacy `graphql-ws` protocol, starting a subscription with an ID that is in use
+                // replaces the earlier subscription.
                 self.stop(&message["id"]);
                 Ok(self.start(&message, schema, source, remaining_capacity))
             }
@@ -291,7 +294,8 @@ impl GraphqlWebSocketSession {
         let mut messages = Vec::new();
         for mut subscription in std::mem::take(&mut self.subscriptions) {
             match execute_plan(schema, &subscription.plan, source) {
-                // The response has grown beyond the size limit.
+                // The subscription's query was valid, but its result has now grown beyond the response size
+                // limit.
                 Err(error) => {
                     messages.extend(self.error_messages(&subscription.id, &error));
                     continue;

@@ -115,8 +115,8 @@ fn returns_selected_fields_in_query_order() {
     }
 }
 
-/// The GraphQL specification rejects several operations without an `operationName`, and an object field
-/// without subfields. Both are accepted here, because existing scripts rely on them.
+/// The GraphQL specification forbids two kinds of query: several operations without an `operationName`, and a
+/// field of object type without subfields. This server accepts both, because existing scripts rely on them.
 #[test]
 fn defaults_to_first_operation_and_to_all_subfields() {
     let first = execute(json!({"query": "query a { status { name } } query b { peers { name } }"}));

@@ -41,7 +41,8 @@ enum HttpBodyDecodePhase {
     TrailerStart,
     /// The rest of a trailer line.
     Trailer,
-    /// The `\n` that ends a trailer line (`false`) or the whole body (`true`).
+    /// The `\n` that ends a line after the last chunk. The flag is `false` for a trailer line, and `true` for
+    /// the empty line that ends the whole body.
     Newline(bool),
     Done,
 }
@@ -117,7 +118,7 @@ impl HttpBodyDecoder {
         Ok(input.len() - rest.len())
     }
 
-    /// Appends up to `remaining` bytes of `input` to the body and returns the unused input.
+    /// Appends up to `remaining` bytes of `input` to the body and returns the rest of `input`.
     fn copy<'a>(
         &mut self,
         input: &'a [u8],

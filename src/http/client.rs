@@ -15,7 +15,8 @@ use crate::sys::time::MonotonicTime;
 const MAX_IDLE_CONNECTIONS: usize = 64;
 /// Maximum number of bytes read from one connection per poll iteration.
 const READ_BUFFER_BYTES: usize = 64 << 10;
-/// Bit position of the component ID within a poll token.
+/// Bit position of the component ID within a poller (epoll) token. The component ID identifies the HTTP
+/// client or server that an event belongs to.
 const TOKEN_COMPONENT_SHIFT: u32 = 56;
 
 /// Identifies a request from `HttpClient::send` until its result is returned.
@@ -127,8 +128,8 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    /// Creates a client. `component_id` must be at least 1 and unique among the servers and clients on
-    /// `poller`.
+    /// Creates a client. `component_id` identifies this client's events on `poller`. It must be at least 1,
+    /// and unique among the HTTP servers and clients that share `poller`.
     pub fn new(poller: &EpollPoller, component_id: u8) -> HttpClient {
         HttpClient {
             poller: poller.clone(),
@@ -240,8 +241,8 @@ impl HttpClient {
     /// Performs all I/O on `connection` that is possible without blocking. The connection is dropped unless
     /// it is still in use or reusable.
     fn advance(&mut self, mut connection: HttpClientConnection, readable: bool) {
-        // An event on an idle connection means that the server closed it or sent unsolicited data, so drop
-        // it.
+        // An I/O event on an idle connection means that the server closed the connection or sent unsolicited
+        // data. Drop the connection in both cases.
         let Some(mut pending) = connection.pending.take() else {
             return;
         };
@@ -264,8 +265,8 @@ impl HttpClient {
                     self.retain_connection(connection, false);
                 }
             }
-            // The server closed the idle connection before it saw the request, so retry on another
-            // connection.
+            // The request was sent on a reused keep-alive connection, which the server closed before it saw
+            // the request. Retry on another connection.
             Err(_)
                 if pending.reuses_connection
                     && !pending.response_started

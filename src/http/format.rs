@@ -40,7 +40,8 @@ pub(super) fn serialization_error(e: &serde_json::Error) -> HttpResponse {
     HttpResponse::error(500, &format!("cannot encode the response as JSON: {e}"))
 }
 
-/// Appends one gron line for `value` and one for each nested value to `text`.
+/// Appends `value` to `text` in gron format, which has one `path = value` line for `value` and for each value
+/// nested in it.
 fn write_gron_lines(value: &Value, path: &mut String, text: &mut String) {
     let rendered = match value {
         Value::Object(_) => "{}".to_owned(),

@@ -61,8 +61,8 @@ impl HttpHeaders {
             .any(|item| item.trim().eq_ignore_ascii_case(token))
     }
 
-    /// Determines the body framing. Ambiguous headers are rejected, because they allow request smuggling
-    /// through a proxy.
+    /// Determines from the headers how the end of the message body is marked. Ambiguous headers are rejected,
+    /// because they allow request smuggling through a proxy.
     pub(super) fn framing(&self, version: u8) -> Result<HttpBodyFraming, HttpRejection> {
         let (mut lengths, mut codings) = (self.get_all("content-length"), self.get_all("transfer-encoding"));
         match (lengths.next(), codings.next()) {

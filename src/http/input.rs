@@ -21,7 +21,7 @@ impl HttpInputBuffer {
     }
 
     /// Consumes `count` bytes. If the buffer becomes empty, its memory is freed, because most connections are
-    /// idle.
+    /// idle most of the time and need no buffer.
     pub fn consume(&mut self, count: usize) {
         self.consumed += count;
         if self.consumed >= self.bytes.len() {

@@ -16,8 +16,8 @@ pub struct HttpLimits {
     /// Maximum size of the send queue of a WebSocket. The connection is closed if the queue overflows. A
     /// single message may exceed the limit.
     pub max_websocket_queue_bytes: usize,
-    /// Maximum total size of the responses that clients have not read yet. Beyond it, requests get status
-    /// 503. A single response may exceed the limit.
+    /// Maximum total size of the buffered responses that clients have not read yet. While this limit is
+    /// exceeded, requests get status 503. A single response may be larger than the limit.
     pub max_buffered_response_bytes: usize,
     /// Timeout for receiving a request head. It applies twice: from accepting the connection to the first
     /// byte, and from the first byte to the end of the head.

@@ -23,10 +23,10 @@
 //! # }
 //! ```
 //!
-//! The program can add its own descriptors to the same poller, with tokens below 2⁵⁶, and must wait only
-//! until the earliest of all deadlines. An `HttpClient` is driven in the same way, with `send`,
-//! `process_events` and `next_result`. A `HttpRouteTable` defines the API of a tool and generates its API page.
-//! [`protect`] rejects cross-site requests.
+//! The program can add its own descriptors to the same poller, with tokens below 2⁵⁶. It must wait no longer
+//! than until the earliest deadline of any component. An `HttpClient` is driven in the same way as the
+//! server, with `send`, `process_events` and `next_result`. An `HttpRouteTable` defines the API of a tool and
+//! generates the page that documents it. [`protect`] rejects cross-site requests.
 //!
 //! | Modules | Contents |
 //! |---|---|

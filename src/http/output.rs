@@ -1,11 +1,11 @@
-//! The output queue of a connection. The queue holds segments, so that many connections can share one copy of
-//! a large response.
+//! The output queue of an HTTP connection. The queue holds references to buffers and files instead of one
+//! byte buffer, so that many connections can share one copy of a large response.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::sync::Arc;
 
-/// Adjacent segments of at most this size are merged to save a system call.
+/// Adjacent buffers in the output queue are merged if they are at most this large, to save a system call.
 const MAX_COALESCE_BYTES: usize = 16 << 10;
 
 /// The storage that holds the bytes of an output segment.
@@ -51,7 +51,8 @@ impl HttpOutputSegment {
     }
 }
 
-/// A queue of output segments. It never contains an empty segment.
+/// A queue of the buffers and file ranges (segments) that are waiting to be written to a connection. It never
+/// contains an empty segment.
 #[derive(Debug, Default)]
 pub(super) struct HttpOutputQueue {
     segments: VecDeque<HttpOutputSegment>,

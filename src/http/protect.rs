@@ -11,11 +11,11 @@ use super::{HttpRequest, HttpResponse};
 /// `localhost` are always allowed.
 ///
 /// * The `Host` header must name this host. Any other name that resolves to this host indicates DNS
-///   rebinding. Non-browser clients may read under any name. Browsers are recognized by `Accept-Language`,
-///   which a page cannot remove.
-/// * State-changing requests and WebSocket handshakes must come from a page with the same host and port.
-///   Browsers report this in `Sec-Fetch-Site` if the page was loaded over HTTPS. Otherwise, `Origin` is
-///   compared with `Host` and with a proxy's `X-Forwarded-Host`.
+///   rebinding. Clients other than browsers may send read-only requests with any `Host`. A browser is
+///   recognized by its `Accept-Language` header, which a web page cannot remove.
+/// * State-changing requests and WebSocket handshakes must come from a page with the same host and port. If
+///   the page was loaded over HTTPS, the browser reports this in the `Sec-Fetch-Site` header. Otherwise,
+///   `Origin` is compared with `Host` and with a proxy's `X-Forwarded-Host`.
 ///
 /// Non-browser clients send neither `Sec-Fetch-Site` nor `Origin` and pass the second check. This function
 /// does not authenticate clients.
@@ -38,7 +38,8 @@ pub fn protect(request: &HttpRequest, names: &[String]) -> Result<(), HttpRespon
         return Ok(());
     }
     match headers.get("sec-fetch-site") {
-        // A page cannot forge `Sec-Fetch-Site`.
+        // The browser sets `Sec-Fetch-Site` itself and a web page cannot forge it, so the header can be
+        // trusted.
         Some("same-origin") => return Ok(()),
         None | Some("none") => {}
         Some(_) => {
@@ -51,8 +52,8 @@ pub fn protect(request: &HttpRequest, names: &[String]) -> Result<(), HttpRespon
     let origin = headers
         .get("origin")
         .map(|o| o.split_once("://").map_or("", |(_, host)| host));
-    // A cross-site page cannot set `X-Forwarded-Host`, because the browser would send a CORS preflight
-    // request first.
+    // `X-Forwarded-Host` can be trusted here. If a cross-site page tried to set that header, the browser
+    // would first send a CORS preflight request.
     let hosts = [Some(host), headers.get("x-forwarded-host")];
     match origin {
         Some(origin) if origin.is_empty() || !hosts.iter().flatten().any(|host| origin.eq_ignore_ascii_case(host)) => forbid(

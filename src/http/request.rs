@@ -126,8 +126,8 @@ impl NegotiatedResponseOptions {
     }
 }
 
-/// Returns the length of the request head if it is complete. `scanned_bytes` records how much of `input`
-/// earlier calls have searched.
+/// Returns the length of the request head (request line and headers) if `input` contains all of it.
+/// `scanned_bytes` records how much of `input` earlier calls have searched.
 ///
 /// Every line must end with CR LF. Accepting a bare LF would let this server and a proxy disagree about where
 /// requests end.
@@ -226,8 +226,8 @@ fn split_absolute_target(target: &str) -> Option<(&str, &str)> {
 }
 
 /// Percent-decodes a request path. Returns `None` if the path does not start with a slash. Also returns
-/// `None` if a segment, such as `..` or an encoded slash, could be interpreted differently by a file system
-/// or by a second decoder.
+/// `None` if a path segment is unsafe, such as `..` or a segment with an encoded slash. A file system, or
+/// code that decodes the path again, could interpret such a segment differently.
 fn decoded_path(path: &str) -> Option<String> {
     let parts = path.strip_prefix('/')?.split('/');
     let mut decoded = String::with_capacity(path.len());

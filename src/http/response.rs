@@ -143,8 +143,8 @@ impl HttpResponse {
         })
     }
 
-    /// Creates a 308 redirect, which preserves the method and body. Clients are instructed not to reuse it
-    /// from their cache.
+    /// Creates a 308 redirect, which preserves the request's method and body. Its headers tell clients not to
+    /// reuse the redirect from their cache.
     pub fn redirect(to: &str) -> HttpResponse {
         HttpResponse::new(308)
             .header("Location", to)

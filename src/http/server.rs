@@ -22,11 +22,13 @@ const MAX_SENDFILE_BYTES: u64 = 1 << 20;
 /// Delay before accepting connections again after reaching the connection limit or running out of file
 /// descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// Size above which a response counts as large. While too much output is buffered, large responses are
-/// replaced with a 503 error, and smaller responses are still sent.
+/// Size above which a response counts as large. While the server has too much unsent output in its buffers,
+/// it replaces large responses with a 503 error but still sends smaller responses.
 const LARGE_RESPONSE_BYTES: usize = 256 << 10;
-/// Bit position of the component ID within a poll token. The bits below it hold the connection's generation
-/// number and, in the lowest bits, the slot index.
+/// Bit position of the component ID within a poller (epoll) token. The component ID identifies the HTTP
+/// server or client that an event belongs to. The lowest bits of the token hold the connection's index in the
+/// connection table. The bits in between hold a generation number, which distinguishes successive connections
+/// at the same index.
 const TOKEN_COMPONENT_SHIFT: u32 = 56;
 const TOKEN_GENERATION_SHIFT: u32 = 16;
 
@@ -63,8 +65,8 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Creates a server without listeners. `component_id` must be at least 1 and unique among the servers and
-    /// clients on `poller`.
+    /// Creates a server without listening sockets. `component_id` identifies this server's events on
+    /// `poller`. It must be at least 1, and unique among the HTTP servers and clients that share `poller`.
     pub fn new(poller: &EpollPoller, component_id: u8, limits: HttpLimits) -> HttpServer {
         let limits = HttpLimits {
             max_connections: limits.max_connections.clamp(1, 1 << TOKEN_GENERATION_SHIFT),
@@ -118,8 +120,8 @@ impl HttpServer {
         let token = self.token_prefix | self.listeners.len() as u64;
         self.poller.add(&listener, token, EpollInterest::Read)?;
         self.listeners.push(listener);
-        // Treat `::` as all addresses, including IPv4, as the UDP sockets do. If another program has the IPv4
-        // port, listen on IPv6 only.
+        // Treat `::` as all addresses, including IPv4, as the daemons' UDP sockets do. If another program
+        // already uses the port on IPv4, listen on IPv6 only.
         if address.is_ipv6() && address.ip().is_unspecified() {
             let _ = self.listen(SocketAddr::from(([0, 0, 0, 0], address.port())));
         }
@@ -176,8 +178,8 @@ impl HttpServer {
             };
             let rest = Some(&self.path_prefix).filter(|path| !path.is_empty());
             match rest.and_then(|path| request.path.strip_prefix(path.as_str())) {
-                // Redirect to the path with a trailing slash. Without it, the page's relative links resolve
-                // incorrectly.
+                // The request path is exactly the server's path prefix. Redirect to the same path with a
+                // trailing slash, because the page's relative links would otherwise resolve incorrectly.
                 Some("") => {
                     let to = format!("{}/", self.path_prefix);
                     self.respond(id, HttpResponse::redirect(&to));
@@ -290,9 +292,10 @@ impl HttpServer {
     fn accept(&mut self, index: usize, now: MonotonicTime) {
         for accepted in 0..MAX_ACCEPTS_PER_POLL {
             if self.connection_count() >= self.limits.max_connections {
-                // The connection limit is reached. Evict an idle connection only for the first accept,
-                // because the poller guarantees only one pending connection. The poller reports any further
-                // pending connections in the next iteration.
+                // The connection limit is reached, so accepting another connection requires closing an idle
+                // one. Do that only for the first accept of this iteration, because the poller's event
+                // guarantees only one waiting client. The poller reports any further waiting clients in the
+                // next iteration.
                 if accepted > 0 {
                     return;
                 }
@@ -378,7 +381,8 @@ impl HttpServer {
         let Some(Some(slot)) = self.slots.get_mut(index) else {
             return;
         };
-        // The slot may have been reused for another connection since the event was reported.
+        // The connection may have been closed since the event was reported, and its entry in the connection
+        // table reused for another connection.
         if slot.id.0 != event.token {
             return;
         }
@@ -399,9 +403,9 @@ impl HttpServer {
                 }
             }
             _ if event.hung_up => slot.connection.abort(),
-            // The connection does not want input in this state, so stop polling it for reads to avoid
-            // repeated wakeups. This happens only once input arrives, because most responses are sent before
-            // that.
+            // The client sent input although the connection is not reading in its current state. Stop polling
+            // the socket for reads, to avoid repeated wakeups. This is done only when input actually arrives,
+            // because most responses are sent before that, which saves the system call.
             _ if event.readable => slot.set_interest(&self.poller, false, slot.interest.includes_write()),
             _ => {}
         }

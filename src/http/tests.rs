@@ -148,8 +148,8 @@ fn limits_memory_of_unread_responses() {
     };
     let statuses: Vec<String> = stalled_clients.iter_mut().map(&mut status).collect();
     assert_eq!(statuses, ["200", "200", "200", "503"]);
-    // While the stalled clients hold buffered output, small responses are still sent. Large responses are
-    // accepted again once the stalled clients have disconnected.
+    // While clients that have stopped reading fill the server's output buffers, small responses are still
+    // sent. Large responses are sent again once those clients have disconnected.
     for size in [1000, 20 << 20] {
         let mut client = harness.connect();
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
@@ -260,7 +260,8 @@ fn deferred_response_does_not_cause_busy_loop() {
     let mut client = harness.connect();
     client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
     let (id, _) = harness.wait_for_request();
-    // More input from the client, or even EOF, must cause at most one wakeup.
+    // While the server is preparing its response, more input or EOF from the client must wake the poller at
+    // most once.
     client.write_all(b"GET /next HTTP/1.1\r\n\r\n").unwrap();
     client.shutdown(std::net::Shutdown::Write).unwrap();
     harness.poll_once(Duration::from_secs(1));
@@ -317,7 +318,8 @@ fn evicts_oldest_idle_connection_at_limit() {
     clients[0].read_to_string(&mut text).unwrap();
     assert!(text.starts_with("HTTP/1.1 204 "), "closed after its answer");
 
-    // Both connections are busy, so a new client must wait. The server must not spin in the meantime.
+    // The connection limit is two and both connections are busy, so a new client must wait. The server must
+    // not busy-loop in the meantime.
     let mut ids = Vec::new();
     for client in &mut clients[1..] {
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();

@@ -131,7 +131,7 @@ fn parse_frame_header(input: &[u8], limit: usize) -> Result<Option<WebSocketFram
 
 impl WebSocketDecoder {
     /// Consumes frames from `input` until a message or control frame is complete. Returns `None` if more
-    /// input is needed. An error is the code with which the connection must be closed.
+    /// input is needed. On error, returns the WebSocket close code with which the connection must be closed.
     pub fn next(
         &mut self,
         input: &mut HttpInputBuffer,

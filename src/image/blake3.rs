@@ -1,5 +1,5 @@
-//! A minimal BLAKE3 implementation for reading indexes written by the original vagga. It supports only the
-//! unkeyed hash with a 32-byte output.
+//! A minimal BLAKE3 implementation for reading container image indexes (file lists with checksums) that older
+//! vagga versions wrote. It supports only the unkeyed hash with a 32-byte output.
 //!
 //! The code follows section 2 of the BLAKE3 paper. New indexes never use BLAKE3, so the code favors brevity
 //! over speed.
@@ -163,7 +163,8 @@ impl Blake3Hasher {
         out
     }
 
-    /// Compresses all but the last block of the current chunk and returns the node for that last block.
+    /// Compresses all but the last block of the current chunk. Returns the compression input for that last
+    /// block, which the caller finalizes.
     fn last_chunk(&self) -> Blake3CompressionInput {
         let mut chaining = IV;
         let mut blocks = self.chunk.chunks(BLOCK_BYTES).peekable();

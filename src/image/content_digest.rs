@@ -33,7 +33,8 @@ use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
 use crate::sys::path::ConfinedRootDir;
 
 const READ_BUFFER_BYTES: usize = 128 << 10;
-/// The prefix that is hashed before the contents of a single-file image.
+/// The prefix that is hashed before the contents of an image that is stored as a single file (squashfs or
+/// erofs).
 pub(super) const FILE_DIGEST_PREFIX: &str = "lithos-image-v1 file\n";
 
 /// Returns the content digest of a directory tree as 64 hex digits. An error includes the affected path.
@@ -53,13 +54,15 @@ pub fn digest_tree(root: &ConfinedRootDir) -> io::Result<String> {
     Ok(hasher.finalize().to_hex())
 }
 
-/// Returns the content digest of a single-file image as 64 hex digits.
+/// Returns the content digest of an image that is stored as a single file (squashfs or erofs), as 64 hex
+/// digits.
 pub fn digest_file(file: &File) -> io::Result<String> {
     let hasher = Sha256::new_with_prefix(FILE_DIGEST_PREFIX);
     hash_contents(hasher, file, &mut vec![0; READ_BUFFER_BYTES])
 }
 
-/// Returns the part of an entry's record that follows the path.
+/// Formats the metadata and content hash of one file system entry for the image digest: `KIND MODE UID GID
+/// CONTENT` and any extended attributes. The entry's path is not included.
 fn entry_record(visit: &DirWalkEntry<'_>, buffer: &mut [u8]) -> io::Result<String> {
     let stat = &visit.stat;
     let mut attributes = Vec::new();

@@ -1,5 +1,6 @@
-//! The description of an image, which consists of two texts: an index and an attribute list. The image ID is
-//! the BLAKE2b-256 digest of their concatenation.
+//! The description of a container image. It consists of two texts: an index, which lists the files with their
+//! block checksums, and an attribute list, which holds their metadata. The image ID is the BLAKE2b-256 digest
+//! of the concatenated texts.
 //!
 //! The [index](super::index) uses blocks of 32 KiB. The attribute list has one line for each entry of the
 //! index, in the same order:
@@ -30,19 +31,22 @@ use rustc_serialize::hex::ToHex;
 use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
 use super::index::{ImageIndexWriter, BLOCK_SIZE_BYTES};
 
-/// The first line of the attribute list.
+/// The first line of an image's attribute list, the text that holds the mode, owner and other metadata of
+/// each file.
 pub(super) const ATTRIBUTES_HEADER: &str = "ATTRIBUTES.v1\n";
 /// The number of hex digits of the image ID that appear in an image name.
 pub const SHORT_ID_LEN: usize = 12;
 
-/// Maximum combined size of the index and the attribute list.
+/// Maximum size of an image's description, which consists of its index (file list with checksums) and its
+/// attribute list (file metadata).
 pub const MAX_DESCRIPTION_BYTES: usize = 32 << 20;
-/// Maximum number of entries in an index.
+/// Maximum number of files, directories and symlinks in an image index.
 pub(super) const MAX_ENTRIES: usize = 1_000_000;
 pub(super) const MAX_PATH_BYTES: usize = 4095;
 pub(super) const MAX_FILE_BYTES: u64 = 1 << 40;
 
-/// The metadata of an image entry that the index format cannot store.
+/// The metadata of a file, directory or symlink in an image. It is stored in a separate attribute list,
+/// because the image index format cannot hold it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct ImageFileExtraAttributes {
     /// The 12 permission bits.
@@ -55,8 +59,8 @@ pub struct ImageFileExtraAttributes {
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// Builds the index and the attribute list of an image. Entries must be added in the order of
-/// [`crate::sys::fs::walk`].
+/// Builds the description of an image: its index (file list with checksums) and its attribute list (file
+/// metadata). Entries must be added in the order of [`crate::sys::fs::walk`].
 #[derive(Debug)]
 pub struct ImageMetadataWriter {
     index: ImageIndexWriter,
@@ -172,15 +176,16 @@ fn file_name(path: &Path) -> &OsStr {
     path.file_name().unwrap_or_default()
 }
 
-/// The index and the attribute list that together describe an image.
+/// The two texts that describe an image: the index (file list with block checksums) and the attribute list
+/// (file metadata).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageIndexAndAttributes {
     /// The index, in the format of an `index.ds1` file.
     pub index: String,
     /// The attribute list, in the `ATTRIBUTES.v1` format.
     pub attributes: String,
-    /// If the image exceeds a limit of the description format, a message that names that limit. Readers
-    /// reject such a description, but the image ID is still valid.
+    /// If the image exceeds a size limit of the description format, a message that names that limit. Programs
+    /// that parse the description will then reject it, but the image ID computed from it is still valid.
     pub exceeded_limit: Option<String>,
 }
 

@@ -1,4 +1,5 @@
-//! The hash functions used in image indexes. All of them produce 32-byte digests.
+//! The hash functions used in image indexes, which list the files of an image with their block checksums. All
+//! of them produce 32-byte digests.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,8 +19,8 @@ pub enum IndexHashAlgorithm {
     Blake2b,
     /// `sha512/256`.
     Sha512,
-    /// `blake3/256`. The original vagga did not reset the hasher between blocks, so digest *k* covers blocks
-    /// 1 to *k*.
+    /// `blake3/256`. Older vagga versions, which wrote these indexes, did not reset the hasher between
+    /// blocks. The digest of a file's block *k* therefore covers blocks 1 to *k*.
     Blake3,
 }
 

@@ -17,12 +17,13 @@ use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
 
 /// The first word of the index header.
 const MAGIC: &str = "DIRSIGNATURE.v1";
-/// The block size in bytes that new indexes of directory images use.
+/// The size in bytes of the blocks that are hashed separately. Applies when a new index is written for an
+/// image that is stored as a directory.
 pub const BLOCK_SIZE_BYTES: u64 = 32768;
 /// The largest block size that the parser accepts.
 const MAX_BLOCK_BYTES: u64 = 1 << 24;
-/// The key under which the index header stores `ImageIndex::attributes`. Other readers are unaffected,
-/// because the format requires them to ignore unknown keys.
+/// The key in the index header that holds the digest of the file metadata (`ImageIndex::attributes`). Other
+/// programs that read the index are unaffected, because the format requires them to ignore unknown keys.
 const ATTRIBUTES_KEY: &str = "attributes=";
 
 /// A directory, file or symlink in an image index.
@@ -49,8 +50,8 @@ pub struct ImageIndex {
     pub hash: IndexHashAlgorithm,
     /// The number of bytes that each block digest covers.
     pub block_size: u64,
-    /// A hex digest of the metadata that the index format omits: modes, owners, times and extended
-    /// attributes. Indexes written by the original tools do not have it.
+    /// A hex digest of the file metadata that the index format omits: modes, owners, times and extended
+    /// attributes. `None` for an index written by older tools.
     pub attributes: Option<String>,
     /// All entries, by absolute path.
     pub nodes: BTreeMap<PathBuf, ImageIndexFileNode>,

@@ -1,7 +1,8 @@
-//! Parses an untrusted `ImageIndexAndAttributes` into the information needed to assemble an image from blocks.
+//! Parses an untrusted image description (`ImageIndexAndAttributes`) into the list of files and data blocks
+//! from which the image can be assembled.
 //!
 //! The parser accepts only the exact bytes that `ImageMetadataWriter` would write. As a result, each path
-//! appears once and after its parent directory, and the same contents always have the same ID.
+//! appears once and after its parent directory, and the same contents always have the same image ID.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -20,13 +21,15 @@ use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
 use super::index::{self, ImageIndexFileNode, BLOCK_SIZE_BYTES};
 
 const MAX_XATTRS_PER_FILE: usize = 100;
-/// The allowed block sizes of a single-file image, in bytes. The smallest is the erofs block size, so that
-/// unchanged blocks can be deduplicated. The larger sizes keep the description of a large image short.
+/// The allowed block sizes, in bytes, for an image that is stored as a single file (squashfs or erofs). The
+/// smallest equals the erofs block size, so that unchanged blocks can be deduplicated between images. The
+/// larger sizes keep the list of block digests short for a large image.
 pub(super) const SINGLE_FILE_BLOCK_SIZES: [u64; 5] = [4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20];
-/// The name under which the file of a single-file image appears in its description.
+/// An image that is stored as a single file (squashfs or erofs) is described as a directory that contains
+/// only that file. This is the file's name in the description.
 pub const SINGLE_FILE_ENTRY_NAME: &str = "image";
 
-/// The entries and blocks of an image, in index order.
+/// The files, directories, symlinks and data blocks of an image, in the order of its index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageBlockLayout {
     /// The image ID, as 64 hex digits.
@@ -58,7 +61,7 @@ pub enum ImageFileKind {
         size: u64,
         /// The SHA-256 digest of the whole file.
         content: [u8; DIGEST_BYTES],
-        /// The block number of the file's first block.
+        /// The position of the file's first block in the list of all blocks of the image.
         first_block: usize,
     },
     /// A symlink with its target.
@@ -85,8 +88,8 @@ pub struct ImageBlockLocation<'a> {
 }
 
 impl ImageBlockLayout {
-    /// Parses an image description, given as the index followed by the attribute list. An error names the
-    /// section and line that is invalid.
+    /// Parses an image description, which is the index (file list with checksums) followed by the attribute
+    /// list (file metadata). An error names the invalid section and line.
     pub fn parse(texts: &str) -> Result<ImageBlockLayout, String> {
         if texts.len() > MAX_DESCRIPTION_BYTES {
             return Err(
@@ -95,8 +98,9 @@ impl ImageBlockLayout {
                     .into(),
             );
         }
-        // Searching for the attribute header is safe, because no index line can start with it. File names in
-        // the index are escaped and always follow a slash or two spaces.
+        // The attribute list starts at the first line that matches its header. No line of the preceding index
+        // can match by accident, because file names in the index are escaped and always follow a slash or two
+        // spaces.
         let at = texts
             .find(&format!("\n{ATTRIBUTES_HEADER}"))
             .ok_or("the attributes section is missing")?;
@@ -160,7 +164,8 @@ impl ImageBlockLayout {
         Ok(layout)
     }
 
-    /// Validates and appends an entry. `seen` maps each earlier path to whether it is a directory.
+    /// Validates a file, directory or symlink and appends it to the layout. `seen` maps the path of each
+    /// earlier entry to whether it is a directory.
     fn add(
         &mut self,
         path: &Path,
@@ -275,8 +280,8 @@ impl ImageBlockLayout {
                 attributes,
             },
         );
-        // Blocks refer to their entries by position, and the new entry has shifted these positions. Parse the
-        // description again to renumber them.
+        // Each block refers to its file by the file's position in the entry list, and the new directory has
+        // shifted these positions. Serialize and parse the layout again to renumber them.
         let description = layout.description();
         ImageBlockLayout::parse(&(description.index + &description.attributes))
     }

@@ -16,7 +16,8 @@ pub mod scan;
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub mod signature;
 
-/// The name of the file in an image directory that lists the images the cluster needs, one per line.
-/// verwalter writes the file, and `lithos_clean` does not delete the listed images.
+/// The name of the file that lists the images that the cluster needs, one per line. The file is in the
+/// directory that stores the images. verwalter writes it, and `lithos_clean` does not delete the listed
+/// images.
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub const NEEDED_IMAGES_FILE: &str = ".needed";

@@ -14,7 +14,8 @@ use crate::sys::at;
 use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
 use crate::sys::path::ConfinedRootDir;
 
-/// Describes everything below `root` except sockets, pipes and devices. An error includes the affected path.
+/// Builds the image description (file list, checksums and metadata) of everything below `root`, except
+/// sockets, pipes and devices. An error includes the affected path.
 ///
 /// `map_owner` translates the UID and GID of each file, because IDs inside a user namespace differ from the
 /// IDs on the host.
@@ -25,8 +26,8 @@ pub fn describe(
     describe_filtered(root, map_owner, &|_| true)
 }
 
-/// Describes only the paths below `root` for which `is_included` returns true. The parent directories of an
-/// included path must be included too.
+/// Builds the image description (file list, checksums and metadata) of the paths below `root` for which
+/// `is_included` returns true. `is_included` must also return true for the parent directories of those paths.
 pub fn describe_filtered(
     root: &ConfinedRootDir,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
@@ -44,11 +45,12 @@ pub fn describe_filtered(
     Ok(writer.finish())
 }
 
-/// Describes a single-file image. The file is read from its current position to its end.
+/// Builds the description of an image that is stored as a single file (squashfs or erofs). The file is read
+/// from its current position to its end.
 #[cfg(feature = "verwalter")]
 pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
     use super::layout::{SINGLE_FILE_BLOCK_SIZES, SINGLE_FILE_ENTRY_NAME};
-    /// The number of block digests that fit within the size limit of a description.
+    /// The number of block digests that fit within the size limit of an image description.
     const MAX_BLOCKS: u64 = 500_000;
     let size = file.metadata()?.len();
     let fits = SINGLE_FILE_BLOCK_SIZES

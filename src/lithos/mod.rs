@@ -1,6 +1,5 @@
-//! lithos, the production container supervisor. It runs processes in sandboxes that are described by
-//! configuration files on the host and in the image. It does not download or build images, and it has no
-//! network API.
+//! lithos, the production container supervisor. It runs services in containers, as described by configuration
+//! files on the host and in the image. It does not download or build images, and it has no network API.
 //!
 //! | topic | where to start |
 //! |---|---|

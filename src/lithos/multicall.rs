@@ -1,5 +1,6 @@
-//! The multi-call executable that contains all lithos programs. It selects the program by its file name
-//! (`lithos_ps`) or by a subcommand (`lithos ps`). `lithos --link` creates the file names.
+//! The multi-call executable that contains all lithos programs. It selects the program by the name under
+//! which it was invoked (`lithos_ps`) or by a subcommand (`lithos ps`). `lithos --link` creates a hard link
+//! for each program name.
 
 use std::ffi::OsString;
 use std::fs;
@@ -11,7 +12,7 @@ use crate::cli::subcommand::MulticallSubcommand;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 use crate::daemon::executable;
 
-/// The subcommand `NAME` is the program `lithos_NAME`.
+/// The subcommands of `lithos`. The subcommand `NAME` runs the program `lithos_NAME`.
 const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "ps",
@@ -69,7 +70,8 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     },
 ];
 
-/// Subcommands that re-execute themselves, and that other programs find by their command line.
+/// The subcommands that must run under their own executable name, such as `lithos_tree`. These programs
+/// re-execute themselves, and other programs find them by their command line.
 const DAEMONS: [&str; 2] = ["tree", "knot"];
 
 const TOOL: CliProgramSpec<()> = CliProgramSpec {
@@ -140,7 +142,8 @@ fn link(executable: &Path, names: &[&str]) -> Result<(), String> {
         let _ = fs::remove_file(&new);
         let linked = fs::hard_link(executable, &new).and_then(|()| fs::rename(&new, &path));
         linked.map_err(|e: io::Error| format!("{}: {e}", path.display()))?;
-        // rename(2) keeps both names if they already refer to the same file.
+        // Remove the temporary link if it still exists. rename(2) keeps both names if they already refer to
+        // the same file.
         let _ = fs::remove_file(&new);
     }
     Ok(())

@@ -1,7 +1,8 @@
-//! Keeps singleton daemons from starting after a boot until `lithos_switch` has run for their sandbox.
+//! Keeps singleton daemons, which may run on only one node of the cluster, from starting after a reboot. They
+//! start only after `lithos_switch` has installed a processes file for their sandbox again.
 //!
 //! While this node is down, the cluster may start a singleton daemon on another node. A processes file from
-//! before the boot therefore does not prove that the daemon may run here.
+//! before the reboot therefore does not prove that the daemon may run here.
 //!
 //! Two files store the state. `.SANDBOX.once`, next to the processes file, lists the singleton entries, one
 //! per line. `RUNTIME/switched/SANDBOX` contains the ID of the boot during which the sandbox was last
@@ -36,8 +37,9 @@ impl SingletonDaemonStateFiles {
 
     /// Records that `lithos_switch` has run during the current boot.
     ///
-    /// `names` is the comma-separated list of entries that must not start after the next boot. `None` keeps
-    /// the previous list, so that a manual switch does not remove the protection.
+    /// `names` is the comma-separated list of singleton daemons, which must not start automatically after the
+    /// next reboot. `None` keeps the previous list, so that running `lithos_switch` by hand does not remove
+    /// this protection.
     pub fn record_switch(&self, names: Option<&str>, processes: &ProcessesFileConfig) -> Result<(), String> {
         let entries: BTreeSet<String> = match names {
             Some(names) => {
@@ -54,15 +56,16 @@ impl SingletonDaemonStateFiles {
                 _ => Ok(()),
             };
         }
-        // Write the boot ID before the list of singleton entries. If the list existed without a matching boot
-        // ID, the next reload would stop the listed daemons.
+        // Write the boot ID before the list of singleton daemons. If the list existed without the current
+        // boot ID, the next reload of `lithos_tree` would assume a reboot and stop the listed daemons.
         self.write_boot_id()
             .map_err(|e| format_io_error("write", &self.confirmation, &e))?;
         let text: String = entries.iter().map(|name| format!("{name}\n")).collect();
         replace(&self.list, text.as_bytes(), 0o644).map_err(|e| format_io_error("write", &self.list, &e))
     }
 
-    /// Returns the singleton entries that must not start, because `lithos_switch` has not run since the boot.
+    /// Returns the names of the singleton daemons (which may run on only one node) that must not start yet,
+    /// because `lithos_switch` has not run since the last reboot.
     pub fn held_entries(&self) -> Result<BTreeSet<String>, String> {
         let mut entries = self.read_list()?;
         if !entries.is_empty() && read_if_exists(&self.confirmation)? == Some(boot_id()) {

@@ -1,18 +1,21 @@
 //! Command-line options shared by several lithos tools, with their spelling, help text and shell completions.
 //!
-//! Each tool passes its own key to identify the option in the parse result.
+//! Each tool passes its own value of the key type `K`, which identifies the option in that tool's parsed
+//! arguments.
 
 use crate::cli::PositionalArgArity;
 use crate::cli::{CliOption, PositionalArg, ShellCompletionKind};
 
 const MASTER_FILE_HELP: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
 
-/// Defines `-C`/`--config`, the master file option of `lithos_tree`, `lithos_check` and `lithos_clean`.
+/// Defines `-C`/`--config`, the option that gives the path of `master.yaml` to `lithos_tree`, `lithos_check`
+/// and `lithos_clean`.
 pub const fn config<K: Copy>(key: K) -> CliOption<K> {
     CliOption::new(key, &["-C", "--config"], MASTER_FILE_HELP).takes("FILE")
 }
 
-/// Defines `--master`, the master file option of the tools that do not use `--config` for it.
+/// Defines `--master`, the option that gives the path of `master.yaml` to the tools that do not use
+/// `--config` for that.
 pub const fn master<K: Copy>(key: K) -> CliOption<K> {
     CliOption::new(key, &["--master"], MASTER_FILE_HELP).takes("FILE")
 }
@@ -42,7 +45,8 @@ pub const fn sandbox(help: &'static str) -> PositionalArg {
     }
 }
 
-/// Shell completion for sandbox names, taken from the default sandbox directory.
+/// Shell completion for sandbox names. The names come from the file names in the default directory of sandbox
+/// files.
 pub const SANDBOX_COMPLETIONS: ShellCompletionKind =
     ShellCompletionKind::NamesIn("/etc/lithos/sandboxes", ".yaml");
 

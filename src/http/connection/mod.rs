@@ -35,7 +35,7 @@ use crate::sys::time::MonotonicTime;
 /// Time for which input from a rejected client is still read and discarded. Closing the socket with unread
 /// input would send a TCP reset, and the client could lose the error response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The write timeout restarts each time a client has read this many bytes.
+/// The timeout for writing a response restarts each time the client has read this many more bytes.
 const WRITE_PROGRESS_BYTES: u64 = 64 << 10;
 
 /// An event that a server connection reports to the application.
@@ -82,12 +82,13 @@ pub struct HttpServerConnection {
     limits: HttpLimits,
     state: HttpConnectionPhase,
     input: HttpInputBuffer,
-    /// The number of input bytes that were already searched for the end of the request head.
+    /// The number of input bytes that have already been searched for the blank line that ends the request
+    /// headers.
     scanned_bytes: usize,
     output: HttpOutputQueue,
     negotiation: NegotiatedResponseOptions,
     deadline: MonotonicTime,
-    /// The number of bytes written since the deadline was last extended.
+    /// The number of bytes written since the write timeout was last restarted.
     written: u64,
     /// The time at which the connection was opened or finished its last response.
     idle_since: MonotonicTime,
@@ -172,7 +173,8 @@ impl HttpServerConnection {
             self.scanned_bytes = 0;
         }
         let rest = self.input.remaining();
-        // Reject other protocols such as TLS early, because they might never send a line ending.
+        // Reject other protocols, such as TLS, at the first byte. They might never send the line ending that
+        // the HTTP parser waits for.
         if !matches!(rest.first(), None | Some(b'A'..=b'Z' | b'\r' | b'\n')) {
             return Err(HttpRejection(400, "this is not an HTTP request"));
         }
@@ -352,7 +354,7 @@ impl HttpServerConnection {
         self.deadline = now + LINGER_TIMEOUT;
     }
 
-    /// Returns the next segment to write.
+    /// Returns the next piece of queued output (a buffer or a file range) to write to the socket.
     pub fn output(&self) -> Option<&HttpOutputSegment> {
         self.output.front()
     }
@@ -383,8 +385,9 @@ impl HttpServerConnection {
             return;
         }
         self.state = HttpConnectionPhase::ReadingHead;
-        // Reset the negotiated options. They must not apply to the next request, which may be rejected before
-        // it is parsed.
+        // Reset the response options that were derived from the finished request's headers, such as
+        // keep-alive and gzip. If the next request is rejected before it is parsed, they must not apply to
+        // the error response.
         self.negotiation = NegotiatedResponseOptions::default();
         self.idle_since = now;
         let time = if self.input.is_empty() {

@@ -12,15 +12,15 @@ use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::lithos::knot::planning::load;
 use crate::lithos::policy;
 
-/// The name of a one-off command's container includes a PID. `--explain` starts nothing, so it shows this
-/// value instead.
+/// The container name of a one-off command includes the PID of its `lithos_cmd` process. `lithos_check
+/// --explain` starts no process, so it shows this value as the PID.
 const PLACEHOLDER_COMMAND_PID: u32 = 0;
 
 /// Describes the setup of the container `name` (`SANDBOX/PROCESS` or `SANDBOX/PROCESS.NUMBER`), one setting
 /// per line.
 ///
-/// `alternate` is a processes file to read instead of the sandbox's current one. An error is a single line
-/// that names the faulty file or container.
+/// `alternate` is a processes file (the list of services to run) to read instead of the sandbox's current
+/// one. An error is a single line that names the faulty file or container.
 pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> Result<String, String> {
     let master: LithosMasterConfig = config::read(master_path).map_err(|e| e.to_string())?;
     let (sandbox_name, rest) = name
@@ -56,7 +56,7 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
     ))
 }
 
-/// Returns the name of instance `index` of a process entry.
+/// Returns the container name of instance number `index` of the processes file entry `entry`.
 pub fn container_name(
     sandbox: &str,
     process: &str,
@@ -73,7 +73,8 @@ pub fn container_name(
     }
 }
 
-/// Looks up `name` in `processes` and returns the process name, its entry and the instance number.
+/// Looks up `name` in the processes file `processes`. Returns the process name, its entry in the file and the
+/// instance number.
 ///
 /// `web.1` means instance 1 of `web`, unless a process is literally named `web.1`.
 fn find_process<'a>(

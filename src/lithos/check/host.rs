@@ -21,8 +21,9 @@ pub fn check_required_programs(report: &mut ConfigCheckReport) {
     }
 }
 
-/// Checks that the kernel has the required mount API, that the device directory is usable, and that the
-/// directories in `master` exist or can be created.
+/// Checks that the kernel has the required mount API, and that the directory used as the containers' `/dev`
+/// is usable. Also checks that the directories named in the host configuration `master` exist or can be
+/// created.
 pub fn check_host(master: &LithosMasterConfig, report: &mut ConfigCheckReport) {
     if !mount::has_mount_setattr() {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();

@@ -1,5 +1,5 @@
-//! `lithos_check`: reports all problems in the configuration of a node, or in a single container file. It
-//! modifies nothing except the image verification cache, and it never prints secrets.
+//! `lithos_check`: reports all problems in the lithos configuration of a node, or in a single container
+//! configuration file. It modifies nothing except the cache of image digests, and it never prints secrets.
 
 mod explain;
 pub(super) mod flags;
@@ -82,13 +82,14 @@ struct ConfigCheckReport {
     seen_errors: BTreeSet<String>,
     seen_warnings: BTreeSet<String>,
     errors: usize,
-    /// Whether errors are downgraded to warnings, because the current sandbox is not the one that the user
-    /// asked to check.
+    /// Whether errors are printed as warnings. This is the case while checking a sandbox (application) other
+    /// than the one that the user selected.
     is_lenient: bool,
 }
 
 impl ConfigCheckReport {
-    /// Reports an error. Identical messages are printed only once, however many instances they concern.
+    /// Reports an error. An identical message is printed only once, even if it applies to several container
+    /// instances.
     fn error(&mut self, text: impl Into<String>) {
         let text = text.into();
         if !self.seen_errors.insert(text.clone()) {
@@ -126,7 +127,8 @@ impl ConfigCheckReport {
     }
 }
 
-/// Checks a single container file without a host configuration, as on a developer's computer.
+/// Checks a single container configuration file without any host configuration, for example on a developer's
+/// computer.
 fn check_container_file(file: &str, report: &mut ConfigCheckReport) {
     match config::read::<LithosContainerConfig>(Path::new(file)) {
         Err(problems) => report.error(problems.to_string()),
@@ -141,7 +143,7 @@ fn check_container_file(file: &str, report: &mut ConfigCheckReport) {
     }
 }
 
-/// Checks the master file and all sandboxes and processes that it refers to.
+/// Checks the host's `master.yaml`, and all sandbox files and processes files that it refers to.
 fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCheckReport) {
     let path = PathBuf::from(parsed.last(LithosCheckFlag::Config).unwrap_or(DEFAULT_PATH));
     let alternates = alternate_configs(parsed, report);
@@ -186,8 +188,8 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
     }
     let only = parsed.last(LithosCheckFlag::Only);
     let is_selected = |name: &str| only.is_none_or(|only| only == name);
-    // Check the selected sandbox last. A conflict between two sandboxes is reported for the one that is
-    // checked second.
+    // Check the sandbox that the user selected last. A conflict between two sandboxes is reported for the one
+    // that is checked second, so this order attributes conflicts to the selected sandbox.
     files.sort_by_key(|file| only.is_some() && is_selected(&file.name));
     let named = alternates.keys().map(String::as_str).chain(only);
     for name in named.filter(|name| !files.iter().any(|f| f.name == *name)) {
@@ -236,7 +238,8 @@ fn warn_about_blocked_starts(
     }
 }
 
-/// Warns about `max-io` limits that cannot be applied. Containers would start without them.
+/// Warns about the sandbox's `max-io` disk limits that cannot be applied on this host. Its containers would
+/// start without those limits.
 fn check_io_limits(name: &str, sandbox: &SandboxConfig, report: &mut ConfigCheckReport) {
     for path in sandbox.max_io.keys() {
         if let Err(e) = crate::sys::block::disk(path) {
@@ -329,7 +332,8 @@ fn check_sandbox(
     }
 }
 
-/// The resources that only one sandbox may use at a time: bridge addresses and output log files.
+/// Tracks the resources that only one sandbox (application) may use at a time: IP addresses on a bridge, and
+/// output log files.
 #[derive(Debug, Default)]
 struct SandboxAddressLogClaims {
     addresses: BridgeAddressRegistry,
@@ -342,15 +346,15 @@ struct SandboxChecker<'a> {
     sandbox: &'a SandboxConfig,
     /// Names of the images that were already opened.
     images: BTreeSet<String>,
-    /// Cache of parsed container files, by image and path.
+    /// Cache of parsed container configuration files, by image name and path in the image.
     containers: BTreeMap<(String, String), Result<LithosContainerConfig, String>>,
-    /// The bridge addresses claimed by all sandboxes of the node.
+    /// The IP addresses on network bridges that the node's sandboxes have reserved so far.
     addresses: &'a mut BridgeAddressRegistry,
 }
 
 impl SandboxChecker<'_> {
-    /// Checks one process entry with the same policy functions as `lithos_tree` and `lithos_knot`, so that
-    /// all three reject the same configurations.
+    /// Checks one entry (daemon or command) of a processes file. Uses the same validation functions as
+    /// `lithos_tree` and `lithos_knot`, so that all three programs reject the same configurations.
     fn check_entry(
         &mut self,
         process: &str,
@@ -390,8 +394,8 @@ impl SandboxChecker<'_> {
         }
         let before = report.seen_errors.len();
         let count = match check_entry.kind {
-            // Surge instances of a rolling update are numbered after the regular ones, and need addresses
-            // too.
+            // A rolling update starts extra (surge) instances, which are numbered after the regular instances
+            // and need IP addresses too.
             ConfiguredProcessKind::Daemon => check_entry
                 .instances
                 .saturating_add(check_entry.max_surge)
@@ -465,8 +469,9 @@ impl SandboxChecker<'_> {
         image::open(self.master, self.sandbox, image, verification)
     }
 
-    /// Plans the container as `lithos_knot` would, and returns the problems that its start would run into.
-    /// Only instance 0 is checked, because all instances have the same problems.
+    /// Plans the container's setup as `lithos_knot` would, without starting anything, and returns the
+    /// problems that a real start would have. Only instance 0 is checked, because all instances have the same
+    /// problems.
     fn dry_run_start(
         &mut self,
         process: &str,

@@ -143,8 +143,8 @@ fn inspect_volume_source(
         BindMountSource::Beneath { dir, path } => (dir, path),
         BindMountSource::Host(dir) => match ConfinedRootDir::open(dir) {
             Ok(root) => return Ok(SimulatedMountContents::Directory(root)),
-            // This mount source is the device directory. If it is missing, the host check already reports
-            // that.
+            // The missing source is the host directory that is mounted as the container's `/dev`.
+            // `check_host` already reports that, so do not report it again.
             Err(_) => return Ok(SimulatedMountContents::Unknown),
         },
         _ => return Ok(SimulatedMountContents::Unknown),
@@ -250,8 +250,9 @@ fn check_executable(
 
 /// Returns a warning if a volume is mounted writable but the container's user cannot write to its directory.
 ///
-/// A non-empty directory may contain a subdirectory that the user can write to. A non-empty directory
-/// therefore causes a warning only if the user cannot enter it or if it has an unexpected owner.
+/// If the volume's directory is not empty, the user may only need to write to one of its subdirectories. In
+/// that case, there is a warning only if the user cannot enter the directory or the directory has an
+/// unexpected owner.
 fn check_volume_writable(
     view: &SimulatedRootfs<'_>,
     op: &MountOperation,

@@ -13,8 +13,8 @@ use crate::lithos::image::disk;
 use crate::sys::fs::FileKind;
 use crate::sys::path::ConfinedRootDir;
 
-/// Returns the directories that are exactly `levels` deep below `root`, sorted. If `files` is set, file
-/// system images at that depth are included too.
+/// Returns the directories that are exactly `levels` deep below `root`, sorted. If `files` is set, also
+/// returns image files (squashfs or erofs) at that depth.
 ///
 /// Hidden entries, backups and symlinks are skipped at every level. Images created or modified after `since`
 /// are skipped as well.

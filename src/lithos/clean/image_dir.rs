@@ -3,37 +3,41 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
-/// An image directory and the images in it that are in use. Several sandboxes may share one directory.
+/// A directory that stores container images, and the images in it that are in use. Several sandboxes
+/// (applications) may share one such directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageDirKeepList {
     /// The canonical path of the directory.
     pub dir: PathBuf,
     /// Number of path components in an image name (`image-dir-levels`).
     pub levels: usize,
-    /// Whether any sandbox that uses the directory allows file system images (`image-files`).
+    /// Whether any sandbox that uses the directory allows images stored as single squashfs or erofs files
+    /// (the `image-files` setting).
     pub image_files: bool,
-    /// The distinct `auto-clean` values of the sandboxes that share the directory.
+    /// The distinct values of the `auto-clean` setting among the sandbox files that use this image directory.
     pub auto_clean: BTreeSet<bool>,
-    /// The distinct `image-dir-levels` values of the sandboxes that share the directory.
+    /// The distinct values of the `image-dir-levels` setting among the sandbox files that use this image
+    /// directory.
     pub all_levels: BTreeSet<usize>,
     /// Images in use, as paths relative to `dir`.
     pub used: BTreeSet<PathBuf>,
     /// Errors that make it impossible to determine which images are in use.
     pub errors: Vec<String>,
-    /// Messages about processes files or deployment histories that are missing. They are missing, for
-    /// example, in a sandbox that has never run anything.
+    /// One message for each missing processes file or deployment history. These files are missing, for
+    /// example, for a sandbox that has never run anything.
     pub missing: Vec<String>,
-    /// Rotated deployment history files that contain no version that the retention policy keeps.
+    /// Rotated deployment history files that can be deleted, because the retention policy keeps none of the
+    /// versions in them.
     pub unneeded_logs: Vec<PathBuf>,
 }
 
 impl ImageDirKeepList {
-    /// Returns `true` if the directory may be cleaned, or `false` if `auto-clean` is off.
+    /// Returns whether unused images may be deleted from this directory. Returns `false` if the `auto-clean`
+    /// setting is off. Returns an error with the reason if the directory must be skipped.
     ///
-    /// Set `has_explicit_names` if the caller names the images to delete. Such a caller keeps its own record
-    /// of the images in use, so missing processes files and deployment histories do not prevent cleaning.
-    ///
-    /// Returns the reason as an error if the directory must be skipped.
+    /// Set `has_explicit_names` if the user of `lithos_clean` has named the images to delete. That user keeps
+    /// its own record of the images in use, so missing processes files and deployment histories do not
+    /// prevent cleaning.
     pub fn should_clean(&self, has_explicit_names: bool) -> Result<bool, String> {
         let problems: Vec<&str> = self
             .missing

@@ -218,8 +218,8 @@ fn delete(root: &ConfinedRootDir, image_dir: &ImageDirKeepList, image: &Path) ->
         Ok(()) => root.remove_all(PENDING_DELETE_NAME),
         Err(_) => root.remove_all(image),
     };
-    // A concurrent `lithos_clean`, such as one started by image distribution, may be deleting the same image.
-    // The resulting error is ignored if the image is gone.
+    // Another `lithos_clean` process may be deleting the same image, for example one that verwalter's image
+    // distribution started. Ignore the resulting error if the image is gone.
     match removed {
         Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => image_dir
             .dir
@@ -230,8 +230,8 @@ fn delete(root: &ConfinedRootDir, image_dir: &ImageDirKeepList, image: &Path) ->
     }
 }
 
-/// Lists or deletes the rotated deployment history files that contain no version that the retention policy
-/// keeps.
+/// Lists or deletes the rotated deployment history files that are no longer needed. A file is not needed if
+/// the retention policy keeps none of the versions in it.
 fn list_or_delete_logs(options: &ImageCleanupOptions, image_dir: &ImageDirKeepList) -> Result<(), String> {
     if !options.clean_logs || options.action == ImageCleanupAction::ListUsed {
         return Ok(());

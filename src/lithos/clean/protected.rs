@@ -1,7 +1,9 @@
-//! Tracks paths that must not be deleted, regardless of the sandbox that they belong to.
+//! Tracks paths that image cleanup must not delete, regardless of the sandbox (application) that they belong
+//! to.
 //!
-//! Image directories may be shared or nested, and may contain data other than images. A sandbox may also be
-//! changed or removed while its containers are running.
+//! Looking at one sandbox at a time is not enough. Image directories may be shared or nested, and may contain
+//! data other than images. A sandbox file may also be changed or removed while its containers are still
+//! running.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -12,12 +14,12 @@ use super::image_dir::overlaps;
 /// Directories that image cleanup must not delete.
 #[derive(Debug, Default)]
 pub struct CleanupProtectedPaths {
-    /// Image names from the instance configurations of containers.
+    /// Names of the images that containers use, taken from each container's instance configuration.
     pub names: BTreeSet<PathBuf>,
     /// Canonical paths of the images, image directories and volumes that the configuration refers to.
     pub paths: BTreeSet<PathBuf>,
-    /// Device and inode numbers of the root directories of running containers. These identify an image even
-    /// if the symlink that named it has changed.
+    /// Device and inode numbers of the root directories of running containers. These identify an image in use
+    /// even if the symlink through which it was opened now points elsewhere.
     pub roots: BTreeSet<(u64, u64)>,
 }
 

@@ -1,7 +1,7 @@
 //! Selects the versions of a deployment history whose images are kept. This module performs no I/O.
 //!
 //! A version is kept if it is the current version, is among the newest `min` versions, or was replaced within
-//! the last `days` days. No more than the newest `max` versions are kept.
+//! the last `days` days. In all cases, at most the newest `max` versions are kept.
 
 use std::collections::BTreeSet;
 
@@ -25,22 +25,23 @@ pub struct ImageRetentionPolicy {
 pub struct RetainedImageVersions {
     /// Names of the images that the retained versions use.
     pub images: BTreeSet<String>,
-    /// Rotation number of the oldest history file that contains a retained version.
+    /// The number `N` of the oldest deployment history file (`SANDBOX.log.N`) that contains a retained
+    /// version.
     pub oldest_file: u32,
 }
 
 /// Applies `rules` to `history`, starting with the newest version. `now` is in seconds since the Unix epoch.
 ///
-/// Fails if a record that would be kept is corrupt. The error holds the rotation number of the history file
-/// and the line number of the record.
+/// Fails if a history line that would be kept is corrupt. The error holds the number `N` of the history file
+/// (`SANDBOX.log.N`) and the line number.
 pub fn select(
     history: &DeploymentHistory,
     rules: &ImageRetentionPolicy,
     now: i64,
 ) -> Result<RetainedImageVersions, (u32, usize)> {
     let mut retained = RetainedImageVersions::default();
-    // `end` is the time at which a version was replaced, which is the start time of the next version. Corrupt
-    // records have no start time, so the next valid record is used.
+    // `end` is the time at which a version was replaced, which is the start time of the next version. A
+    // corrupt history line has no start time, so the next valid line is used instead.
     let mut end = None;
     for (position, record) in (0u32..).zip(history.records.iter().rev()) {
         let since = rules.days.map(|days| now - i64::from(days) * SECONDS_PER_DAY);

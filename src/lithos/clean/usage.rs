@@ -1,5 +1,6 @@
-//! Determines which images are in use from the configuration, deployment histories, `used-images-list` files,
-//! the container records of `lithos_tree`, and running processes.
+//! Determines which images are in use. The sources are the configuration files, the deployment histories, the
+//! files named by the `used-images-list` setting, the records that `lithos_tree` keeps of running containers,
+//! and the running processes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use crate::lithos::tree::configuration::last_good;
 use crate::lithos::{history, running};
 use crate::sys::calendar;
 
-/// The `image` field of an instance's JSON configuration.
+/// The `image` field of the JSON configuration of a container instance.
 #[derive(Deserialize)]
 struct InstanceJsonImageField {
     image: String,
@@ -44,11 +45,11 @@ struct ContainerImageRef {
     image: Result<String, String>,
 }
 
-/// Scans all image directories and returns their usage, together with the paths that are protected across
-/// sandboxes.
+/// Scans all image directories. Returns the images in use in each directory, and the paths that must not be
+/// deleted from any directory.
 ///
-/// `path` is the master configuration file. If `rules` is `None`, only current use counts and the deployment
-/// history is ignored.
+/// `path` is the path of `master.yaml`. If `rules` is `None`, only images that are currently in use count,
+/// and the deployment history is ignored.
 ///
 /// Fails if a configuration file is unusable. In that case no image may be deleted in any directory.
 pub fn scan_image_dirs(
@@ -96,8 +97,8 @@ pub fn scan_image_dirs(
 }
 
 /// Finds the containers that are running or about to start. The sources are the running processes, the
-/// container records of `lithos_tree`, and the last valid configuration that `lithos_tree` saved. That
-/// configuration can differ from the files on disk.
+/// records that `lithos_tree` keeps of its containers, and the last valid configuration that `lithos_tree`
+/// saved. That saved configuration can differ from the current configuration files.
 fn find_containers(
     runtime: &Path,
     protected: &mut CleanupProtectedPaths,
@@ -132,7 +133,8 @@ fn find_containers(
         })
     }));
     let names = all.iter().filter_map(|container| container.image.as_ref().ok());
-    // An empty name would match every image.
+    // Drop empty image names, because an empty path is a prefix of every image path and would protect all
+    // images.
     let names = names
         .map(|name| normalize_name(Path::new(name)))
         .filter(|name| *name != PathBuf::new());
@@ -185,8 +187,8 @@ fn list_dir(dir: &Path) -> Result<Vec<PathBuf>, String> {
     listed.map_err(|e| format!("cannot list {dir:?}: {e}"))
 }
 
-/// Returns the entry for the sandbox's image directory, adding it if necessary. Different paths to the same
-/// directory share one entry.
+/// Returns the element of `image_dirs` for the image directory that `sandbox` uses, adding one if necessary.
+/// Different paths to the same directory share one element.
 fn find_or_insert_image_dir<'a>(
     image_dirs: &'a mut Vec<ImageDirKeepList>,
     sandbox: &SandboxConfig,

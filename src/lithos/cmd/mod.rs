@@ -1,7 +1,9 @@
-//! Implements `lithos_cmd`, which runs a one-off command of a sandbox in the foreground.
+//! Implements `lithos_cmd`, which runs a one-off command in a container of a sandbox (application), in the
+//! foreground.
 //!
-//! It acts as a minimal `lithos_tree` for a single container. It starts `lithos_knot`, forwards signals, and
-//! cleans up afterwards. `lithos_knot` reports the exit status over a socket pair called the start channel.
+//! `lithos_cmd` acts as a minimal supervisor for that one container. It starts `lithos_knot`, which sets up
+//! the container. It then forwards signals and cleans up afterwards. `lithos_knot` reports the command's exit
+//! status over a socket pair, which the code calls the start channel.
 
 mod address;
 pub(super) mod flags;
@@ -35,8 +37,9 @@ use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrC
 const EXIT_FAILURE: i32 = 1;
 /// Maximum time to wait for the cgroup of a finished command to become empty.
 const CGROUP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// The descriptor number under which `lithos_knot` receives the start channel, the socket on which it reports
-/// back. No other descriptors are passed, because `lithos_knot` opens a command's listening sockets itself.
+/// The descriptor number under which `lithos_knot` receives the socket on which it reports the container's
+/// status to `lithos_cmd`. No other descriptors are passed, because `lithos_knot` opens a command's listening
+/// sockets itself.
 const START_CHANNEL_FD: i32 = 3;
 
 /// The value of `--image` that selects the image named in the processes file.
@@ -106,7 +109,7 @@ fn current_image(file: &Path) -> Result<String, String> {
     }
 }
 
-/// A one-off sandbox command, with everything needed to start `lithos_knot` for it.
+/// A one-off command to run in a container, with everything needed to start `lithos_knot` for it.
 struct OneOffCommand {
     master: LithosMasterConfig,
     name: ContainerInstanceName,
@@ -221,8 +224,8 @@ impl OneOffCommand {
                         .collect();
                 env.push((START_FD.into(), START_CHANNEL_FD.to_string().into()));
                 env.push((INSTANCE.into(), (&self.instance_json).into()));
-                // The container must exit with this process, because nothing else could stop it or notice its
-                // exit.
+                // Make the container exit together with `lithos_cmd`, because no other process could stop the
+                // container or notice its exit.
                 env.push((DIE_WITH_TREE.into(), "1".into()));
                 let error = match arranged {
                     Ok(()) => process::exec(&self.knot_path, &self.argv, &env),
@@ -251,7 +254,7 @@ impl OneOffCommand {
         }
     }
 
-    /// Removes the state directory, exit record and cgroup of the exited container.
+    /// Removes the exited container's state directory, exit status file and cgroup.
     fn clean_up(&self) {
         let name = self.name.to_string();
         if let Err(e) = state::remove(&self.master.state_dir(), &name) {
@@ -278,8 +281,8 @@ impl OneOffCommand {
         let Some(scope) = cgroups.open(name)? else {
             return Ok(());
         };
-        // The container's last process may still be exiting. It is not our child, so wait on the cgroup
-        // instead.
+        // The container's last process may still be exiting. It is not a child of `lithos_cmd` and cannot be
+        // waited for, so wait until the cgroup is empty instead.
         scope.wait_empty(Some(Instant::now() + CGROUP_DRAIN_TIMEOUT))?;
         scope.remove()
     }
@@ -303,8 +306,8 @@ enum OneOffCommandResult {
     Unknown,
 }
 
-/// Forwards stop signals and reads messages from `channel` until the container's init process exits. That
-/// process is reparented to `lithos_cmd`.
+/// Forwards stop signals to the container and reads status messages from `channel`, until the container's
+/// init process exits. `lithos_knot` creates that process as a child of `lithos_cmd`.
 fn wait_for_exit(channel: &FdPassingSocket, signals: &SignalReceiver) -> io::Result<OneOffCommandResult> {
     let mut result = OneOffCommandResult::Unknown;
     let mut init = None;
@@ -342,8 +345,8 @@ fn wait_for_exit(channel: &FdPassingSocket, signals: &SignalReceiver) -> io::Res
 
 /// Returns `true` if `signal` should stop the container.
 ///
-/// On a terminal, SIGINT does not stop the container. Ctrl-C also reaches the command itself, and a command
-/// such as an interactive shell handles it without exiting.
+/// If `lithos_cmd` runs on a terminal, SIGINT does not stop the container. The terminal already delivers
+/// Ctrl-C to the command itself, and a command such as an interactive shell handles it without exiting.
 fn is_stop_signal(signal: i32) -> bool {
     match signal {
         libc::SIGINT => !crate::sys::tty::is_terminal(io::stdin().as_fd()),

@@ -1,4 +1,5 @@
-//! Schema of the container file. Developers write it and ship it in the image, so it is untrusted input.
+//! Schema of the container file, which configures one container. Developers write this file and ship it in
+//! the image, so it is untrusted input.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -15,8 +16,8 @@ use crate::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, Confi
 
 const TEXT: ConfigValueSchema = ConfigValueSchema::Text;
 const ANYTHING: ConfigValueSchema = ConfigValueSchema::Anything;
-/// Schema for a map from a name to an encrypted secret, or to a list of alternatives. From a list, the first
-/// secret that can be decrypted is used.
+/// Schema for a map of named secrets. Each value is either one encrypted secret or a list of alternatives.
+/// From a list, the first secret that can be decrypted is used.
 const SECRETS: ConfigValueSchema =
     ConfigValueSchema::Map(YamlMappingKeyConstraint::Any, &ConfigValueSchema::ShellOrCommand);
 /// Schema for whole seconds, from one second to one day.
@@ -181,8 +182,8 @@ keys! {
 }
 
 impl TcpPortConfig {
-    /// Returns the socket settings for a port that is passed to the process as descriptor `fd`. This is used
-    /// for template variables that request systemd socket activation.
+    /// Returns the settings of a listening socket that is passed to the container's process as descriptor
+    /// `fd`. Used when a port is given by a template variable that requests systemd socket activation.
     pub fn for_socket_activation(fd: u16) -> TcpPortConfig {
         TcpPortConfig {
             fd,
@@ -357,7 +358,7 @@ impl LithosConfigFileKind for LithosContainerConfig {
     const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &["metadata"];
 }
 
-/// Deserializes a structure. An empty mapping yields the default value of every key.
+/// Deserializes a configuration struct `T`. An empty mapping yields the default value of every key.
 fn or_defaults<'de, D: Deserializer<'de>, T: HasConfigSchema + DeserializeOwned>(
     d: D,
 ) -> Result<T, D::Error> {
@@ -380,8 +381,8 @@ impl LithosConfigFileKind for SecretEnvironFile {
     const KIND: ConfigValueSchema = SECRETS;
 }
 
-/// One encrypted secret or a list of them. The variant names come from `ConfigValueSchema::ShellOrCommand`, which the
-/// loader uses to distinguish a string from a list.
+/// One encrypted secret or a list of them. The variants are named `Shell` and `Command` because the schema
+/// reuses `ConfigValueSchema::ShellOrCommand` to accept either a string or a list.
 #[derive(Deserialize)]
 enum SecretStringOrList {
     Shell(String),

@@ -21,5 +21,6 @@ keys! {
     }
 }
 
-/// Disk I/O limits by path. Keys are host paths in a sandbox file and mount points in a container file.
+/// Disk I/O limits by path. In the operator's sandbox file, the keys are host paths. In the image's container
+/// file, they are mount points inside the container.
 pub type IoLimitsByPath = BTreeMap<PathBuf, IoRateLimits>;

@@ -99,12 +99,14 @@ impl LithosMasterConfig {
         self.default_log_dir.join(&self.log_file)
     }
 
-    /// Returns the directory of sandbox files, resolved relative to the master file at `master`.
+    /// Returns the directory that holds the per-application sandbox files. A relative setting is resolved
+    /// against the directory of `master`, the path of `master.yaml`.
     pub fn sandboxes_dir(&self, master: &Path) -> PathBuf {
         resolve_dir(master, &self.sandboxes_dir)
     }
 
-    /// Returns the directory of processes files, resolved relative to the master file at `master`.
+    /// Returns the directory that holds the processes files, which list the services to run. A relative
+    /// setting is resolved against the directory of `master`, the path of `master.yaml`.
     pub fn processes_dir(&self, master: &Path) -> PathBuf {
         resolve_dir(master, &self.processes_dir)
     }

@@ -1,8 +1,10 @@
 //! Schemas and parsers for the four kinds of lithos configuration file.
 //!
-//! Operators write the master file (`LithosMasterConfig`) and the sandbox files (`SandboxConfig`) on the host. An
-//! orchestrator writes the processes files (`ProcessesFileConfig`). Developers put container files
-//! (`LithosContainerConfig`) into the image.
+//! Operators write two kinds of file on the host: the master file (`LithosMasterConfig`) with host-wide
+//! settings, and the sandbox files (`SandboxConfig`), which limit what each application may use. An
+//! orchestrator writes the processes files (`ProcessesFileConfig`), which list the services to run.
+//! Developers put container files (`LithosContainerConfig`), which describe how to run one service, into the
+//! image.
 //!
 //! This module validates one file at a time. Rules that span several files are in `policy`.
 
@@ -49,7 +51,8 @@ pub fn read<T: LithosConfigFileKind>(path: &Path) -> Result<T, ConfigDiagnosticL
 pub fn read_with_fingerprint<T: LithosConfigFileKind>(path: &Path) -> Result<(T, u64), ConfigDiagnosticList> {
     match read_limited(path) {
         Ok(bytes) => parse_with_fingerprint(&path.display().to_string(), &bytes),
-        // Let the document loader report the failure, so that the message matches those for other files.
+        // Let `YamlDocument::read` report the failure, so that the error message has the same format as for
+        // other unreadable files.
         Err(e) => {
             let document = YamlDocument::read(path);
             let fingerprint = document.fingerprint(T::FINGERPRINT_EXCLUDED_KEYS);
@@ -115,7 +118,7 @@ pub trait LithosConfigFileKind: DeserializeOwned {
     const KIND: ConfigValueSchema;
     /// Hint appended to the error message if the file does not exist.
     const MISSING_FILE_HINT: &'static str = "";
-    /// Top-level keys that are excluded from the file's fingerprint, because they do not affect how a
-    /// container is set up. These keys configure `lithos_tree` or other tools, or only grant permissions.
+    /// Top-level keys that are left out of the hash that detects changes to the file. They do not affect how
+    /// a container is set up: they configure `lithos_tree` or other tools, or only grant permissions.
     const FINGERPRINT_EXCLUDED_KEYS: &'static [&'static str] = &[];
 }

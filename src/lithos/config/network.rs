@@ -1,4 +1,4 @@
-//! Schema of a sandbox's network settings.
+//! Schema of the network settings in a sandbox file.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -45,7 +45,7 @@ keys! {
     }
 }
 
-/// A parsed processes file: process entries by name.
+/// A parsed processes file, which lists the daemons and commands of one application by name.
 pub type ProcessesFileConfig = BTreeMap<String, ConfiguredProcess>;
 
 impl LithosConfigFileKind for ProcessesFileConfig {

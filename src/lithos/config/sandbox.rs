@@ -19,7 +19,7 @@ use crate::lithos_config::images::{
     DEFAULT_IMAGE_DIR, DEFAULT_IMAGE_DIR_LEVELS, IMAGE_DIR_LEVELS, IMAGE_KEYS,
 };
 
-/// Schema for a map from volume paths, as named in container files, to host paths.
+/// Schema for a map from the volume paths that container files use to the host paths that they stand for.
 const VOLUME_PATH_MAP: ConfigValueSchema = ConfigValueSchema::Map(
     YamlMappingKeyConstraint::Path(ConfigPathConstraint::Absolute),
     &ABSOLUTE,
@@ -115,7 +115,7 @@ keys! {
     }
 }
 
-/// The system call filter that applies to a sandbox's containers.
+/// The seccomp (system call) filter that applies to the containers of a sandbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SeccompMode {
@@ -134,9 +134,9 @@ impl HasConfigSchema for SeccompMode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputLogSharingMode {
-    /// One file for all processes of the sandbox.
+    /// One log file for all processes of the sandbox (application).
     Sandbox,
-    /// One file per process entry, shared by its instances.
+    /// One log file for each entry of the processes file, shared by all instances of that entry.
     Process,
 }
 
@@ -162,7 +162,8 @@ impl HasConfigSchema for OutputLogFormat {
     const MISSING: ConfigKeyDefault = ConfigKeyDefault::Tag("plain");
 }
 
-/// Returns the file name of a process entry's output log within `stdio-log-dir`.
+/// Returns the name of the log file, within `stdio-log-dir`, that receives the stdout and stderr of the
+/// service `process`.
 pub fn output_log_name(scope: OutputLogSharingMode, sandbox: &str, process: &str) -> String {
     match scope {
         OutputLogSharingMode::Sandbox => format!("{sandbox}.log"),
@@ -206,7 +207,8 @@ impl SandboxConfig {
         }
     }
 
-    /// Returns the allowed secret namespaces, or only the empty namespace if none are configured.
+    /// Returns the namespaces from which this sandbox may decrypt secrets. A namespace is a label that a
+    /// secret is bound to when it is encrypted. If none are configured, returns only the empty namespace.
     pub fn namespaces(&self) -> Vec<&str> {
         match self.secrets_namespaces.as_slice() {
             [] => vec![""],

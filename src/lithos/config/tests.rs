@@ -226,7 +226,7 @@ mod manual {
 
     const PAGE: &str = include_str!("../../../docs/reference/lithos-files.md");
 
-    /// Returns the manual's YAML examples for the file kind `level`.
+    /// Returns the reference manual's YAML examples for one kind of configuration file, which `level` names.
     fn examples(level: &str) -> Vec<&'static str> {
         let fence = format!("<!-- test: {level} -->\n```yaml\n");
         let after = PAGE.split(fence.as_str()).skip(1);

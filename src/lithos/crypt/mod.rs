@@ -124,7 +124,8 @@ fn decrypt(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
     print_secret(&decrypted.secret)
 }
 
-/// Decrypts `value` with the matching key from `keys`, regardless of its namespace.
+/// Decrypts the secret `value` with the matching key from `keys`. Does not check which namespace the secret
+/// was encrypted for.
 fn decrypt_with_matching_key(
     keys: &[secrets::Ed25519PrivateKey],
     value: &str,

@@ -1,4 +1,5 @@
-//! The deployment history, which records the contents of each sandbox's processes file over time.
+//! The deployment history, which records how the processes file (list of services to run) of each sandbox has
+//! changed over time.
 //!
 //! At every start, `lithos_tree` appends one line per sandbox to `CONFIG_LOG_DIR/SANDBOX.log`. A line holds
 //! an RFC 3339 timestamp, a space and a JSON object. Full files are rotated to `SANDBOX.log.1` through
@@ -39,7 +40,8 @@ pub struct DeploymentHistoryProcess {
     /// Values of template variables. Omitted when empty.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
-    /// Additional secret namespaces. Omitted when empty.
+    /// The namespaces from which this entry may decrypt secrets, in addition to those in the sandbox file.
+    /// Omitted when empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra_secrets_namespaces: Vec<String>,
     /// IP addresses of the instances. Omitted when empty.
@@ -63,7 +65,7 @@ impl DeploymentHistoryProcess {
     }
 }
 
-/// The process entries of one history line, by name.
+/// The daemons and commands of a processes file, by name, as recorded in one line of the deployment history.
 pub type DeploymentHistoryProcessMap = BTreeMap<String, DeploymentHistoryProcess>;
 
 /// Formats `processes` as a history line, including the trailing newline.

@@ -7,7 +7,8 @@ use std::path::Path;
 
 use super::{parse, DeploymentHistoryProcessMap, MAX_ROTATED_FILES};
 
-/// Lines are truncated at this length and then count as corrupt. No processes file is this large.
+/// Maximum length of a line in the deployment history. A longer line is truncated and then counts as corrupt.
+/// No real processes file produces such a long line.
 const MAX_LINE_BYTES: usize = 16 << 20;
 
 /// The parsed content of a line in the deployment history.
@@ -23,7 +24,7 @@ pub enum ParsedDeploymentHistoryLine {
 /// A line of the deployment history that is either a new version or corrupt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeploymentHistoryRecord {
-    /// Rotation number of the file: 0 is `SANDBOX.log` and `n` is `SANDBOX.log.n`.
+    /// The number of the history file that contains the line: 0 is `SANDBOX.log` and `n` is `SANDBOX.log.n`.
     pub file: u32,
     pub content: ParsedDeploymentHistoryLine,
 }
@@ -33,7 +34,8 @@ pub struct DeploymentHistoryRecord {
 pub struct DeploymentHistory {
     /// The records, oldest first.
     pub records: Vec<DeploymentHistoryRecord>,
-    /// Rotation numbers of the existing history files, newest (0) first.
+    /// The numbers of the existing history files, newest first. 0 is `SANDBOX.log` and `n` is
+    /// `SANDBOX.log.n`.
     pub files: Vec<u32>,
 }
 

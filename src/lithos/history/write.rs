@@ -12,8 +12,8 @@ use nix::fcntl::OFlag;
 use super::{MAX_FILE_BYTES, MAX_ROTATED_FILES};
 use crate::sys::{at, path::ConfinedRootDir};
 
-/// Permission bits for other users. History files must not have them, because a template variable may be a
-/// password.
+/// The permission bits for "other" users. Deployment history files must not have them, because the files
+/// contain template variable values, which may be passwords.
 const OTHER_USERS_MODE_BITS: u32 = 0o007;
 
 /// Appends `line`, which includes its newline, to the history of `sandbox` in `dir` with a single write.

@@ -3,8 +3,9 @@
 //! Each entry is a file `RUNTIME_DIR/images/DEVICE-INODE` that only root can access and that does not survive
 //! a reboot. It holds one line: the ctime of the image's inode, the digest, and the image's path.
 //!
-//! Any write to an image file changes its ctime. A directory's ctime reflects only its direct entries, owner
-//! and mode, so deeper changes go unnoticed until the image is hashed again.
+//! Any write to an image that is a single file changes its ctime. For an image that is a directory, the ctime
+//! reflects only the directory's direct entries, owner and mode. Changes deeper in the tree therefore go
+//! unnoticed until the image is hashed again.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek, Write};
@@ -86,8 +87,8 @@ fn lock_entry(dir: &Path, stat: &FileStatMetadata) -> io::Result<FileLock> {
     lock_waiting(&dir.join(entry_name(stat)), || {})
 }
 
-/// Overwrites a cache entry in place, because the file also serves as the lock. Readers ignore an incomplete
-/// line.
+/// Writes an entry of the digest cache. The file is overwritten in place and not replaced, because it also
+/// serves as the lock file. Readers ignore an incomplete line.
 fn write(mut file: &File, line: &str) -> io::Result<()> {
     file.set_len(0)?;
     file.rewind()?;

@@ -1,4 +1,5 @@
-//! Detects and mounts images that are stored as a single file system image.
+//! Detects and mounts container images that are stored as a single file that contains a file system (squashfs
+//! or erofs).
 //!
 //! The type is determined from the magic number before the kernel sees the file. Only read-only file system
 //! types are mounted.

@@ -1,4 +1,4 @@
-//! Opens container images, subject to the sandbox's rules, and reads files from them.
+//! Opens container images according to the rules in the sandbox file, and reads files from them.
 //!
 //! Images are untrusted. Every path is resolved beneath the image's directory descriptor, and every read has
 //! a size limit.
@@ -76,10 +76,11 @@ impl AsFd for ImageDirOrFile {
 /// An open container image whose files can be read.
 #[derive(Debug)]
 pub struct OpenedImage {
-    /// Identity of the directory or file that the image name resolved to. `None` if the file system cannot
-    /// provide it.
+    /// Identity of the directory or file that the image name resolved to, used to detect that the image was
+    /// replaced under the same name. `None` if the file system cannot provide it.
     pub identity: Option<InodeAndBirthTime>,
-    /// The image's root directory. The file system in an image file stays mounted while this is open.
+    /// The image's root directory. If the image is a squashfs or erofs file, it stays mounted for as long as
+    /// this directory is open.
     pub root: ConfinedRootDir,
     is_file: bool,
 }
@@ -95,8 +96,9 @@ impl OpenedImage {
     }
 }
 
-/// Opens an image. The caller must already have validated the image name against the sandbox's rules.
-/// Symlinks in the image's path cannot escape `image-dir`, which is also the case when the image is mounted.
+/// Opens an image. The caller must already have validated the image name against the rules in the sandbox
+/// file. Symlinks in the image's path cannot escape `image-dir`, neither here nor later when the image is
+/// mounted.
 ///
 /// An error is a single line that names the image.
 pub fn open(

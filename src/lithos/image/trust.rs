@@ -1,5 +1,5 @@
-//! Verifies image signatures. If a sandbox sets `image-keys`, only images signed with one of those keys may
-//! run.
+//! Verifies image signatures. If a sandbox file sets `image-keys`, its containers may run only images that
+//! are signed with one of those keys.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -13,8 +13,8 @@ use crate::sys::path::ConfinedRootDir;
 /// Selects how thoroughly a signed image is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImageVerificationMode {
-    /// Verifies the signature, but compares the contents only if their digest is cached. For callers that
-    /// cannot wait for the image to be hashed.
+    /// Verifies the signature, but checks the image's contents against it only if their digest is already
+    /// cached. For callers that cannot wait for the image to be hashed.
     SignatureOnly,
     /// Verifies the signature and that the image's contents match the signed digest.
     Full,
@@ -24,8 +24,7 @@ pub enum ImageVerificationMode {
 pub fn read_signature(dir: &ConfinedRootDir, name: &str) -> Result<ImageSignature, String> {
     let file = format!("{name}.sig");
     let mut bytes = Vec::new();
-    // Truncating the read is safe, because a file that exceeds the limit is not a valid signature in any
-    // case.
+    // Reading only up to the size limit is safe, because a larger file would not be a valid signature anyway.
     let read = dir
         .open_read(&file)
         .and_then(|found| found.take(MAX_SIGNATURE_FILE_BYTES).read_to_end(&mut bytes));

@@ -69,8 +69,8 @@ pub fn detect_environment() -> Pid1RuntimeEnvironment {
     }
 }
 
-/// Formats the log line for a reaped orphan process. `lithos_tree` only reaps orphans. It does not supervise
-/// them or stop them on reload.
+/// Formats the log line for an orphaned process that `lithos_tree` has reaped as PID 1. `lithos_tree` does
+/// not supervise such processes or stop them on reload.
 pub fn orphan_exit_message(pid: i32, status: ChildWaitStatus) -> String {
     match status {
         ChildWaitStatus::Signaled(signal) => format!("Unknown process {pid} killed by signal {signal}"),

@@ -79,7 +79,7 @@ fn is_mounted(root: &Path, spec: &KernelMountSpec) -> io::Result<bool> {
     let path = root.join(spec.path.trim_start_matches('/'));
     let parent = std::fs::metadata(path.parent().unwrap_or(root))?;
     match std::fs::symlink_metadata(&path) {
-        // A symlink is assumed to point to a location that is already set up.
+        // If the mount point is a symlink, assume that its target is already set up and treat it as mounted.
         Ok(metadata) => Ok(metadata.is_symlink() || metadata.dev() != parent.dev()),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(e) => Err(e),

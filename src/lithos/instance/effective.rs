@@ -1,4 +1,5 @@
-//! Computes the effective settings of a container file by substituting its template variables.
+//! Computes the effective settings of a container by substituting the template variables in its configuration
+//! file.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::lithos::config::{LithosContainerConfig, TcpPortConfig, TemplateVariab
 
 /// First file descriptor used for socket activation. See sd_listen_fds(3).
 const FIRST_FD: u16 = 3;
-/// Placeholder for the process's PID inside the container.
+/// The template placeholder that stands for the PID of the service process inside the container.
 const PID_PLACEHOLDER: &str = "@{lithos:pid}";
 
 /// A listening TCP socket that is passed to a container's process.
@@ -25,7 +26,8 @@ pub struct TcpListenerSpec {
 pub struct SubstitutedContainerConfig {
     /// Command-line arguments, excluding `argv[0]`.
     pub arguments: Vec<String>,
-    /// Environment variables, excluding the ones that lithos adds to describe the container.
+    /// The environment variables of the service. Does not include the variables that lithos adds, such as
+    /// `LITHOS_NAME`.
     pub environ: BTreeMap<String, String>,
     /// Names of the environment variables that are set to the process's PID inside the container.
     pub pid_variables: Vec<String>,
@@ -59,8 +61,8 @@ impl SubstitutedProbe {
     }
 }
 
-/// Returns the template variables that use socket activation, sorted by name, with their file descriptors.
-/// Descriptors start at 3.
+/// Returns the template variables that declare a port for systemd socket activation, sorted by name. Each is
+/// paired with the file descriptor number of its socket, starting at 3.
 pub fn socket_activation_fds(declared: &BTreeMap<String, TemplateVariableType>) -> Vec<(&str, u16)> {
     let uses_activation = |kind: &TemplateVariableType| {
         matches!(
@@ -78,7 +80,7 @@ pub fn socket_activation_fds(declared: &BTreeMap<String, TemplateVariableType>) 
 impl SubstitutedContainerConfig {
     /// Substitutes `variables` in every setting of `container` that supports them.
     ///
-    /// On failure, returns all errors, each prefixed with its key.
+    /// On failure, returns all errors, each prefixed with the configuration key in which it occurred.
     pub fn resolve(
         container: &LithosContainerConfig,
         variables: &InstanceTemplateVariables<'_>,
@@ -135,8 +137,8 @@ impl SubstitutedContainerConfig {
     }
 }
 
-/// Adds the sockets and environment variables of sd_listen_fds(3) if any template variable uses socket
-/// activation.
+/// Adds the listening sockets and the `LISTEN_*` environment variables of sd_listen_fds(3), if any template
+/// variable declares a port for systemd socket activation.
 fn add_socket_activation(
     effective: &mut SubstitutedContainerConfig,
     container: &LithosContainerConfig,

@@ -1,5 +1,6 @@
-//! A single instance (container) of a process entry: its name, its identifying JSON configuration, and the
-//! substitution of template variables in its container file.
+//! A single instance (container) of a daemon or command from the processes file. This module covers the
+//! instance's name, the JSON configuration that identifies it, and the substitution of template variables in
+//! its container file.
 
 mod effective;
 mod name;
@@ -17,7 +18,7 @@ pub use effective::{socket_activation_fds, SubstitutedContainerConfig, Substitut
 pub use name::{is_component, ContainerInstanceName, InstanceNameSuffix};
 pub use substitute::InstanceTemplateVariables;
 
-/// The configuration of one instance of a process entry.
+/// The configuration of one instance (container) of a daemon or command from the processes file.
 ///
 /// Its JSON form identifies a running container: if the JSON is unchanged, the container keeps running. The
 /// JSON also appears on the `lithos_knot` command line, without the template variables (see
@@ -33,7 +34,8 @@ pub struct ContainerInstanceConfig {
     /// Values of template variables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, String>,
-    /// Secret namespaces allowed in addition to the sandbox's.
+    /// The namespaces from which this instance may decrypt secrets, in addition to those that the sandbox
+    /// file allows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra_secrets_namespaces: Vec<String>,
     /// The instance's IP address if the sandbox uses `bridged-network`.
@@ -69,8 +71,8 @@ impl ContainerInstanceConfig {
         }
     }
 
-    /// Returns the configuration for running the command that vagga exported into `image` as `name`. Such a
-    /// command needs no entry in the processes file.
+    /// Returns the configuration for running the command `name`, whose definition vagga exported into `image`
+    /// when it built the image. Such a command needs no entry in the processes file.
     pub fn command(image: &str, name: &str) -> ContainerInstanceConfig {
         ContainerInstanceConfig {
             instances: 1,

@@ -5,15 +5,15 @@ use std::fmt;
 /// The parsed name of a lithos container.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContainerInstanceName {
-    /// The sandbox name.
+    /// The name of the sandbox, which is the application that the container belongs to.
     pub sandbox: String,
     /// The name of the entry in the processes file.
     pub process: String,
-    /// The number that distinguishes this container from others of the same entry.
+    /// The number that distinguishes this container from other containers of the same daemon or command.
     pub id: InstanceNameSuffix,
 }
 
-/// The numeric suffix of a container name, which distinguishes containers of the same process entry.
+/// The numeric suffix of a container name, which distinguishes the containers of the same daemon or command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum InstanceNameSuffix {
     /// The zero-based instance number of a daemon.

@@ -1,7 +1,8 @@
 //! Records the versions of the configuration files and image that a container was started from.
 //!
-//! Editing a configuration file does not restart the container. The change is only reported. The container is
-//! restarted if its image is replaced under the same name, or if its instance configuration changes.
+//! If a configuration file is edited, lithos reports the change but does not restart the container. A
+//! container is restarted only if its image is replaced under the same name, or if its settings in the
+//! processes file change.
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -10,11 +11,11 @@ use crate::sys::fs::InodeAndBirthTime;
 /// Fingerprints of the configuration files and image that a container was started from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerConfigFingerprints {
-    /// Fingerprint of the container file in the image.
+    /// Hash of the container's configuration file in the image.
     pub container: u64,
-    /// Fingerprint of the sandbox file.
+    /// Hash of the sandbox file, which holds the host's settings for the application.
     pub sandbox: u64,
-    /// Fingerprint of the master file.
+    /// Hash of `master.yaml`, which holds the host-wide settings.
     pub master: u64,
     /// Identity of the directory or file that the image name resolved to, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -22,10 +23,11 @@ pub struct ContainerConfigFingerprints {
 }
 
 impl ContainerConfigFingerprints {
-    /// The name of the container file in messages.
+    /// The term that messages use for the container's configuration file in the image.
     pub const CONTAINER_FILE_LABEL: &'static str = "container file";
 
-    /// Returns the labels of the files whose fingerprints differ in `current`.
+    /// Compares these fingerprints with `current`, and returns a display name, such as "container file", for
+    /// each configuration file that has changed.
     pub fn changed_files(&self, current: &ContainerConfigFingerprints) -> Vec<&'static str> {
         let files = [
             (

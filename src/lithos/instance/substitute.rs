@@ -14,9 +14,10 @@ pub struct InstanceTemplateVariables<'a> {
     pub declared: &'a BTreeMap<String, TemplateVariableType>,
     /// The values from the processes file.
     pub values: &'a BTreeMap<String, String>,
-    /// The container name, which is the value of `lithos:name`.
+    /// The container name, which is the value of the predefined template variable `lithos:name`.
     pub name: &'a ContainerInstanceName,
-    /// The path of the container file, which is the value of `lithos:config_filename`.
+    /// The path of the container's configuration file, which is the value of the predefined template variable
+    /// `lithos:config_filename`.
     pub config: &'a str,
 }
 

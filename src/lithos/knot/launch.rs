@@ -1,9 +1,9 @@
-//! The host side of `lithos_knot`. It loads the configuration, creates the host resources, and clones the
-//! container's init process.
+//! The part of `lithos_knot` that runs on the host, outside the container. It loads the configuration,
+//! creates the container's resources on the host, and clones the container's init process.
 //!
-//! The caller (`lithos_tree` or `lithos_cmd`) may pass a start channel, a socket on which `lithos_knot`
-//! reports back. In that case, the init process becomes a child of the caller and this process exits.
-//! Otherwise, this process waits for the container.
+//! The caller (`lithos_tree` or `lithos_cmd`) may pass a start channel, which is a socket on which
+//! `lithos_knot` reports the container's status. In that case, the init process becomes a child of the caller
+//! and `lithos_knot` exits. Otherwise, `lithos_knot` waits for the container to exit.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -98,8 +98,8 @@ fn start_channel() -> Option<FdPassingSocket> {
     FdPassingSocket::inherited(take_inherited(number)?).ok()
 }
 
-/// Sends a setup error over the start channel, for the caller to report. Prints it to stderr if there is no
-/// working channel.
+/// Sends a container setup error over `channel` to the program that started `lithos_knot`, which reports it.
+/// Prints the error to stderr if there is no channel or sending fails.
 fn report_failure(channel: Option<&FdPassingSocket>, reason: String) {
     let was_sent = channel.is_some_and(|channel| {
         message::send(channel, &KnotStartChannelMessage::Failed(reason.clone()), None).is_ok()
@@ -117,8 +117,8 @@ struct ContainerLauncher {
     sockets: Vec<(OwnedFd, i32)>,
     /// Decrypted secrets to provide as files.
     secrets: Vec<NamedPlaintextSecret>,
-    /// Two flags: whether the process inherits the caller's stdout, and whether it inherits the caller's
-    /// stderr.
+    /// Two flags, for stdout and then stderr. Each is `true` if the container's process inherits that stream
+    /// from the program that started `lithos_knot`.
     inherits_output: [bool; 2],
     /// Receives reopened log files from `lithos_tree`.
     log_receiver: Option<ReopenedLogFdReceiver>,
@@ -134,9 +134,9 @@ impl ContainerLauncher {
         let master = parsed.last(LithosKnotFlag::Master);
         let master = Path::new(master.unwrap_or(crate::lithos::config::master::DEFAULT_PATH));
         if channel.is_some() && std::env::var_os(message::STANDBY).is_some() {
-            // An older `lithos_tree` requests a standby container, which would wait for its predecessor to
-            // exit. This newer `lithos_knot` does not support standby and must refuse, because two containers
-            // with the same name must not run at once.
+            // An older `lithos_tree` may request a standby container, which is set up early and waits for the
+            // container that it replaces to exit. This version of `lithos_knot` no longer supports that. It
+            // must refuse, because it would otherwise run two containers with the same name at once.
             return Err(
                 "the running lithos_tree is older than lithos_knot, the installed container launcher; run \
                  `lithos tree --reload` to finish the upgrade"
@@ -158,7 +158,8 @@ impl ContainerLauncher {
             format: loaded.sandbox.output_format,
             name: name.to_string(),
         };
-        // Tag syslog messages with the sandbox name, because every container's init logs with PID 1.
+        // Tag syslog messages with the sandbox (application) name. The PID in the tag cannot identify the
+        // container, because every container's init process has PID 1.
         let syslog = lithos::log::syslog(&loaded.master, &format!("-{}", loaded.name.sandbox));
         let syslog = syslog.map(|syslog| syslog.map(SyslogClient::connected));
         let journal =
@@ -171,11 +172,11 @@ impl ContainerLauncher {
         let mut spec = loaded
             .build_spec(&parsed.positionals, std::env::var("TERM").ok())
             .map_err(log_error)?;
-        // `interactive` applies only to one-off commands. A daemon's image must not be able to use that
-        // setting to get the standard streams of `lithos_tree`.
+        // The `interactive` setting applies only to one-off commands. For a daemon, ignore it, so that an
+        // image cannot use it to get the stdout and stderr of `lithos_tree`.
         spec.process.interactive &= !loaded.is_supervised_by_tree(channel);
-        // Secrets override the container file's environment variables, but not the reserved ones that lithos
-        // sets.
+        // Secrets override the environment variables from the container's configuration file, but not the
+        // reserved variables that lithos sets.
         let secrets = crate::lithos::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
         spec.set_environment(secrets.environ);
         let inherits_output = if channel.is_some() && !loaded.is_supervised_by_tree(channel) {
@@ -183,7 +184,8 @@ impl ContainerLauncher {
         } else {
             [spec.process.interactive; 2]
         };
-        // Containers that `lithos_tree` does not supervise are too short-lived to need log reopening.
+        // Only containers that `lithos_tree` supervises can reopen their log files after rotation. Other
+        // containers are too short-lived to need that.
         let log_receiver = loaded
             .is_supervised_by_tree(channel)
             .then(|| ReopenedLogFdReceiver::new(loaded.output_log(), log));
@@ -251,8 +253,8 @@ impl ContainerLauncher {
         exit::SETUP
     }
 
-    /// Starts the container and returns the exit code. Without a start channel, waits for the container to
-    /// exit and removes its state directory.
+    /// Starts the container and returns the exit code for `lithos_knot`. If there is no `channel` to a
+    /// supervising program, also waits for the container to exit and removes its state directory.
     fn run(self, channel: Option<FdPassingSocket>) -> u8 {
         let (name, base) = (self.spec.name.clone(), self.loaded.master.state_dir());
         if channel.is_some() {
@@ -265,8 +267,9 @@ impl ContainerLauncher {
         code
     }
 
-    /// Creates the container. Returns the exit code and a flag. The flag is `true` in the host process and
-    /// `false` in the cloned child.
+    /// Creates the container by forking its init process. Like `fork`, this can return in both processes.
+    /// Returns the exit code, and a flag that is `true` in the original process on the host and `false` in
+    /// the child.
     fn start(mut self, channel: Option<FdPassingSocket>) -> (u8, bool) {
         let prepared = self
             .create_host_resources(channel.is_some())
@@ -316,8 +319,8 @@ impl ContainerLauncher {
         }
     }
 
-    /// Opens the host resources for the root file system. Also opens `/dev/null` as the standard input of a
-    /// supervised daemon.
+    /// Opens the host files and directories that will be mounted in the container's root file system. For a
+    /// daemon that `lithos_tree` supervises, also opens `/dev/null` as its standard input.
     fn prepare_root(
         &mut self,
         channel: Option<&FdPassingSocket>,
@@ -387,7 +390,8 @@ impl ContainerLauncher {
                 files.push(fd);
             }
         }
-        // Drop and zeroize the secrets here, because the container's init is a copy of this process.
+        // Drop and zeroize the decrypted secrets before forking. The container's init process is a copy of
+        // this process and would otherwise keep them in its memory.
         let secrets = std::mem::take(&mut self.secrets);
         if !secrets.is_empty() {
             let result = secret_files::create(&secrets, &self.spec.ids);
@@ -399,7 +403,8 @@ impl ContainerLauncher {
         rlimits::raise_hard_limits(&self.spec.process).map_err(|e| e.to_string())?;
         let scope = cgroup::create(&self.loaded, &self.spec, &self.report, has_tree)?;
         if let Some(scope) = &scope {
-            // Failure is not fatal, because programs can run without seeing their cgroup.
+            // A failure to mount the cgroup inside the container is not fatal, because programs can run
+            // without seeing their cgroup.
             match cgroup::prepare_mounts(scope) {
                 Ok((trees, ops)) => {
                     self.spec.root.ops.extend(ops);
@@ -426,7 +431,7 @@ impl ContainerLauncher {
         Ok(ContainerCgroupAndFds { files, scope, record })
     }
 
-    /// Creates the container's exit record file.
+    /// Creates the file in which the container's state and exit status are stored for `lithos_tree`.
     fn create_record_file(&self) -> Result<File, String> {
         let dir = self.loaded.master.runtime_dir.join("knots");
         let path = dir.join(format!("{}.exit", self.spec.name));
@@ -453,8 +458,9 @@ impl ContainerLauncher {
         channel: Option<FdPassingSocket>,
         resources: ContainerCgroupAndFds,
     ) -> ContainerInitSetup {
-        // Keep the descriptors open until the root is assembled. A detached mount disappears with its last
-        // descriptor, and the host process may have exited by then.
+        // Keep the descriptors of the detached mounts open until the container's root file system is
+        // assembled. A detached mount disappears when its last descriptor is closed, and the parent process
+        // on the host may have exited by then.
         std::mem::forget(resources.files);
         let counter = resources.scope.as_ref().and_then(ContainerCgroup::oom_counter);
         let ContainerSpec {
@@ -492,10 +498,10 @@ impl ContainerLauncher {
         }
     }
 
-    /// Reports the new container and its PID to the caller over the start channel.
+    /// Sends the new container's PID over `channel` to the program that started `lithos_knot`.
     fn announce_start(&self, channel: &FdPassingSocket, pid: i32) {
-        // Send the fingerprints before the `Started` message. `lithos_tree` writes the container's record
-        // when it receives `Started`, and that record includes the fingerprints.
+        // Send the hashes of the configuration files before the `Started` message. When `lithos_tree`
+        // receives `Started`, it writes an on-disk record of the container, which includes those hashes.
         let _ = message::send(
             channel,
             &KnotStartChannelMessage::Origin(self.loaded.fingerprints),
@@ -504,8 +510,9 @@ impl ContainerLauncher {
         let _ = message::send(channel, &KnotStartChannelMessage::Started(pid), None);
     }
 
-    /// Completes the container's setup from the host process, and then writes to `release_pipe` so that the
-    /// waiting init process continues. Returns the exit code.
+    /// Performs the setup steps that must be done from the host after the container's init process has been
+    /// forked. Then writes to `release_pipe`, on which the init process is waiting, so that it continues.
+    /// Returns the exit code.
     fn finish_on_host(
         &self,
         child: &ChildProcess,
@@ -516,7 +523,8 @@ impl ContainerLauncher {
         if let Some(channel) = channel {
             self.announce_start(channel, child.pid);
         }
-        // When started manually, this process keeps running and must stay outside the container's cgroup.
+        // If `lithos_knot` was started manually, it keeps running on the host and must stay outside the
+        // container's cgroup.
         let is_standalone = channel.is_none();
         let cgroup = scope.filter(|_| is_standalone);
         let result = self.configure_child(child.pid, cgroup).and_then(|claim| {
@@ -532,11 +540,12 @@ impl ContainerLauncher {
         let (claim, signals) = match result {
             Ok(released) => released,
             Err(e) => {
-                // Report the error first, because the caller stops waiting for messages once the container
-                // has exited.
+                // Report the error before the container exits, because the supervising program stops reading
+                // messages after that.
                 let code = self.fail(channel, e);
-                // Only a standalone launch has to kill the container's init. With a start channel, this
-                // process exits, which closes the pipe on which init is waiting and makes init exit too.
+                // Kill the container's init process only if `lithos_knot` was started manually. Otherwise
+                // this process exits now, which closes the pipe on which init is waiting and makes init exit
+                // too.
                 if is_standalone {
                     let _ = child.signal(libc::SIGKILL);
                     let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
@@ -555,8 +564,9 @@ impl ContainerLauncher {
         exit::NORMAL
     }
 
-    /// Writes the ID mappings of `pid`, adds it to `cgroup`, and connects its network. Returns the pending
-    /// announcement of its IP address.
+    /// Writes the user namespace ID mappings of the container's init process `pid`, adds the process to
+    /// `cgroup`, and connects its network. Returns the announcement of the container's IP address, which the
+    /// caller sends later.
     fn configure_child(
         &self,
         pid: i32,

@@ -1,8 +1,9 @@
-//! The messages that `lithos_knot` sends on the start channel, and the format of a container's exit record.
+//! The status messages that `lithos_knot` sends to the program that started it, and the format of a
+//! container's exit record (the file that stores its state and exit status).
 //!
-//! The start channel is a `SOCK_SEQPACKET` socket pair. The environment variable named by [`START_FD`] holds
-//! the descriptor number of the `lithos_knot` end. Each packet is one message, encoded as a JSON object with
-//! a single key.
+//! The messages are sent over the start channel, a `SOCK_SEQPACKET` socket pair. The environment variable
+//! named by [`START_FD`] holds the descriptor number of the end that `lithos_knot` uses. Each packet is one
+//! message, encoded as a JSON object with a single key.
 //!
 //! `lithos_tree` never sends anything on the channel. EOF on the channel is not a message. It means that the
 //! peer has exited or does not support the protocol.
@@ -22,11 +23,12 @@ use crate::sys::time::MonotonicTime;
 /// Environment variable that makes the container exit together with the process that started it.
 pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
 
-/// Environment variable with the descriptor number of the start channel in `lithos_knot`. The service does
-/// not inherit it.
+/// Environment variable that tells `lithos_knot` the descriptor number of the socket on which it reports the
+/// container's status. The service in the container does not inherit this variable.
 pub const START_FD: &str = "LITHOS_START_FD";
-/// Environment variable that holds the complete instance configuration. The command line has only a redacted
-/// copy, because all users can read it. Older releases pass the complete configuration on the command line.
+/// Environment variable that passes the complete JSON configuration of the instance to `lithos_knot`. The
+/// command line has only a copy without the template variables, because all users can read command lines.
+/// Older releases pass the complete configuration on the command line.
 pub const INSTANCE: &str = "LITHOS_INSTANCE";
 /// Environment variable with which an older `lithos_tree` requests a standby container, which waits for
 /// another container to exit.
@@ -36,17 +38,17 @@ const MAX_FAILURE_MESSAGE_BYTES: usize = 3000;
 
 /// Exit codes of `lithos_knot`.
 pub mod exit {
-    /// The process exited normally, or after a stop request.
+    /// The container's main process exited normally, or exited after a stop request.
     pub const NORMAL: u8 = 0;
     /// The container could not be set up, so the service never ran.
     pub const SETUP: u8 = 1;
-    /// The process failed, or the command line is invalid.
+    /// The container's main process failed, or the command line of `lithos_knot` is invalid.
     pub const FAILURE: u8 = 2;
-    /// The process did not exit within `kill-timeout` after a stop request.
+    /// The container's main process did not exit within `kill-timeout` after a stop request.
     pub const TIMEOUT: u8 = 3;
 }
 
-/// A message that `lithos_knot` sends on the start channel.
+/// A status message that `lithos_knot` sends to the program that started it (`lithos_tree` or `lithos_cmd`).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KnotStartChannelMessage {
@@ -62,12 +64,14 @@ pub enum KnotStartChannelMessage {
     Failed(String),
     /// The result of the readiness check: `true` if the service is ready, or `false` if it timed out.
     Ready(bool),
-    /// The main process exited. `lithos_knot` exits next, unless the status has `restarts` set. That flag
-    /// means that `restart-process-only` restarts the process in the same container.
+    /// The container's main process exited. Normally `lithos_knot` exits next. If the status has `restarts`
+    /// set, `lithos_knot` keeps running and restarts the process in the same container (the
+    /// `restart-process-only` setting).
     Exit(ContainerExitStatus),
 }
 
-/// The exit status of a container's main process, as stored in the first line of the exit record.
+/// The exit status of a container's main process. It is stored in the first line of the container's `.exit`
+/// file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ContainerExitStatus {
     /// The exit code, unless a signal killed the process.
@@ -129,20 +133,21 @@ impl ContainerExitStatus {
         }
     }
 
-    /// Parses the first line of an exit record. Returns `None` if that line is not an exit status.
+    /// Parses the first line of a container's `.exit` file. Returns `None` if that line is not an exit
+    /// status.
     pub fn parse(text: &str) -> Option<ContainerExitStatus> {
         serde_json::from_str(text.lines().next()?).ok()
     }
 
-    /// Serializes the status as a line of the exit record, including the newline.
+    /// Serializes the exit status as a line of the container's `.exit` file, including the newline.
     pub fn to_line(&self) -> String {
         // Serializing plain data cannot fail.
         serde_json::to_string(self).unwrap_or_default() + "\n"
     }
 }
 
-/// The state of a running container, stored as the last line of its exit record file. If the process was
-/// restarted in the same container, this line follows the exit status of the previous process.
+/// The state of a running container, stored as the last line of its `.exit` file. If the main process was
+/// restarted in the same container, the preceding line holds the exit status of the previous process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningContainerStatusRecord {
     /// Grace period between a stop request and SIGKILL.
@@ -156,19 +161,20 @@ pub struct RunningContainerStatusRecord {
     /// The log files that the container writes to. `None` if the container cannot reopen its logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logs: Option<ContainerLogPaths>,
-    /// OOM kills that the cgroup had counted before this container started. A cgroup is reused across restarts.
+    /// The value of the cgroup's OOM kill counter before this container started. It may be above zero,
+    /// because a cgroup is reused when its container restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_oom_kills: Option<u64>,
 }
 
 impl RunningContainerStatusRecord {
-    /// Parses the last line of an exit record. Returns `None` if the container has exited or its
-    /// `lithos_knot` is too old to record this state.
+    /// Parses the last line of a container's `.exit` file. Returns `None` if the container has exited, or if
+    /// its `lithos_knot` is too old to record this state.
     pub fn parse(text: &str) -> Option<RunningContainerStatusRecord> {
         serde_json::from_str(text.lines().last()?).ok()
     }
 
-    /// Serializes the state as a line of the exit record, including the newline.
+    /// Serializes the state as a line of the container's `.exit` file, including the newline.
     pub fn to_line(&self) -> String {
         // Serializing plain data cannot fail.
         serde_json::to_string(self).unwrap_or_default() + "\n"
@@ -217,7 +223,7 @@ pub fn send(
     channel.send(text?.as_bytes(), &fds)
 }
 
-/// Parses a packet from the start channel. Returns `None` if it is not a valid message.
+/// Parses a status packet from `lithos_knot`. Returns `None` if it is not a valid message.
 pub fn parse(packet: &[u8]) -> Option<KnotStartChannelMessage> {
     serde_json::from_slice(packet).ok()
 }

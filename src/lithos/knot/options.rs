@@ -1,5 +1,5 @@
-//! Command-line options of `lithos_knot`. The order of the first three options is part of its interface with
-//! `lithos_tree`.
+//! Command-line options of `lithos_knot`. `lithos_tree` relies on the order of the first three options, so
+//! that order must not change.
 
 use crate::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,

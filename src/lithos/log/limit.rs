@@ -1,9 +1,9 @@
 //! Enforces a default size limit on logs that have no rotation settings. An oversized log is renamed, which
 //! needs no disk space, and its writers get a new file (see `super::reopen`).
 //!
-//! The limit applies without being configured, so it is conservative. The first rotated file contains all
-//! output that was logged under earlier releases, and it is never replaced. Logs that another program rotates
-//! are left alone.
+//! The operator has not asked for this limit, so it is applied conservatively. The file from the first
+//! rotation is never replaced, because it contains all output from before lithos had this limit. Logs that
+//! another program rotates are left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
@@ -39,7 +39,7 @@ struct LogFileSizeSample {
     inode: u64,
     size: u64,
     /// The log's size in bytes at the last rotation attempt. If that attempt did not rotate the log, the next
-    /// one waits until the log has grown by the size limit again.
+    /// attempt is made only after the log has grown by the size limit again.
     tried: u64,
 }
 
@@ -62,7 +62,7 @@ impl LogSizeLimiter {
         self.logs = logs.collect();
     }
 
-    /// Takes over the log sizes recorded by `copy`, a clone of this limiter that checked the logs in a forked
+    /// Updates this limiter's recorded log sizes from `copy`, a clone that checked the logs in a forked
     /// process. Logs that only `copy` tracks are ignored.
     pub fn merge_from(&mut self, copy: &LogSizeLimiter) {
         for (path, seen) in &mut self.logs {
@@ -194,8 +194,9 @@ impl RenamedOversizedLog {
         ))
     }
 
-    /// Truncates the renamed log to the size limit and returns the number of bytes dropped. `LOG.first` is
-    /// never truncated below the size that the log had at the previous size check.
+    /// Truncates the renamed log to the size limit and returns the number of bytes dropped. The file from the
+    /// log's first rotation (`LOG.first`) is never truncated below the size that the log had at the previous
+    /// size check.
     fn truncate(&self) -> io::Result<u64> {
         let file = OpenOptions::new()
             .write(true)

@@ -13,7 +13,7 @@ pub const MAX_LINE_BYTES: usize = 8192;
 /// Formats the lines of one container's output log.
 #[derive(Debug, Clone)]
 pub struct OutputLineFormatter {
-    /// The sandbox's `output-format`.
+    /// The log line format, from the `output-format` setting of the sandbox file.
     pub format: OutputLogFormat,
     /// The container name, such as `SANDBOX/PROCESS.NUMBER`.
     pub name: String,
@@ -25,7 +25,7 @@ struct JsonOutputLine<'a> {
     name: &'a str,
     stream: &'a str,
     text: &'a str,
-    /// Whether the line continues in the next JSON object.
+    /// Whether this is only part of an overlong line, which continues in the next JSON object.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     partial: bool,
 }

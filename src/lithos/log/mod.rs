@@ -10,8 +10,8 @@ pub mod write_watcher;
 use super::config::LithosMasterConfig;
 use crate::daemon::syslog::SyslogClient;
 
-/// Returns a syslog writer if the master file sets `syslog-facility`. `tag` is appended to the application
-/// name.
+/// Returns a syslog client if `master.yaml` sets `syslog-facility`. `tag` is appended to the application name
+/// in each syslog message.
 ///
 /// The error message names the invalid configuration key.
 pub fn syslog(master: &LithosMasterConfig, tag: &str) -> Result<Option<SyslogClient>, String> {

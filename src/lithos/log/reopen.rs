@@ -1,11 +1,12 @@
 //! Reopens logs that were deleted or renamed while containers write to them, for example by logrotate(8) or
 //! by an operator freeing disk space.
 //!
-//! `lithos_knot` cannot access the host's file system, so `lithos_tree` opens the new file and passes the
-//! descriptor.
+//! The `lithos_knot` process inside a container cannot access the host's file system. `lithos_tree` therefore
+//! opens the new file and passes the descriptor.
 //!
-//! The only state needed is a socket pair with both ends in `lithos_knot`. `lithos_tree` duplicates one end
-//! with pidfd_getfd(2), which only the host's root can do.
+//! `lithos_knot` holds both ends of a socket pair for this purpose, so `lithos_tree` needs no state per
+//! container. To send a file, `lithos_tree` duplicates one end with pidfd_getfd(2), which only the host's
+//! root can do.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -19,7 +20,8 @@ use super::umask;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::pidfd;
 
-/// The log files that a `lithos_knot` process writes to, as listed in its exit record.
+/// The log files that a container's `lithos_knot` process writes to. They are listed in the container's
+/// `.exit` status file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerLogPaths {
     /// Descriptor number, in `lithos_knot`, of the socket that accepts reopened log files.
@@ -27,7 +29,7 @@ pub struct ContainerLogPaths {
     pub sender_fd: i32,
     /// The output log, which holds the process's stdout and stderr.
     pub output: PathBuf,
-    /// The sandbox log, which holds the messages of `lithos_knot`.
+    /// The log file of the sandbox (application), which holds the messages of `lithos_knot` itself.
     #[serde(rename = "own")]
     pub sandbox_log: PathBuf,
 }
@@ -38,7 +40,7 @@ pub struct ContainerLogPaths {
 pub enum ContainerLogKind {
     /// The output log, which holds the process's stdout and stderr.
     Output,
-    /// The sandbox log, which holds the messages of `lithos_knot` itself.
+    /// The log file of the sandbox (application), which holds the messages of `lithos_knot` itself.
     Own,
 }
 
@@ -64,7 +66,8 @@ impl ReopenedLogFdReceiver {
         })
     }
 
-    /// Returns the log paths and descriptor number to publish in the exit record.
+    /// Returns the log paths and the number of the socket descriptor that accepts new log files. They are
+    /// written to the container's `.exit` status file for `lithos_tree`.
     pub fn logs(&self) -> ContainerLogPaths {
         ContainerLogPaths {
             sender_fd: self.sender.as_fd().as_raw_fd(),
@@ -93,12 +96,12 @@ impl ReopenedLogFdReceiver {
     }
 }
 
-/// Replaces the deleted or renamed logs of the `lithos_knot` process `pid`. For each log path that no longer
-/// refers to a file that the process has open, opens the path and sends the new file to the process. Missing
-/// files are created.
+/// Makes the `lithos_knot` process `pid` switch to new log files if its logs were deleted or renamed. For
+/// each log path that no longer refers to a file that the process has open, this function opens the path and
+/// sends the descriptor to the process. Missing files are created.
 ///
 /// Fails if a log cannot be opened or the process has exited. Also fails if pidfd_getfd(2) is denied, which
-/// can happen when lithos itself runs in a sandbox.
+/// can happen when lithos itself runs in a restricted container.
 pub fn reopen_logs(pid: i32, logs: &ContainerLogPaths) -> io::Result<()> {
     let open_files = open_inodes(pid);
     let (mut kinds, mut files) = (Vec::new(), Vec::new());
@@ -172,7 +175,8 @@ mod tests {
         fs::rename(&output, t.0.join("out.1")).unwrap();
         match reopen_logs(pid, &receiver.logs()) {
             Ok(()) => {}
-            // If the tests run in a sandbox, it may deny access to another process's descriptors.
+            // If the tests run in a restricted container, access to another process's descriptors may be
+            // denied.
             Err(e) => return assert_eq!(e.raw_os_error(), Some(libc::EPERM), "{e}"),
         }
         let mut new = receiver.receive();

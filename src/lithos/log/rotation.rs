@@ -1,5 +1,5 @@
-//! Rotates output logs by size or age into `FILE.1`, `FILE.2` and so on. Writers keep their open file, so
-//! they need no reopening and no intermediate process.
+//! Rotates container output logs by size or age into `FILE.1`, `FILE.2` and so on. The log file itself is
+//! never renamed, so the processes that write to it need not reopen it, and no logging proxy is needed.
 //!
 //! The contents are copied and then removed from the front of the file with `FALLOC_FL_COLLAPSE_RANGE` (see
 //! fallocate(2), supported by ext4 and XFS), so concurrent writes are not lost. The cut is at a block
@@ -23,8 +23,8 @@ use crate::sys::fs::{collapse_range, next_data_range, punch_hole, try_lock_file}
 /// A multiple of the block size of every file system that supports collapsing a range.
 const BLOCK_BYTES: u64 = 4096;
 
-/// If a log exceeds its rotation size by more than this factor, only its tail is kept. Otherwise a process
-/// that writes endlessly would cause endless copying and still fill the disk.
+/// If a log has grown to more than this multiple of its rotation size, the rotation keeps only the end of the
+/// log. Otherwise a process that writes endlessly would cause endless copying and still fill the disk.
 const MAX_SIZE_FACTOR: u64 = 100;
 
 /// Log rotation rules by sandbox name and log path.
@@ -70,8 +70,8 @@ impl LogRotationScheduler {
         self.rules = rules;
     }
 
-    /// Takes over the log ages and the set of existing logs from `copy`, a clone of this tracker that checked
-    /// the logs in a forked process. The ages of logs that are no longer tracked are dropped.
+    /// Updates this tracker's log ages and set of existing logs from `copy`, a clone that checked the logs in
+    /// a forked process. The ages of logs that are no longer tracked are dropped.
     pub fn merge_from(&mut self, copy: LogRotationScheduler) {
         (self.since, self.existing) = (copy.since, copy.existing);
         self.since.retain(|path, _| self.rules.contains_key(path));
@@ -173,7 +173,8 @@ fn rotate_one(path: &Path, rule: &LogRotationRule) -> io::Result<u64> {
         .write(true)
         .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC)
         .open(path)?;
-    // After a reload, an earlier process may still be rotating this log.
+    // A helper process that was started before `lithos_tree` reloaded may still be rotating this log. Skip
+    // the log if it is locked.
     let Some(lock) = try_lock_file(file, true)? else {
         return Ok(0);
     };
@@ -188,7 +189,8 @@ fn rotate_one(path: &Path, rule: &LogRotationRule) -> io::Result<u64> {
         let Err(e) = move_contents(path, file, dropped, rule.keep) else {
             return Ok(dropped);
         };
-        // A full disk has no space for the copy. Free some by dropping the older half of the remaining data.
+        // The disk is full, so there is no space for the rotated copy. Free some by dropping the older half
+        // of the log's remaining data.
         let half = (size.saturating_sub(dropped) / 2).div_ceil(BLOCK_BYTES) * BLOCK_BYTES;
         let is_full = matches!(e.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT));
         if !is_full || half == 0 || dropped >= size || punch_hole(file.as_fd(), 0, dropped + half).is_err() {
@@ -198,10 +200,11 @@ fn rotate_one(path: &Path, rule: &LogRotationRule) -> io::Result<u64> {
     }
 }
 
-/// Moves the log's contents, except for the first `dropped` bytes, to rotated file number 1.
+/// Moves the contents of the log to the rotated file `FILE.1`. The first `dropped` bytes are discarded
+/// instead.
 fn move_contents(path: &Path, file: &File, dropped: u64, keep: u32) -> io::Result<()> {
     let size = file.metadata()?.size();
-    // The kernel rejects a collapse range that reaches the end of the file.
+    // The kernel rejects a `FALLOC_FL_COLLAPSE_RANGE` range that reaches the end of the file.
     let collapsible_bytes = size.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;
     let mut rotated = match keep {
         0 => None,
@@ -293,7 +296,8 @@ impl Drop for PartialRotatedLogFile {
     }
 }
 
-/// Renumbers the rotated files to free number 1, and deletes any that would exceed `keep`.
+/// Renames `FILE.1` to `FILE.2` and so on, to make room for a new `FILE.1`. Deletes any rotated file whose
+/// number would exceed `keep`.
 fn renumber_rotated_files(log: &Path, keep: u32) -> io::Result<()> {
     let mut last = 0;
     while fs::symlink_metadata(numbered(log, last + 1)).is_ok() {

@@ -1,5 +1,5 @@
-//! Applies the umask that `lithos_tree` was started with (`UMask=` in its unit) to new logs and log
-//! directories, whichever lithos program creates them.
+//! Ensures that new log files and log directories get the umask that `lithos_tree` was started with (`UMask=`
+//! in its systemd unit), whichever lithos program creates them.
 //!
 //! All other files use the default umask of 022.
 
@@ -16,8 +16,8 @@ pub const LOG_UMASK_VAR: &str = "LITHOS_LOG_UMASK";
 /// The umask for all files other than logs.
 pub const DEFAULT_UMASK: Mode = Mode::from_bits_truncate(0o022);
 
-/// Saves the program's initial umask as the log umask, unless `lithos_tree` has already passed one in the
-/// environment.
+/// Saves the program's initial umask as the umask for log files, unless `lithos_tree` has already passed one
+/// in the environment.
 pub fn save_initial(mask: Mode) {
     if from_environment().is_none() {
         std::env::set_var(LOG_UMASK_VAR, octal(mask));

@@ -55,7 +55,8 @@ impl LogWriteWatcher {
         self.watch().filter(|_| self.next_check_at.is_none())
     }
 
-    /// Returns the inotify descriptor, which a forked child must keep open to call `arm`.
+    /// Returns the inotify descriptor. A forked child process that checks the logs must keep it open, so that
+    /// the child can add watches with `arm`.
     pub fn watch(&self) -> Option<BorrowedFd<'_>> {
         self.watch.as_ref().map(AsFd::as_fd)
     }
@@ -86,7 +87,8 @@ impl LogWriteWatcher {
     ///
     /// Returns `false` if a directory cannot be watched. The caller must then use `schedule_check`.
     pub fn arm(&self, directories: &BTreeSet<PathBuf>) -> bool {
-        // Ignore a missing directory. It contains no logs that could grow, and only a reload creates it.
+        // Ignore a missing log directory. It contains no logs that could grow, and it can only be created by
+        // a configuration reload.
         let is_unwatched =
             |dir: &&PathBuf| self.watch.as_ref().is_none_or(|watch| watch.add(dir).is_err()) && dir.exists();
         directories.iter().filter(is_unwatched).count() == 0

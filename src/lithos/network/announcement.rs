@@ -1,12 +1,12 @@
 //! Announces a new container's IP address to its neighbors, and probes for address conflicts.
 //!
-//! The container starts even if there is a conflict. The other user of the address may be the container's
-//! previous instance on another node, which is about to exit. The process on the host lets the container
-//! continue first, and only then waits for a response to the probe.
+//! The container starts even if there is a conflict, because the other user of the address may be the
+//! container's previous instance on another node, which is about to exit. The container does not wait for the
+//! conflict probe. `lithos_knot` lets the container continue first, and only then waits for a response.
 //!
-//! A container's MAC address depends only on its bridge and IP address, so neighbor caches stay valid. When a
-//! container moves between nodes, however, switches must learn its new port. They learn it from the
-//! announcement frame.
+//! A container's MAC address depends only on its bridge and IP address, so the ARP caches of its neighbors
+//! stay valid. When a container moves between nodes, however, network switches must learn its new switch
+//! port. They learn it from the announcement frame.
 //!
 //! A previous instance on the same node causes no conflict, because the bridge forgets that instance when its
 //! veth pair is removed. An extra (surge) instance in a rolling update has its own IP address.
@@ -70,7 +70,8 @@ impl PendingIpAnnouncement {
             }
             let other = parse_probe_reply(packet_socket.receive(&mut buffer)?, ip, probe_source_mac(mac));
             if other.is_some() {
-                // Announce again, because the response may have redirected switches to the other host.
+                // Announce the address again. The other host's response to the probe may have made the
+                // network switches send this container's traffic to that host.
                 packet_socket.send(&announcement(ip, mac))?;
                 return Ok(other);
             }

@@ -1,5 +1,6 @@
-//! Creates and configures the veth pair of a `BridgeAttachmentSettings`. The calling process must be in the host's
-//! network namespace and have `CAP_NET_ADMIN` in both namespaces.
+//! Creates and configures the veth pair that attaches a container to a bridge, as described by
+//! `BridgeAttachmentSettings`. The calling process must be in the host's network namespace and have
+//! `CAP_NET_ADMIN` in both the host's and the container's namespace.
 
 use std::fs::File;
 use std::io;
@@ -22,9 +23,9 @@ const CURRENT_NETNS_PATH: &str = "/proc/self/ns/net";
 const HOST_END_MAC: MacAddress = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff];
 
 impl BridgeAttachmentSettings {
-    /// Attaches the network namespace `netns` to the bridge with a veth pair. An existing host interface with
-    /// the same name is deleted first. Returns the IP address announcement, which the caller sends once the
-    /// container resumes.
+    /// Attaches the container's network namespace `netns` to the bridge with a veth pair. An existing host
+    /// interface with the same name is deleted first. Returns the announcement of the container's IP address,
+    /// which the caller sends once the container's init process has resumed.
     ///
     /// The veth pair is created in the container's namespace. If setup fails or the container dies, the pair
     /// disappears with that namespace and leaves nothing on the host. Errors describe the failed operation.

@@ -12,9 +12,9 @@ use crate::sys::process::{
     ignored_signals, spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions,
 };
 
-/// The only template variable that the hook's arguments can use.
+/// The only template variable that can be used in the arguments of `after-setup-command`.
 const CONTAINER_IP_VARIABLE: &str = "container_ip";
-/// The environment variables that the hook inherits.
+/// The environment variables that the `after-setup-command` hook inherits.
 const INHERITED_ENV_VARS: [&str; 3] = ["TERM", "RUST_LOG", "RUST_BACKTRACE"];
 
 /// Substitutes `@{container_ip}` in the arguments of `command`, but not in the program path.

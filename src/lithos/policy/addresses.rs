@@ -32,15 +32,16 @@ impl BridgeAddress {
     }
 }
 
-/// A map from each bridge address to the name and kind of the instance that uses it.
+/// A map from each IP address on a bridge to the container instance that uses it. Each instance is given by
+/// its name and by whether it is a daemon or a command.
 #[derive(Debug, Default)]
 pub struct BridgeAddressRegistry(BTreeMap<BridgeAddress, (String, ConfiguredProcessKind)>);
 
 impl BridgeAddressRegistry {
     /// Reserves each requested address for the named instance. Either all addresses are reserved or none.
     ///
-    /// Commands may share an address, since they need not run at the same time. The error reports the first
-    /// address that belongs to another instance.
+    /// One-off commands may share an address with each other, since they need not run at the same time. The
+    /// error reports the first address that belongs to another instance.
     pub fn reserve<'a>(
         &mut self,
         kind: ConfiguredProcessKind,

@@ -1,5 +1,5 @@
-//! Rules for readiness and liveness checks. A check must reflect the state of exactly one process and must
-//! not block the supervisor.
+//! Validation rules for readiness and liveness checks. A check must reflect the state of exactly one process,
+//! and must not be able to block the process that runs the check.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,8 @@ use crate::lithos::config::{
 };
 use crate::lithos::instance::{SubstitutedContainerConfig, SubstitutedProbe};
 
-/// Validates the `health` section of a container file, independently of the sandbox.
+/// Validates the liveness check (`health` section) of a container's configuration file. Applies only the
+/// rules that do not depend on the sandbox file.
 pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     let health = container.health.as_ref()?;
     let kinds = [
@@ -80,9 +81,10 @@ pub(super) fn check_http_ports(
     })
 }
 
-/// Returns whether `file` is in a `!Statedir` or `!Tmpfs` volume.
+/// Returns whether `file` is in a volume that is private to one container: a `!Statedir` or `!Tmpfs` volume.
 ///
-/// Other volumes are shared by all instances, and a hung disk would block the process that polls the file.
+/// Only those volumes are suitable for a file that a health check polls. Other volumes are shared by all
+/// instances, and may be on a disk that hangs and blocks the polling process.
 fn is_in_private_volume(container: &LithosContainerConfig, file: &Path) -> bool {
     let volume = containing_volume(container, file);
     matches!(
@@ -128,8 +130,8 @@ pub fn check_world_writable_health_file(
     })
 }
 
-/// Returns whether `port` is in `tcp-ports`. lithos keeps such a port open, so a TCP health check passes even
-/// if the program is broken.
+/// Returns whether `port` is listed in the `tcp-ports` setting. lithos itself listens on such a port and
+/// passes the socket to the service, so a TCP health check on it passes even if the service is broken.
 pub fn is_lithos_owned_port(effective: &SubstitutedContainerConfig, port: u16) -> bool {
     effective.listeners.iter().any(|listener| listener.port == port)
 }
@@ -165,14 +167,16 @@ pub fn readiness_warning(
     surges.then(|| SandboxPolicyViolation::new("max-surge", text()))
 }
 
-/// Returns a warning if the container file uses a port from `tcp-ports` for its readiness check. Template
-/// variables are not substituted.
+/// Returns a warning if the readiness check uses a port from the `tcp-ports` setting. lithos itself listens
+/// on such a port, so the check always passes. Ports are compared as written, without substituting template
+/// variables.
 pub fn declared_readiness_warning(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     check_declared_port(container, "ready.tcp", container.ready.as_ref()?.tcp.as_deref()?)
 }
 
-/// Rejects a container file that uses a port from `tcp-ports` for its liveness check. Template variables are
-/// not substituted.
+/// Returns a violation if the liveness check uses a port from the `tcp-ports` setting. lithos itself listens
+/// on such a port, so the check always passes. Ports are compared as written, without substituting template
+/// variables.
 pub(super) fn check_declared_liveness_port(
     container: &LithosContainerConfig,
 ) -> Option<SandboxPolicyViolation> {

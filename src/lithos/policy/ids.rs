@@ -28,8 +28,9 @@ pub fn id_maps<'a>(
     }
 }
 
-/// Returns the user and group of the process, from the container file or else the sandbox defaults. Returns
-/// `None` if neither sets a user.
+/// Returns the user and group that the container's process runs as. They come from the container's
+/// configuration file, or else from the defaults in the sandbox file. Returns `None` if neither file sets a
+/// user.
 pub fn effective_ids(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
@@ -50,7 +51,7 @@ pub fn to_host_id(map: &[IdMappingConfig], id: u32) -> Option<u32> {
     }
 }
 
-/// Checks the container's user ID, group ID and ID maps against the sandbox.
+/// Checks that the sandbox file allows the container's user ID, group ID and user namespace ID maps.
 pub(super) fn check(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
@@ -152,10 +153,10 @@ fn overlaps(a_start: u32, b_start: u32, a: &IdMappingConfig, b: &IdMappingConfig
     a_start < b_start + u64::from(b.count) && b_start < a_start + u64::from(a.count)
 }
 
-/// Checks that `id` is mapped and allowed by the sandbox.
+/// Checks that the user or group ID `id` is mapped in the user namespace and allowed by the sandbox file.
 ///
-/// If `map` comes from the container file (`is_container_map`), all of its host ID ranges must be in
-/// `allowed`. Otherwise only `id` must be in `allowed`.
+/// `is_container_map` is true if `map` comes from the container's own configuration file. In that case, all
+/// host ID ranges of `map` must be in `allowed`. Otherwise only `id` must be in `allowed`.
 fn check_id(
     key: &str,
     rule: &str,

@@ -16,7 +16,8 @@ pub fn check_image(
     let image = Path::new(&instance.image);
     let plain = image.components().all(|c| matches!(c, Component::Normal(_)));
     let levels = sandbox.image_dir_levels;
-    // Reject `a//b` and `a/.`, which would be aliases of another directory name.
+    // Reject image names such as `a//b` and `a/.`, which would be second names for the directories `a/b` and
+    // `a`.
     if !plain || image.components().count() != levels || instance.image.split('/').count() != levels {
         let text = format!(
             "{:?} must have exactly {levels} path component(s) below {} (image-dir-levels)",

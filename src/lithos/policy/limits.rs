@@ -1,4 +1,5 @@
-//! Resource limits. The sandbox sets maximums that a container file cannot exceed.
+//! Rules for resource limits. The operator's sandbox file sets maximums that a container's own configuration
+//! file cannot exceed.
 
 use std::path::Path;
 
@@ -16,8 +17,8 @@ pub const DEFAULT_SOFT_FILENO_LIMIT: u64 = 1024;
 /// systemd-system.conf(5)).
 pub const DEFAULT_HARD_FILENO_LIMIT: u64 = 524_288;
 
-/// The effective resource limits of a container: the values from its container file, or the sandbox maximums
-/// where it sets none.
+/// The resource limits that apply to a container. Each limit comes from the container's configuration file.
+/// If that file does not set it, the maximum from the sandbox file applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EffectiveContainerLimits {
     /// The memory limit in bytes, or `None` for unlimited.
@@ -59,14 +60,15 @@ pub fn effective_limits(
     }
 }
 
-/// Reports every limit that exceeds the sandbox maximum, so that no limit is lowered silently.
+/// Returns a violation for each resource limit of the container that exceeds the maximum in the sandbox file,
+/// so that no limit is lowered silently.
 pub(super) fn check(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
 ) -> Vec<SandboxPolicyViolation> {
     let memory = (container.memory_limit < NO_MEMORY_LIMIT).then_some(container.memory_limit);
-    // Always accept a `fileno-limit` of 1024, because earlier releases could not distinguish that value from
-    // the default.
+    // Always accept a `fileno-limit` of 1024, even if the sandbox's maximum is lower. Earlier releases
+    // accepted it, because they could not distinguish that value from the default.
     let fileno = container
         .fileno_limit
         .filter(|number| *number != DEFAULT_SOFT_FILENO_LIMIT);
@@ -102,8 +104,8 @@ pub(super) fn check(
     violations
 }
 
-/// Checks that an `io-limit` key is `/` or the mount point of a disk-backed volume. A container file cannot
-/// refer to host paths.
+/// Checks that `point`, a key of the `io-limit` setting, is `/` or the mount point of a disk-backed volume. A
+/// container's configuration file cannot refer to host paths.
 fn check_io(container: &LithosContainerConfig, point: &Path) -> Option<SandboxPolicyViolation> {
     let problem = match container.volumes.get(point) {
         _ if point == Path::new("/") => return None,

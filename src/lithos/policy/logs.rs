@@ -1,5 +1,5 @@
-//! Detects output log files that are shared by several sandboxes, whose rotation settings would then
-//! conflict.
+//! Detects log files that receive the container output of several sandboxes (applications). The log rotation
+//! settings of those sandboxes would conflict.
 
 use std::collections::BTreeMap;
 

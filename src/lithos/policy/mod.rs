@@ -1,4 +1,5 @@
-//! Validates container files and processes files against the restrictions of their sandbox.
+//! Validates container files and processes files against the restrictions that the operator has set in the
+//! application's sandbox file.
 //!
 //! `lithos_check`, `lithos_tree` and `lithos_knot` all apply these rules, so an invalid configuration does
 //! not run even if `lithos_check` was skipped. This module performs no I/O.
@@ -61,8 +62,8 @@ impl fmt::Display for SandboxPolicyViolation {
     }
 }
 
-/// Validates one instance against its sandbox and returns the container settings with template variables
-/// substituted.
+/// Validates the configuration of one container instance against the restrictions in its sandbox file.
+/// Returns the container's settings with template variables substituted.
 ///
 /// On failure, returns all violations.
 pub fn check(

@@ -8,8 +8,8 @@ use crate::lithos::instance::{
     ContainerInstanceConfig, ContainerInstanceName, SubstitutedContainerConfig, TcpListenerSpec,
 };
 
-/// Checks that each listening socket has a usable, unique file descriptor and that the sandbox allows each
-/// host port.
+/// Checks that each of the container's listening sockets has a usable, unique file descriptor number, and
+/// that the sandbox file allows each port that is opened on the host.
 pub(super) fn check(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,

@@ -5,8 +5,8 @@ use crate::lithos::config::{ConfiguredProcessKind, DaemonOrCommandMode, LithosCo
 use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use crate::sys::process::signal_by_name;
 
-/// The maximum length of a process name. It becomes part of file names, together with the sandbox name, the
-/// instance number and an extension.
+/// The maximum length of the name of a processes file entry. The name becomes part of file names, together
+/// with the sandbox name, the instance number and an extension.
 const MAX_PROCESS_NAME_BYTES: usize = 100;
 
 pub(super) fn check(
@@ -73,8 +73,8 @@ pub(super) fn check_host_name(name: &str) -> Option<SandboxPolicyViolation> {
         .then(|| SandboxPolicyViolation::new("host-name", format!("{name:?} {text}")))
 }
 
-/// Checks that the process name can be used in file, directory and cgroup names, and that the instance name
-/// can be parsed back from a command line.
+/// Checks that the name of the processes file entry can be used in file, directory and cgroup names. Also
+/// checks that the full container name (`SANDBOX/PROCESS.N`) can be parsed back from a command line.
 pub(super) fn check_name(name: &ContainerInstanceName) -> Option<SandboxPolicyViolation> {
     let process = &name.process;
     let round_trips = ContainerInstanceName::parse(&name.to_string()).as_ref() == Some(name);

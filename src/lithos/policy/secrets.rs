@@ -1,5 +1,5 @@
-//! Rules for secrets: the sandbox must have a private key, and secret file names must stay inside the secrets
-//! directory.
+//! Validation rules for secrets. The sandbox file must name a private key for decrypting them, and the names
+//! of secret files must not escape the container's secrets directory.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Warns when `max-surge` could corrupt data in a persistent volume.
+//! Warns when the `max-surge` setting could corrupt data in a persistent volume, by running an extra instance
+//! during a rolling update.
 
 use crate::lithos::config::{ConfiguredProcess, LithosContainerConfig, LithosVolumeConfig};
 

@@ -1,4 +1,5 @@
-//! Rules for `sysctls`. A sandbox may set only kernel parameters that are namespaced per container.
+//! Validation rules for the `sysctls` setting. Only kernel parameters that are namespaced per container may
+//! be set.
 
 use super::SandboxPolicyViolation;
 use crate::lithos::config::SandboxConfig;

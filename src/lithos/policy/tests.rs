@@ -432,7 +432,8 @@ fn state_directory_is_writable_only_by_container_users() {
     };
     assert_eq!(permissions("", "/"), (1, 0, 0o755, vec![]));
     assert_eq!(permissions("group-id: 7", "{user: 1}"), (1, 7, 0o755, vec![]));
-    // The process is not the directory's owner, so it needs explicit write access.
+    // The container's process does not run as the owner of the state directory, so its user needs explicit
+    // write access.
     assert_eq!(permissions("", "{user: 2}"), (2, 0, 0o755, vec![10001]));
     // A container that runs as root can start processes as any mapped user.
     assert_eq!(

@@ -5,10 +5,11 @@ use super::SandboxPolicyViolation;
 use crate::lithos::config::{is_within, LithosContainerConfig, SandboxConfig, TemplateVariableType};
 use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables};
 
-/// The maximum size of an instance's JSON description.
+/// The maximum size of the JSON configuration of a container instance, including its template variable
+/// values.
 ///
-/// `lithos_knot` receives the description in an environment variable. The kernel limits each variable to 128
-/// KiB, including its name and terminator (`MAX_ARG_STRLEN` in execve(2)).
+/// `lithos_knot` receives this JSON in an environment variable. The kernel limits each variable to 128 KiB,
+/// including its name and terminator (`MAX_ARG_STRLEN` in execve(2)).
 const MAX_INSTANCE_JSON_BYTES: usize = 128 * 1024 - 64;
 
 /// Checks that every declared variable has a value of the declared type.
@@ -44,8 +45,8 @@ pub(super) fn check_values(
     violations
 }
 
-/// Validates a container file without a sandbox or variable values. Detects problems such as socket
-/// activation conflicts and undeclared variables.
+/// Validates a container's configuration file on its own, without a sandbox file or values for its template
+/// variables. Detects problems such as socket activation conflicts and undeclared variables.
 pub fn check_declarations(container: &LithosContainerConfig) -> Vec<SandboxPolicyViolation> {
     let mut violations = check_activation(container);
     violations.extend(super::health::check(container));

@@ -1,4 +1,5 @@
-//! Rules for volumes, and the mapping from the virtual paths in a container file to host paths.
+//! Validation rules for volumes. Also translates the volume paths in a container's configuration file to host
+//! paths, using the mappings in the sandbox file.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -12,8 +13,8 @@ use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxCo
 pub struct VolumeHostPath {
     /// The directory from the sandbox file. It is trusted, because the operator configured it.
     pub base: PathBuf,
-    /// The untrusted path relative to `base`, which may be empty. It must be resolved beneath a file
-    /// descriptor of `base`.
+    /// The untrusted path relative to `base`. It may be empty. It must be resolved beneath a file descriptor
+    /// of `base`, so that symlinks cannot escape that directory.
     pub relative: PathBuf,
 }
 
@@ -49,7 +50,8 @@ pub fn host_path(
     })
 }
 
-/// Checks the mount point and owner of each volume, and that the sandbox maps the volume's source path.
+/// Checks the mount point and owner of each volume. Also checks that the sandbox file maps the volume's
+/// source path to a host directory.
 pub(super) fn check(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
@@ -118,7 +120,8 @@ pub struct StateDirPermissions {
 /// access.
 const MAX_ACL_WRITERS: u32 = 1000;
 
-/// Computes the owner and permissions of a state directory.
+/// Computes the owner and permissions of a container's state directory, the per-container host directory that
+/// backs `!Statedir` volumes.
 ///
 /// Any user on the host can reach the directory. Unless the container file sets a mode, write access is
 /// therefore limited to the container's processes.

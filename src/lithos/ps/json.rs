@@ -44,7 +44,9 @@ struct ContainerJson {
     /// The restart count, summed over all instances of the same processes file entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     restarts: Option<u64>,
-    /// How the container differs from the current configuration: `none`, `outdated`, `unwanted` or `edited`.
+    /// How the running container differs from the current configuration: `none`, `outdated` (older
+    /// configuration or image), `unwanted` (no longer configured) or `edited` (configuration files were
+    /// edited after it started).
     #[serde(skip_serializing_if = "Option::is_none")]
     drift: Option<&'static str>,
     /// The configuration files that were edited after the container started.
@@ -154,8 +156,8 @@ mod tests {
             text.contains("{\"name\":\"shop/web.2\",\"pid\":40,\"ok\":false,\"processes\":[]}"),
             "{text}"
         );
-        // In each container's JSON object, `restarts` and `drift` come after the keys that are read from
-        // `/proc`.
+        // In each container's JSON object, the keys `restarts` and `drift` must come after the keys whose
+        // values are read from `/proc`.
         let sample = LithosSupervisorStatus::sample();
         let text = render(&[(&trees[0], &sample)], 0);
         let php = "\"drift\":\"edited\",\"edited\":[\"container file\",\"sandbox file\"]}";

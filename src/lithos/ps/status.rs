@@ -1,6 +1,6 @@
-//! Collects the status information that `/proc` does not provide. Restart counts come from the metrics of
-//! `lithos_tree`. Configuration drift is found by comparing its container records with the configuration
-//! files.
+//! Collects the status information for `lithos_ps` that `/proc` does not provide. Restart counts come from
+//! the metrics of `lithos_tree`. Configuration drift is found by comparing the records that `lithos_tree`
+//! keeps of its running containers with the current configuration files.
 //!
 //! Only supervisors run by root or the current user are inspected, because any user can name a program
 //! `lithos_tree`. Unreadable data is omitted.
@@ -26,8 +26,8 @@ pub struct LithosSupervisorStatus {
     /// Causes of crash loops, such as `exit code 1, 27 restarts`, keyed by `SANDBOX/PROCESS.N`.
     crashes: BTreeMap<String, String>,
     jobs: JobStatusMap,
-    /// The action that a reload would take, keyed by `SANDBOX/PROCESS.N`. `None` if the configuration cannot
-    /// be read.
+    /// The action (start, stop, replace or keep) that a configuration reload would take for each container,
+    /// keyed by `SANDBOX/PROCESS.N`. `None` if the configuration cannot be read.
     reload_actions: Option<BTreeMap<String, ContainerReloadAction>>,
     /// The configuration files edited after each container started, keyed by `SANDBOX/PROCESS.N`.
     edited_files: BTreeMap<String, Vec<&'static str>>,
@@ -45,14 +45,14 @@ pub enum ContainerConfigDrift {
     Outdated,
     /// The container is running but is not in the configuration.
     NotConfigured,
-    /// The container matches the processes file, but files that it read at startup have since been edited in
-    /// place.
+    /// The container still matches its entry in the processes file, but other configuration files that it
+    /// read at startup have been edited since.
     Edited,
 }
 
 impl LithosSupervisorStatus {
-    /// Reads the metrics and configuration of `tree`. Returns an empty status if the supervisor is not
-    /// running or not trusted.
+    /// Reads the metrics and configuration of the `lithos_tree` process `tree`. Returns an empty status if
+    /// that process is not running, or if it is run by neither root nor the current user.
     pub fn load(tree: &RunningSupervisor) -> LithosSupervisorStatus {
         let process = PathBuf::from(format!("/proc/{}", tree.pid));
         if tree.pid == 0 || !is_trusted(&process) {
@@ -209,7 +209,7 @@ fn entry_name(knot: &RunningContainer) -> String {
     format!("{}/{}", knot.name.0, knot.name.1)
 }
 
-/// Returns the path of the supervisor's master file.
+/// Returns the path of the `master.yaml` that the supervisor uses.
 ///
 /// A relative path is resolved against the supervisor's working directory, which does not change after
 /// startup. Returns `None` if that directory cannot be read.

@@ -1,4 +1,5 @@
-//! The default output of `lithos_ps`: a tree of sandboxes, processes and instances with resource totals.
+//! The default output of `lithos_ps`: a text tree of sandboxes (applications), their services and the
+//! instances of each service, with resource totals.
 
 use std::fmt::Write;
 use std::time::Duration;

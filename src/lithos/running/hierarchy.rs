@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::scan::{ProcessTableSnapshot, ScannedProcess, KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
 
-/// The master file that applies if the command line names none.
+/// The path of `master.yaml` that applies if the command line names none.
 const DEFAULT_MASTER_FILE: &str = crate::lithos::config::master::DEFAULT_PATH;
 /// The process name of the tool that runs one-off commands.
 const CMD_PROCESS_NAME: &str = "lithos_cmd";
@@ -15,7 +15,7 @@ const CMD_PROCESS_NAME: &str = "lithos_cmd";
 pub struct RunningSupervisor {
     /// The supervisor's PID, or 0 if this entry groups containers whose supervisor is not running.
     pub pid: u32,
-    /// The master file path, as given on the command line.
+    /// The path of the supervisor's `master.yaml`, as given on its command line.
     pub master: String,
     /// The containers, sorted by sandbox, process name and index.
     pub knots: Vec<RunningContainer>,
@@ -28,8 +28,8 @@ pub struct RunningContainer {
     pub pid: u32,
     /// The sandbox, process name and index: `SANDBOX/PROCESS.N` split at the first `/` and the last `.`.
     pub name: (String, String, String),
-    /// The instance's JSON description from the `--config` argument, or an empty string if that argument is
-    /// missing.
+    /// The instance's JSON configuration from the `--config` argument of `lithos_knot`, or an empty string if
+    /// that argument is missing.
     pub instance: String,
     /// The direct children of `lithos_knot`. A healthy container has exactly one.
     pub main_processes: Vec<ProcessTreeCpuMemory>,
@@ -65,9 +65,9 @@ impl RunningContainer {
 
 /// Returns all supervisors with their containers, sorted by PID.
 ///
-/// If a container's parent process is not a running supervisor, the container is listed under the supervisor
-/// that uses the same master file. If there is none, it is listed under a placeholder with PID 0. Containers
-/// of `lithos_cmd` are omitted.
+/// A container's parent process may not be a running supervisor, for example after the supervisor was
+/// restarted. Such a container is listed under the supervisor that uses the same `master.yaml`. If there is
+/// none, it is listed under a placeholder with PID 0. Containers of `lithos_cmd` are omitted.
 pub fn group_by_supervisor(snapshot: &ProcessTableSnapshot) -> Vec<RunningSupervisor> {
     let all = &snapshot.processes;
     let mut trees: Vec<RunningSupervisor> = all
@@ -77,7 +77,8 @@ pub fn group_by_supervisor(snapshot: &ProcessTableSnapshot) -> Vec<RunningSuperv
     let children = children_by_parent(all);
     for (pid, process) in all.iter().filter(|(_, p)| p.name == KNOT_PROCESS_NAME) {
         let parent = all.get(&process.parent).map_or("", |p| p.name.as_str());
-        // A `lithos_knot` child of another `lithos_knot` is still starting up. Only its parent is listed.
+        // A `lithos_knot` process whose parent is also `lithos_knot` belongs to a container that is still
+        // starting up. List only the parent, so that the container appears once.
         if parent == CMD_PROCESS_NAME || parent == KNOT_PROCESS_NAME {
             continue;
         }
@@ -111,8 +112,8 @@ pub fn knot_pids(snapshot: &ProcessTableSnapshot) -> impl Iterator<Item = u32> +
         .map(|(pid, _)| *pid)
 }
 
-/// Returns the sandbox name and JSON instance description of every container, including containers started by
-/// `lithos_cmd`.
+/// Returns the sandbox name and the JSON instance configuration of every running container, including
+/// containers started by `lithos_cmd`.
 pub fn instances(snapshot: &ProcessTableSnapshot) -> Vec<(String, String)> {
     let knots = snapshot
         .processes
@@ -126,9 +127,10 @@ pub fn instances(snapshot: &ProcessTableSnapshot) -> Vec<(String, String)> {
     knots.filter_map(instance).collect()
 }
 
-/// Returns `process` as a supervisor if it is a long-running `lithos_tree`.
+/// Returns a `RunningSupervisor` if `process` is the `lithos_tree` daemon.
 ///
-/// A forked child that has not yet executed `lithos_knot` has the same process name and is skipped.
+/// A child that `lithos_tree` has forked has the same process name until it executes `lithos_knot`. Such a
+/// child is skipped.
 fn parse_supervisor(
     all: &BTreeMap<u32, ScannedProcess>,
     pid: u32,

@@ -1,4 +1,5 @@
-//! `lithos_switch` validates a new processes file for a sandbox, installs it, and makes `lithos_tree` reload.
+//! `lithos_switch` deploys a new processes file (the list of services to run) for a sandbox. It validates the
+//! file, installs it, and makes `lithos_tree` reload.
 
 pub(super) mod flags;
 mod removal;
@@ -39,7 +40,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default of `--timeout`, which limits how long `--wait` waits for the containers.
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
-/// The exit code if the file was replaced but `lithos_tree` did not apply it.
+/// The exit code if the processes file was replaced but `lithos_tree` did not apply it.
 const EXIT_NOT_APPLIED: i32 = 3;
 
 /// Runs `lithos_switch` and returns its exit code.
@@ -107,8 +108,8 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
     })
 }
 
-/// Warns about services whose container file was edited in place but which the switch did not restart. The
-/// operator may have expected the switch to apply those edits.
+/// Warns about services whose container configuration file was edited inside the existing image, but which
+/// this run of `lithos_switch` did not restart. The operator may have expected those edits to take effect.
 ///
 /// This check is best effort and prints nothing if the state cannot be read.
 fn warn_about_edited_files(sandbox: &str, master: &Path) {
@@ -135,7 +136,8 @@ fn warn_about_edited_files(sandbox: &str, master: &Path) {
 /// Validates `bytes` as a processes file, atomically replaces `target` with them, and returns the parsed
 /// file.
 ///
-/// A lock serializes concurrent switches of the same sandbox. Temporary files are always removed.
+/// A lock serializes concurrent runs of `lithos_switch` for the same sandbox. Temporary files are always
+/// removed.
 fn validate_and_replace(
     sandbox: &str,
     master: &Path,
@@ -224,8 +226,8 @@ fn load_sandbox(
 
 /// Validates `file` with `lithos_check`, which prints any errors itself.
 ///
-/// Errors in other sandboxes do not block the switch, because their operators may not be available to fix
-/// them.
+/// Errors in the configuration of other sandboxes (applications) do not make this check fail, because their
+/// operators may not be available to fix them.
 fn run_lithos_check(master: &Path, sandbox: &str, file: &Path) -> Result<(), String> {
     let program = executable::sibling("lithos_check")?;
     let status = Command::new(&program)

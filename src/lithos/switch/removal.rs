@@ -1,8 +1,10 @@
-//! Handles a switch to an empty processes file after the sandbox file has been removed.
+//! Handles the case that `lithos_switch` installs an empty processes file for a sandbox whose sandbox file
+//! has been removed.
 //!
-//! One commit can remove both an application's verwalter role and its sandbox. The sandbox file is then
-//! already gone when verwalter runs `lithos_switch` for that role a last time. This switch must still make
-//! `lithos_tree` reload, because the reload stops the containers.
+//! One configuration change can remove both an application's definition in verwalter (its role) and its
+//! lithos sandbox file. verwalter then runs `lithos_switch` a last time for that application, when the
+//! sandbox file is already gone. `lithos_switch` must still make `lithos_tree` reload, because the reload
+//! stops the application's containers.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -36,7 +38,8 @@ pub fn clear_processes(
     let target = master.processes_dir(master_path).join(format!("{name}.yaml"));
     let dir = master.sandboxes_dir(master_path);
     let others = sandboxes::list(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-    // The file may still be in use: a renamed sandbox can refer to its old processes file with `config-file`.
+    // The processes file may still be in use. A renamed sandbox can refer to its old processes file with the
+    // `config-file` setting.
     let is_in_use = others.iter().any(|other| {
         config::read::<SandboxConfig>(&other.path)
             .is_ok_and(|sandbox| sandbox.processes_file(&other.name, master, master_path) == target)

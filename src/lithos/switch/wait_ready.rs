@@ -1,7 +1,7 @@
 //! Implements `lithos_switch --wait`, which waits until a sandbox's containers match its new processes file.
 //!
-//! Progress is determined from the container records and running processes, not from the supervisor's reload
-//! report.
+//! Progress is determined from the running processes and from the records that `lithos_tree` keeps of its
+//! containers. The report that `lithos_tree` writes after a reload is not used for this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
@@ -22,7 +22,7 @@ use crate::metrics::{self, reader};
 use crate::sys::poll::wait;
 use crate::sys::time::MonotonicTime;
 
-/// The exit code if the file was replaced but the containers did not reach the configured state.
+/// The exit code if the processes file was replaced but the containers did not reach the configured state.
 const EXIT_NOT_READY: i32 = 4;
 /// The interval between progress checks. A process exit triggers an earlier check.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct SandboxConfigRolloutWaiter {
     /// The sandbox name.
     pub sandbox: String,
-    /// The JSON description of each configured daemon instance, keyed by `SANDBOX/PROCESS.N`.
+    /// The JSON configuration of each daemon instance that should be running, keyed by `SANDBOX/PROCESS.N`.
     desired: BTreeMap<String, String>,
     runtime: PathBuf,
     master: PathBuf,
@@ -44,9 +44,9 @@ pub struct SandboxConfigRolloutWaiter {
 enum SandboxConfigRolloutProgress {
     /// All containers match the processes file.
     Done,
-    /// The switch is still in progress. Each message describes one unmet condition.
+    /// The containers do not match the new processes file yet. Each message describes one unmet condition.
     Pending(Vec<String>),
-    /// The switch cannot succeed, for the given reason.
+    /// The containers will never match the new processes file, for the given reason.
     Failed(String),
 }
 
@@ -160,8 +160,8 @@ impl SandboxConfigRolloutWaiter {
         found
     }
 
-    /// Returns whether the supervisor's active configuration still matches the processes file that this
-    /// switch installed. A later switch may have replaced that file.
+    /// Returns whether the active configuration of `lithos_tree` still matches the processes file that this
+    /// run of `lithos_switch` installed. A later run may have replaced that file.
     fn is_active(&self, active_config: &BTreeMap<String, DesiredDaemonConfig>) -> bool {
         let instances = active_config
             .values()
@@ -206,7 +206,8 @@ impl SandboxConfigRolloutWaiter {
             failed @ SandboxConfigRolloutProgress::Failed(_) => return failed,
         };
         let in_setup = findings.in_setup.iter().filter(|(name, json)| {
-            // Early in the setup, a container's name is briefly unknown.
+            // A container's name is briefly unknown (empty) early in its setup. Such a container might belong
+            // to this sandbox.
             name.is_empty() || self.is_in_sandbox(name) && self.desired.get(name) != Some(json)
         });
         missing.extend(in_setup.map(|(name, _)| format!("{name} is still being set up")));
@@ -223,8 +224,9 @@ impl SandboxConfigRolloutWaiter {
         }
     }
 
-    /// Returns the names of the instances that have finished their work and exited normally at least once. A
-    /// batch worker with short runs may never be seen running.
+    /// Returns the names of the instances whose process has finished its work and exited normally at least
+    /// once. Such a process exits and is restarted by design. If its runs are short, it may never be seen
+    /// running.
     fn completed_workers(&self) -> BTreeSet<String> {
         let published = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
         let completed = |(description, value): (String, MetricValue)| {
@@ -267,8 +269,8 @@ impl SandboxConfigRolloutWaiter {
                 entry.instance(index.parse().ok()?)
             });
             let is_new = container.started.is_none_or(|started| started >= since);
-            // A container started after the reload already uses the image that the image name currently
-            // resolves to.
+            // A container that started after the reload cannot be outdated, because it already uses the image
+            // that the image name currently resolves to.
             let is_outdated =
                 !is_new && entry.is_some_and(|entry| !entry.matches(&container.json, container.image));
             if self.should_exit(container) || is_outdated {

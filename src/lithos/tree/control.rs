@@ -49,11 +49,12 @@ pub fn reload(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), String> {
 
 fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
     let path = runtime_dir.join("master.pid");
-    // systemd sets `MAINPID`, which identifies the supervisor even if the master file now names another
-    // `runtime-dir`.
+    // systemd sets `MAINPID` to the PID of the running `lithos_tree`. It is the fallback if the PID file is
+    // not found, which happens if the `runtime-dir` setting in `master.yaml` has just been changed.
     let main_pid = std::env::var("MAINPID").ok().and_then(|pid| pid.parse().ok());
     let open = |pid: i32| {
-        // The name is checked after the pidfd is open, so that the signal cannot reach a process that reuses the PID.
+        // Check the process name only after opening the pidfd, so that the signal cannot reach another
+        // process that has reused the PID.
         let is_tree = |_: &OwnedFd| running_name(pid).as_deref() == Some(TREE_PROCESS_NAME);
         pidfd::open(pid).ok().filter(is_tree)
     };

@@ -1,5 +1,5 @@
-//! Implements `lithos_tree --dry-run`, which computes the effect of a reload from the container records and
-//! the configuration without changing anything.
+//! Implements `lithos_tree --dry-run`, which shows what a configuration reload would do, without changing
+//! anything. It compares the configuration with the on-disk records of the running containers.
 
 use std::collections::BTreeMap;
 

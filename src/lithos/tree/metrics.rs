@@ -40,7 +40,7 @@ const fn gauge<T>(name: &'static str, get: fn(&T) -> u64) -> CounterMetricAccess
     }
 }
 
-/// The metrics of the `master` group.
+/// The metrics about `lithos_tree` itself, which are published with the label `group=master`.
 const MASTER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 5] = [
     counter("restarts", |f| f.restarts, |f, v| f.restarts = v),
     gauge("sandboxes", |f| f.sandboxes),
@@ -49,13 +49,14 @@ const MASTER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 5] = [
     counter("turns", |f| f.turns, |f, v| f.turns = v),
 ];
 
-/// Two additional metrics of the `containers` group. `unknown` is the number of `lithos_knot` processes that
-/// this supervisor does not manage. `standbys` is always 0 and exists only for compatibility with existing
-/// readers.
+/// Two additional metrics that are published with the label `group=containers`. `unknown` is the number of
+/// `lithos_knot` processes that this supervisor does not manage. `standbys` is always 0 and exists only for
+/// compatibility with existing readers.
 const EXTRA_CONTAINER_METRICS: [CounterMetricAccessor<SupervisorCounters>; 2] =
     [gauge("unknown", |f| f.unknown), gauge("standbys", |_| 0)];
 
-/// The metrics of the `containers` group and of each `processes.SANDBOX.PROCESS` group.
+/// The container counters. They are published as totals with the label `group=containers`, and for each
+/// processes file entry with the label `group=processes.SANDBOX.PROCESS`.
 const COUNTER_METRICS: [CounterMetricAccessor<ContainerStartExitCounters>; 7] = [
     counter("started", |c| c.started, |c, v| c.started = v),
     counter("deaths", |c| c.deaths, |c, v| c.deaths = v),
@@ -69,7 +70,8 @@ const COUNTER_METRICS: [CounterMetricAccessor<ContainerStartExitCounters>; 7] = 
 /// The name of the per-process metric that holds the latest start time as a Unix timestamp in seconds. The
 /// value is 0 if no instance is running.
 const START_TIME_METRIC: &str = "start_time_seconds";
-/// The number of global metrics, which precede the per-process metrics in the files.
+/// The number of metrics that describe the whole supervisor. In the metrics files, they precede the metrics
+/// of the individual processes file entries.
 const GLOBAL_METRIC_COUNT: usize =
     MASTER_METRICS.len() + COUNTER_METRICS.len() + EXTRA_CONTAINER_METRICS.len();
 /// The number of metrics for each processes file entry.
@@ -86,7 +88,8 @@ pub struct SupervisorMetricsPublisher {
     prefix: PathBuf,
     writer: Option<MetricsWriter>,
     open_attempted: bool,
-    /// The published processes file entries in file order, each with its cached last start time.
+    /// The processes file entries that have metrics, in their order in the metrics files. Each is paired with
+    /// its cached last start time.
     entries: Vec<(String, CachedStartTime)>,
     /// The published instances, each with the status that was last written.
     instances: Vec<(IndexedInstanceName, Option<TimestampedInstanceStatus>)>,
@@ -139,9 +142,9 @@ impl SupervisorMetricsPublisher {
 
     /// Writes all metrics.
     ///
-    /// The metrics files are recreated when the set of entries or instances changes. If that fails, the error
-    /// is returned once and is not repeated until the set changes again. The error message includes the file
-    /// path.
+    /// The metrics files are recreated when the set of processes file entries or instances changes. If that
+    /// fails, the error is returned once and is not repeated until the set changes again. The error message
+    /// includes the file path.
     pub fn publish<'a>(
         &mut self,
         figures: &SupervisorCounters,
@@ -184,7 +187,8 @@ impl SupervisorMetricsPublisher {
         }
         let numeric_count = GLOBAL_METRIC_COUNT + self.entries.len() * METRICS_PER_PROCESS;
         for (index, ((_, published), (.., status))) in self.instances.iter_mut().zip(instances).enumerate() {
-            // Skip unchanged statuses, which are the majority, because formatting is slower than comparing.
+            // Skip an instance whose status has not changed, which is the common case. Comparing a status is
+            // faster than formatting it.
             if *published != Some(status) {
                 *published = Some(status);
                 writer.set_state(

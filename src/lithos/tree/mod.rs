@@ -84,8 +84,8 @@ fn supervise(supervisor: &mut NodeContainerSupervisor) -> i32 {
     0
 }
 
-/// Computes the effect of a reload with the given master file, without changing anything. `alternates`
-/// overrides the processes files of some sandboxes.
+/// Computes what a configuration reload with the `master.yaml` at `master` would do, without changing
+/// anything. `alternates` overrides the processes files of some sandboxes.
 ///
 /// Fails if the master file or the list of running containers cannot be read.
 pub fn preview_reload(

@@ -1,5 +1,5 @@
-//! The command line of `lithos_tree`, loading of the master file, and creation of the directories that the
-//! master file names.
+//! The command line of `lithos_tree`, loading of its host-wide configuration file `master.yaml`, and creation
+//! of the directories that this file names.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::lithos::options;
 /// A command-line option of `lithos_tree`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LithosTreeFlag {
-    /// The path of the master file.
+    /// The path of the host-wide configuration file, `master.yaml`.
     Config,
     /// Also log to standard error.
     LogStderr,
@@ -107,19 +107,20 @@ pub const TOOL: CliProgramSpec<LithosTreeFlag> = CliProgramSpec {
     ..CliProgramSpec::new("lithos_tree", "supervises the containers on this host")
 };
 
-/// The path, parsed content and raw text of the master file.
+/// The path, parsed content and raw text of the host-wide configuration file, `master.yaml`.
 #[derive(Debug)]
 pub struct LoadedMasterConfigFile {
     /// The absolute path of the master file.
     pub path: PathBuf,
     /// The parsed and validated master file.
     pub master: LithosMasterConfig,
-    /// The file's raw text, which is passed to the new program on a reload.
+    /// The file's raw text. When `lithos_tree` re-executes itself for a reload, it passes this text to the
+    /// new program as a fallback.
     pub text: String,
 }
 
-/// Loads the master file named on the command line. After a reload, falls back to the copy in `state` if the
-/// file has become invalid.
+/// Loads the `master.yaml` that is named on the command line. After a reload, `state` holds the previous
+/// contents of that file. They are used if the file has become invalid.
 pub fn load(
     parsed: &ParsedArgs<LithosTreeFlag>,
     state: Option<&SupervisorReexecSnapshot>,
@@ -142,7 +143,7 @@ pub fn load(
     }
 }
 
-/// Makes the master file's path absolute, because the working directory may be deleted later.
+/// Makes the path of `master.yaml` absolute, because the working directory may be deleted later.
 pub fn absolute(path: &str) -> io::Result<PathBuf> {
     std::path::absolute(path)
 }

@@ -16,8 +16,8 @@ const PASSWD: &str = "/etc/passwd";
 pub struct ContainerUserAccount {
     /// The user's home directory.
     pub home: Option<String>,
-    /// A copy of `/etc/passwd` with an entry added for the user, if the image has none. ssh, git and
-    /// PostgreSQL fail for a user without a name.
+    /// A copy of the image's `/etc/passwd` with an entry added for the container's user. Set only if the
+    /// image has no such entry. ssh, git and PostgreSQL fail for a user without a name.
     pub passwd: Option<GeneratedContainerFile>,
 }
 
@@ -36,15 +36,17 @@ impl ContainerUserAccount {
             let home = home_dir(line);
             return ContainerUserAccount { home, passwd: None };
         }
-        // Replace `/etc/passwd` with an extended copy only if the original is world-readable, because the
-        // copy is world-readable too. The copy must also not hide a file that a volume provides.
+        // A copy of `/etc/passwd` with an entry for the user can be mounted over the original. Do that only
+        // if the original is world-readable, because the copy is world-readable too. Also do not hide an
+        // `/etc/passwd` that a volume provides.
         let metadata = etc.and_then(|etc| etc.lstat("passwd").ok());
         let is_world_readable = metadata
             .is_some_and(|metadata| metadata.kind() == FileKind::File && metadata.permissions() & 0o4 != 0);
         let mut mount_points = container.volumes.keys();
         let is_on_volume = mount_points.any(|point| Path::new(PASSWD).starts_with(point));
         let passwd = (is_world_readable && !is_on_volume).then(|| GeneratedContainerFile {
-            // The prefix avoids clashes with files that the program stores in the state directory.
+            // The `.lithos-` prefix avoids name clashes with files that the service stores in the container's
+            // state directory.
             name: ".lithos-passwd",
             target: Some(PASSWD.into()),
             mode: 0o644,

@@ -1,4 +1,5 @@
-//! Builds the `ContainerSpec` from the master, sandbox, processes and container files.
+//! Builds the `ContainerSpec` from the four kinds of lithos configuration file: the master, sandbox,
+//! processes and container files.
 //!
 //! This module performs no I/O. Information from the host and the image is passed in as `ProbedHostImageFiles`.
 
@@ -31,8 +32,9 @@ use crate::sys::process::signal_by_name;
 
 /// The capabilities of root in a container.
 ///
-/// The set matches other container engines, except that it omits the capabilities for devices and raw
-/// sockets, and `CAP_SETFCAP`, which could store capabilities in files for later use.
+/// The set matches that of other container engines, with some omissions. It lacks the capabilities for
+/// creating devices and raw sockets. It also lacks `CAP_SETFCAP`, with which a process could store
+/// capabilities in files for later use.
 const ROOT_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::DAC_OVERRIDE)
     .union(CapabilitySet::FOWNER)
@@ -62,8 +64,8 @@ const MASKED_PATHS: [&str; 14] = [
     "/sys/firmware",
 ];
 
-/// The environment variable and path through which a process publishes metrics for cantal. All containers can
-/// use the same path, because each has a private `/dev/shm`.
+/// The environment variable and path through which a process publishes metrics for the monitoring agent
+/// cantal. All containers can use the same path, because each has a private `/dev/shm`.
 const CANTAL_PATH: (&str, &str) = ("CANTAL_PATH", "/dev/shm/cantal");
 
 /// The default value of `PATH`, which matches other container engines.
@@ -176,7 +178,8 @@ fn kernel_mounts(
             guard: true,
         },
     ];
-    // Mask these paths before mounting any volume, so that an image cannot redirect them first.
+    // Hide the sensitive paths in `/proc` and `/sys` before mounting any volume, so that the image's volumes
+    // cannot redirect those paths first.
     ops.extend(MASKED_PATHS.map(|path| MountOperation::Mask { target: path.into() }));
     ops
 }
@@ -211,9 +214,9 @@ fn process(
     }
 }
 
-/// Returns the environment variables of the container's process, and the names of the variables that are set
-/// to its PID. The container file overrides the defaults, and `LITHOS_NAME` and `LITHOS_CONFIG` override the
-/// container file.
+/// Returns the environment variables of the container's process, and the names of the variables that must be
+/// set to its PID. Variables from the container's configuration file override the defaults, but cannot
+/// override `LITHOS_NAME` and `LITHOS_CONFIG`.
 fn environment(s: &ContainerSpecInputs<'_>) -> (Vec<(String, String)>, Vec<String>) {
     let term = s.facts.term.clone().unwrap_or_else(|| "dumb".into());
     let home = s.facts.account.home.clone().unwrap_or_else(|| "/".into());
@@ -261,13 +264,15 @@ fn sockets(s: &ContainerSpecInputs<'_>, bridged: bool) -> Vec<ListenSocketSpec> 
     s.values.listeners.iter().map(socket).collect()
 }
 
-/// Returns the cgroup limits that the container file requests, capped by the sandbox.
+/// Returns the cgroup limits that the container's configuration file requests, capped by the maximums in the
+/// sandbox file.
 fn cgroup_limits(sandbox: &SandboxConfig, container: &LithosContainerConfig) -> CgroupLimits {
     let capped = policy::effective_limits(sandbox, container);
     CgroupLimits {
         memory: capped.memory,
         memory_high: container.memory_high,
-        // As in the original lithos, the memory limit covers memory and swap combined.
+        // For compatibility with older lithos versions, the memory limit covers memory and swap combined. The
+        // container therefore gets no extra swap by default.
         memory_swap: container.memory_swap.or(capped.memory.map(|_| 0)),
         cpu_shares: Some(container.cpu_shares),
         cpu_quota: capped
@@ -325,7 +330,8 @@ fn supervision(
     })
 }
 
-/// Returns the address at which the process listens on `port`: the container's IP address, or else localhost.
+/// Returns the address at which health checks connect to the service's `port`: the container's own IP address
+/// if it has one, and localhost otherwise.
 fn probe_address(s: &ContainerSpecInputs<'_>, port: u16) -> SocketAddr {
     SocketAddr::new(s.address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port)
 }

@@ -9,11 +9,14 @@ use crate::lithos::knot::planning::spec::{ContainerNetworkMode, GeneratedContain
 /// The host data from which a container's `/etc/hosts` and `/etc/resolv.conf` are generated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostResolverFiles {
-    /// Contents of the sandbox's `hosts-file`, if the container copies it.
+    /// Contents of the host file that the sandbox's `hosts-file` setting names. `None` unless the container's
+    /// `/etc/hosts` is configured to include it.
     pub hosts: Option<Vec<u8>>,
-    /// Contents and mode of the sandbox's `resolv-conf`, if the container copies it.
+    /// Contents and mode of the host file that the sandbox's `resolv-conf` setting names. `None` unless the
+    /// container is configured to use a copy of it.
     pub resolv_conf: Option<(Vec<u8>, u32)>,
-    /// The host's `IP HOSTNAME` line, if `public-hostname` is enabled.
+    /// The `IP HOSTNAME` line that describes the host, for the container's `/etc/hosts`. Set if the
+    /// `public-hostname` setting is enabled.
     pub public_hostname_entry: Option<String>,
 }
 
@@ -130,8 +133,8 @@ fn generate_hosts(
     lines.extend(facts.resolver_files.public_hostname_entry.clone());
     let additional = &sandbox.additional_hosts;
     lines.extend(additional.iter().map(|(name, ip)| format!("{ip} {name}")));
-    // Add the container's own hosts entry only if the file has other content. That entry alone does not
-    // justify replacing the image's `/etc/hosts`.
+    // Add the line for the container's own hostname only if the generated `/etc/hosts` has other content.
+    // That line alone does not justify replacing the image's `/etc/hosts`.
     if !content.is_empty() || !lines.is_empty() {
         lines.extend(self_entry);
     }

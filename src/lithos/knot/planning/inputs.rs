@@ -25,7 +25,8 @@ pub struct ProbedHostImageFiles {
     pub term: Option<String>,
     /// The container user's entry in the image's `/etc/passwd`.
     pub account: ContainerUserAccount,
-    /// Whether the device directory has a `shm` subdirectory, which `lithos_mkdev` creates.
+    /// Whether the host directory that is mounted as the container's `/dev` has a `shm` subdirectory.
+    /// `lithos_mkdev` creates that subdirectory.
     pub has_shm: bool,
 }
 
@@ -36,9 +37,9 @@ pub struct ContainerSpecInputs<'a> {
     pub name: &'a str,
     /// The host-wide settings.
     pub master: &'a LithosMasterConfig,
-    /// The sandbox file.
+    /// The sandbox file, which defines the host resources that the application's containers may use.
     pub sandbox: &'a SandboxConfig,
-    /// The container file from the image.
+    /// The container's configuration file from the image.
     pub container: &'a LithosContainerConfig,
     /// Path of the container file in the image.
     pub config: &'a str,

@@ -38,9 +38,9 @@ pub struct LoadedContainerConfig {
     pub name: ContainerInstanceName,
     /// The host-wide settings.
     pub master: LithosMasterConfig,
-    /// The sandbox file.
+    /// The sandbox file, which defines the host resources that the application's containers may use.
     pub sandbox: SandboxConfig,
-    /// The container file from the image.
+    /// The container's configuration file from the image.
     pub container: LithosContainerConfig,
     /// The instance configuration from the processes file.
     pub instance: ContainerInstanceConfig,
@@ -155,8 +155,9 @@ impl LoadedContainerConfig {
         if self.container.resolv_conf.copy_from_host {
             let mut file = read(&self.sandbox.resolv_conf)?;
             if self.sandbox.bridged_network.is_some() && hosts::uses_only_systemd_stub(&file.0) {
-                // The systemd-resolved stub is unreachable from a bridged network, so use its upstream
-                // servers. If the file that lists them is unreadable, keep the sandbox's `resolv-conf`.
+                // The host's `resolv.conf` lists only the systemd-resolved stub resolver, which is
+                // unreachable from a bridged network. Use the upstream servers of systemd-resolved instead.
+                // If their list is unreadable, keep the original file.
                 file.0 =
                     read_with_mode(Path::new(SYSTEMD_UPSTREAM_RESOLV_CONF)).map_or(file.0, |(text, _)| text);
             }
@@ -168,8 +169,8 @@ impl LoadedContainerConfig {
         Ok(texts)
     }
 
-    /// Returns the path of the container's output log in `stdio-log-dir`. The log is per sandbox or per
-    /// process entry.
+    /// Returns the path of the log file, in `stdio-log-dir`, that receives the container's stdout and stderr.
+    /// Depending on the configuration, there is one file per sandbox (application) or one per service.
     pub fn output_log(&self) -> PathBuf {
         let name = output_log_name(self.sandbox.output_log, &self.name.sandbox, &self.name.process);
         self.master.stdio_log_dir.join(name)

@@ -13,8 +13,8 @@ use crate::sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition, TTY_INJE
 /// The clone(2) flags that create namespaces. They would let a service become root in its own namespace and
 /// reach privileged kernel code.
 ///
-/// `CLONE_NEWTIME` is not listed, because it shares its bit with the exit signal. It requires `clone3` or
-/// `unshare`, and both are blocked.
+/// `CLONE_NEWTIME` is not listed, because clone(2) uses that bit for the exit signal. A time namespace can be
+/// created only with `clone3` or `unshare`, and the filter blocks both.
 const NEW_NAMESPACES: u32 = (libc::CLONE_NEWNS
     | libc::CLONE_NEWCGROUP
     | libc::CLONE_NEWUTS
@@ -134,9 +134,10 @@ const EXCEPTIONS: &[SeccompRule] = &[
     SeccompRule::deny_if(libc::SYS_ioctl, TTY_INJECTION_IOCTLS[1]),
 ];
 
-/// Returns a rule that blocks one range of socket families for the system call `call`. `range_index` selects
-/// one of three ranges, which together cover the families other than unix, inet, inet6, netlink and packet.
-/// Packet sockets need no rule, because they require a capability that no container has.
+/// Returns a seccomp rule that makes the system call `call` fail for one range of socket address families.
+/// `range_index` selects one of three numeric ranges. Together they cover all families except unix, inet,
+/// inet6, netlink and packet. Packet sockets need no rule, because they require a capability that no
+/// container has.
 ///
 /// The blocked families either autoload modules for rare protocols (ax25, rds, tipc, rxrpc), reach outside
 /// the container (vsock), or expose kernel interfaces (alg).

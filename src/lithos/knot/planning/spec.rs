@@ -55,8 +55,8 @@ pub struct ContainerSpec {
 /// A file that lithos generates for a container, such as `/etc/hosts`. It is owned by root and read-only.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GeneratedContainerFile {
-    /// The file name under which a copy is written to the state directory. An image can point a symlink at
-    /// that copy.
+    /// The file name under which a copy is written to the container's state directory. Instead of having the
+    /// file mounted, an image can contain a symlink to that copy.
     pub name: &'static str,
     /// The path in the image to mount the file on. If `None`, only the copy in the state directory is
     /// written.
@@ -155,7 +155,8 @@ pub struct ContainerProcessSpec {
     pub open_files_hard_limit: u64,
     /// Soft and hard `RLIMIT_CORE` in bytes. 0 disables core dumps, and `None` keeps the inherited limit.
     pub core: Option<u64>,
-    /// The capabilities of the process. A non-root process gets them only if `ambient` is set.
+    /// The capabilities of the process. If the process does not run as root, it gets them only if the
+    /// `ambient` field is set.
     pub capabilities: CapabilitySet,
     /// Whether a non-root process receives `capabilities` as ambient capabilities.
     pub ambient: bool,
@@ -200,8 +201,9 @@ pub enum ContainerNetworkMode {
     Host,
     /// A separate network namespace with only a loopback interface.
     Loopback,
-    /// A separate network namespace attached to a bridge. The second field is the `after-setup-command`, or
-    /// empty if there is none.
+    /// A separate network namespace that is attached to a bridge. The second field is the
+    /// `after-setup-command`, an operator-defined command that runs once the network is connected. It is
+    /// empty if none is configured.
     Bridged(BridgeAttachmentSettings, Vec<String>),
 }
 
@@ -231,8 +233,8 @@ impl ProcessSupervisionSpec {
         (health.probe == LivenessProbe::Watchdog).then_some(health.interval)
     }
 
-    /// Returns the initial runtime state of the container, which `lithos_tree` needs while the container
-    /// runs.
+    /// Returns the state that is written to disk for `lithos_tree` when the container starts, such as its
+    /// kill timeout.
     pub fn initial_runtime_state(&self) -> RunningContainerStatusRecord {
         RunningContainerStatusRecord {
             kill_timeout: self.kill_timeout,
@@ -389,8 +391,8 @@ impl fmt::Display for ContainerUidGidSettings {
     }
 }
 
-/// Prints environment variables unredacted. The spec contains no secrets, because they are decrypted only at
-/// startup.
+/// Prints the environment variables without redaction. This is safe because the spec contains no secrets.
+/// Secrets are decrypted and added only when the container starts.
 impl fmt::Display for ContainerProcessSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "run {:?}", self.program)?;

@@ -64,9 +64,10 @@ impl ContainerTimeZone {
 
     /// Chooses how to pass the zone to the container.
     ///
-    /// Mounting `/etc/localtime` is preferred, because all programs read it and it needs no zone database in
-    /// the image. Otherwise `TZ` is set to the zone's name or, if the image lacks that zone, to the POSIX
-    /// rule at the end of the zone file.
+    /// Mounting the zone file on `/etc/localtime` is preferred, because all programs read that file and the
+    /// image needs no time zone database. If the image has no `/etc/localtime` to mount on, the `TZ` variable
+    /// is used. `TZ` is set to the zone's name if the image has that zone, and otherwise to the POSIX rule at
+    /// the end of the zone file.
     pub fn choose_mechanism(&self, has_localtime: bool) -> Result<TimeZoneMechanism, String> {
         if has_localtime {
             return Ok(TimeZoneMechanism::File(GeneratedContainerFile {

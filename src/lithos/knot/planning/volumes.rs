@@ -68,9 +68,9 @@ pub fn plan_volume(
         LithosVolumeConfig::Persistent(v) => (persistent(s, ids, v, directories), writable),
         LithosVolumeConfig::Statedir(v) => (state_directory(s, ids, v, directories), writable),
         LithosVolumeConfig::Tmpfs(v) => {
-            // Do not set the sticky bit if the container runs as root. Such a container may run processes as
-            // several users, and for compatibility these users must still be able to delete each other's
-            // files.
+            // Do not set the sticky bit on directories such as `/tmp` if the container runs as root. Such a
+            // container may run processes as several users. For backward compatibility, these users must
+            // still be able to delete each other's files.
             let is_sticky = ids.uid != 0 && STICKY_DIRS.iter().any(|dir| point == Path::new(dir));
             let default_owner = tmpfs_owner(ids);
             return Ok(MountOperation::Tmpfs {
@@ -158,7 +158,8 @@ fn host_owner(ids: &ContainerUidGidSettings, uid: u32, gid: u32) -> Result<(u32,
     })
 }
 
-/// Returns the default owner of a tmpfs: the container's root, or the process's user if root is not mapped.
+/// Returns the default owner of a tmpfs volume. This is the container's root user. If the user namespace does
+/// not map root, it is the user that the container's process runs as.
 fn tmpfs_owner(ids: &ContainerUidGidSettings) -> FileOwnerOverride {
     let root = |outside: Option<u32>, fallback: u32| if outside.is_some() { 0 } else { fallback };
     FileOwnerOverride {
@@ -207,7 +208,8 @@ impl HostVolumeLocation {
     }
 }
 
-/// Resolves a volume path from the container file to a host location, using the sandbox's path `maps`.
+/// Translates a volume path from the container's configuration file to a location on the host. `maps` are the
+/// sandbox file's mappings from such paths to host directories.
 fn resolve_volume_path(
     path: &Path,
     maps: &[&BTreeMap<PathBuf, PathBuf>],
@@ -219,8 +221,8 @@ fn resolve_volume_path(
     })
 }
 
-/// Returns the disk I/O limits. The sandbox specifies them by host path, and the container file by mount
-/// point.
+/// Returns the container's disk I/O limits. They come from two sources: the sandbox file, which specifies
+/// them by host path, and the container's configuration file, which specifies them by mount point.
 pub fn disk_io_limits(s: &ContainerSpecInputs<'_>) -> Result<Vec<DiskIoLimit>, String> {
     let sandbox_limits = s.sandbox.max_io.iter().map(|(path, rates)| {
         Ok(DiskIoLimit {

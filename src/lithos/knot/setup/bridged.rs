@@ -1,5 +1,5 @@
-//! Connects a container to its bridged network. The host process does this before the container's init
-//! resumes, and announces the IP address afterwards.
+//! Connects a container to its bridged network. This runs on the host, while the container's init process is
+//! still paused. The container's IP address is announced on the network after init has resumed.
 
 use std::fs::File;
 use std::io::ErrorKind;

@@ -30,8 +30,9 @@ const FLAGS: MountFlags = MountFlags::READ_ONLY
 
 /// Creates the container's cgroup and applies its limits. Returns `None` if cgroups are disabled.
 ///
-/// `has_tree` is true if `lithos_tree` or `lithos_cmd` started this process. This short-lived process then
-/// joins the cgroup v1 hierarchies itself, so that the container inherits them.
+/// `has_tree` is true if `lithos_tree` or `lithos_cmd` started this `lithos_knot` process. In that case this
+/// process exits soon, so it joins the cgroup v1 hierarchies itself, and the container inherits that
+/// membership.
 pub fn create(
     loaded: &LoadedContainerConfig,
     spec: &ContainerSpec,
@@ -40,8 +41,8 @@ pub fn create(
 ) -> Result<Option<ContainerCgroup>, String> {
     let fail = |e: io::Error| format!("cannot set up the cgroup: {e}");
     let by_tree = has_tree && loaded.instance.kind != ConfiguredProcessKind::Command;
-    // If `lithos_tree` started this `lithos_knot`, both are in the same cgroup, so detection can start from
-    // this process's own cgroup.
+    // If `lithos_tree` started this `lithos_knot` process, both are in the same cgroup. The supervisor's
+    // cgroup hierarchy can then be found from this process's own cgroup.
     let detected = if by_tree {
         detect(&loaded.master, None)
     } else {
@@ -88,7 +89,8 @@ fn detect(master: &LithosMasterConfig, tree: Option<i32>) -> io::Result<Option<C
     name.map(|name| CgroupManager::detect(&options(name))).transpose()
 }
 
-/// Returns the PID from `master.pid` if that `lithos_tree` is running.
+/// Returns the PID of the running `lithos_tree`, read from its PID file `master.pid`. Returns `None` if it is
+/// not running.
 fn running_tree(runtime: &Path) -> Option<i32> {
     pid_file::running_pid(&runtime.join("master.pid"), TREE_PROCESS_NAME)
 }

@@ -48,8 +48,8 @@ const OPENRC_SUPERVISOR_NAME: &str = "supervise-daemo";
 /// Resets the umask, resource limits, personality and timer slack. Every program that starts containers calls
 /// this first.
 ///
-/// Afterwards, new files are world-readable, and no limit is lower than that of the host's PID 1. Log files
-/// are an exception, see `crate::lithos::log::umask`.
+/// Afterwards, no resource limit is lower than that of the host's PID 1, and new files are world-readable.
+/// Log files use a separate umask (see `crate::lithos::log::umask`).
 pub fn reset_attributes() {
     umask::save_initial(set_umask(umask::DEFAULT_UMASK));
     raise_limits_to_init(LIMITS);
@@ -59,8 +59,9 @@ pub fn reset_attributes() {
 
 /// Resets the scheduling settings and OOM score of `lithos_tree`, unless an init system started it.
 ///
-/// Containers inherit these settings, even across reloads. Settings from an init system's unit are
-/// intentional, but settings from an operator's shell are accidental.
+/// Containers inherit these settings from `lithos_tree`, even after it reloads. If an init system started
+/// `lithos_tree`, the operator chose the settings in its unit file, so they are kept. Settings inherited from
+/// an operator's shell are accidental.
 pub fn replace_schedule() {
     if !is_started_by_init() {
         reset_scheduling();

@@ -14,9 +14,9 @@ const STOP_SIGNALS: [i32; 2] = [libc::SIGTERM, libc::SIGINT];
 /// process. The init process then becomes a child of that program. Otherwise it becomes a child of this
 /// process.
 ///
-/// With `has_tree`, the init process is created directly in its cgroup, because moving a process between
-/// cgroups stalls every fork on the host. If clone3(2) cannot do that, this process joins the cgroup before
-/// it forks, and exits soon afterwards.
+/// If `has_tree` is true, the init process is created directly in its cgroup with clone3(2), because moving a
+/// process between cgroups stalls every fork on the host. If that is not supported, this process joins the
+/// container's cgroup itself before it forks, and exits soon afterwards.
 pub fn fork(
     namespaces: NamespaceFlags,
     has_tree: bool,
@@ -46,8 +46,8 @@ fn is_unsupported(e: &io::Error) -> bool {
     matches!(e.raw_os_error(), Some(libc::ENOSYS | libc::EINVAL | libc::E2BIG))
 }
 
-/// Blocks the new init process until the host process has written the ID mappings and set up the network.
-/// Returns `false` if the host process failed.
+/// Blocks the container's new init process until its parent on the host has written the user namespace ID
+/// mappings and set up the network. Returns `false` if the parent failed.
 pub fn wait_for_release(pipe: BorrowedFd<'_>) -> bool {
     nix::unistd::read(pipe, &mut [0; 1]) == Ok(1)
 }

@@ -1,8 +1,8 @@
 //! Sets up a container from the inside. Its init process assembles the root file system and drops privileges
 //! before it starts the service.
 //!
-//! The init process is a clone of the host process and never calls exec, so it needs no host files inside the
-//! container. Its exit code is the exit code of `lithos_knot`.
+//! The init process is a fork of the `lithos_knot` process on the host and never calls exec, so it needs no
+//! host files inside the container. Its exit code counts as the exit code of `lithos_knot`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -36,7 +36,7 @@ pub struct ContainerInitSetup {
     pub container_sockets: Vec<ListenSocketSpec>,
     /// The container's network mode.
     pub network: ContainerNetworkMode,
-    /// The supervisor that runs the service after setup.
+    /// The state for the init process's event loop, which starts and supervises the service after setup.
     pub init: ContainerInitProcess,
 }
 
@@ -51,15 +51,15 @@ impl ContainerInitSetup {
             self.init.report_failure(&e.to_string());
             exit::SETUP
         });
-        // Exit without running destructors. Another process is waiting, and the kernel closes all descriptors
-        // at once.
+        // Exit without running destructors, to save time: the supervising process is waiting for this exit,
+        // and the kernel closes all descriptors at once.
         process::exit_now(code.into())
     }
 
     fn set_up(&mut self, root: PreparedMountPlan<'_>) -> io::Result<SignalReceiver> {
-        // Leave the inherited session keyring, because any process that has the keyring can read its keys.
-        // The seccomp filter is not enough, because a sandbox may disable it. Errors are ignored, because
-        // some kernels have no keyrings.
+        // Leave the inherited kernel session keyring, because any process that has the keyring can read its
+        // keys. The seccomp filter blocks keyring access too, but a sandbox file may disable the filter.
+        // Errors are ignored, because some kernels have no keyrings.
         let _ = keyring::join_new_session_keyring();
         // This process is already in its cgroup, which becomes the root of the new cgroup namespace.
         unshare(NamespaceFlags::CGROUP)?;
@@ -140,8 +140,8 @@ impl ContainerInitSetup {
         Ok(())
     }
 
-    /// Drops privileges. Init keeps only the service's capabilities, plus the capabilities needed to signal
-    /// the service and to switch to its user on restart.
+    /// Drops the privileges of the container's init process. It keeps only the capabilities that the service
+    /// gets, plus those needed to signal the service and to switch to the service's user on a restart.
     fn drop_privileges(&mut self) -> io::Result<()> {
         let with_context = |context: &str, e: io::Error| io::Error::new(e.kind(), format!("{context}: {e}"));
         capability::limit_bounding_set(self.init.process.capabilities).map_err(|e| {

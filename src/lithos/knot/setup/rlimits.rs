@@ -11,9 +11,10 @@ use crate::lithos::knot::planning::spec::ContainerProcessSpec;
 type ConfiguredRlimit = (Resource, &'static str, u64, u64);
 
 fn limits(process: &ContainerProcessSpec) -> impl Iterator<Item = ConfiguredRlimit> {
-    // Raise a core limit of 0 to 1. With 0, the kernel writes no core file but still runs a `core_pattern`
-    // handler. With 1, the kernel does neither, because it uses that value to mark the handler processes
-    // themselves (`fs/coredump.c`). A process that wants the handler to run can still lower its limit to 0.
+    // Raise a core dump limit of 0 to 1 byte, to disable core dumps completely. With a limit of 0, the kernel
+    // writes no core file but still runs a `core_pattern` handler program. With a limit of 1, it does
+    // neither, because it uses that value to mark the handler processes themselves (`fs/coredump.c`). A
+    // process that wants the handler to run can still lower its limit to 0.
     let core = process.core.map(|bytes| bytes.max(1));
     let core = core.map(|bytes| (Resource::RLIMIT_CORE, "core-limit", bytes, bytes));
     let (soft, hard) = (

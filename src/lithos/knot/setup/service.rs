@@ -62,9 +62,9 @@ fn reap_failed_child(child: &ChildProcess, reason: String) -> io::Error {
     io::Error::other(reason)
 }
 
-/// Starts the service like [`start`], but can be used while other processes of the same user are running.
-/// Such a process could suspend the child before `execve`, so the child is killed if it has not reached
-/// `execve` after `EXEC_TIMEOUT`.
+/// Starts the service like [`start`], but is safe while other processes of the service's user are running in
+/// the container. Such a process could suspend the forked child before its `execve`. The child is therefore
+/// killed if it has not reached `execve` after `EXEC_TIMEOUT`.
 pub fn start_with_timeout(
     process: &ContainerProcessSpec,
     ids: &ContainerUidGidSettings,
@@ -181,7 +181,8 @@ fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), ServiceStartFailu
         .map_err(|e| step(format!("cannot change to workdir {}", workdir.display()))(e.into()))
 }
 
-/// Opens `stdout-stderr-file`, if it is configured as a replacement for the output log.
+/// Opens the file that the `stdout-stderr-file` setting names, if it is set. The service's output then goes
+/// to that file instead of the log file on the host.
 fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<OwnedFd>, ServiceStartFailure> {
     if process.interactive {
         return Ok(None);
@@ -198,8 +199,9 @@ fn prepare(
     error_fd: BorrowedFd<'_>,
 ) -> Result<(), ServiceStartFailure> {
     if !descriptors.terminal {
-        // Start a new session. A kill(2) that targets the caller's own process group ignores namespaces.
-        // Without a new session, the service could signal `lithos_tree` and all its containers that way.
+        // Start a new session and process group. A kill(2) that targets the caller's own process group
+        // reaches processes in other PID namespaces too. Without a new session, the service could use that to
+        // signal `lithos_tree` and all its containers.
         nix::unistd::setsid().map_err(|e| {
             step(
                 "cannot create a session for the container's process (a seccomp filter on the host may \
@@ -246,7 +248,8 @@ fn prepare(
         "cannot set up file descriptors (in the container file, each `fd` in `tcp-ports` must be lower than \
          `fileno-limit`)",
     ));
-    // Do not close the file, because its descriptor number may have been reassigned to a socket.
+    // Do not close the output file. The descriptors have just been renumbered, so its old number may now
+    // refer to a socket.
     std::mem::forget(file);
     arranged
 }

@@ -1,5 +1,5 @@
-//! Manages state directories (`STATE_DIR/SANDBOX/PROCESS.NUMBER`), which are recreated at every start and
-//! removed after the container exits.
+//! Manages the containers' state directories (`STATE_DIR/SANDBOX/PROCESS.NUMBER`). A state directory holds a
+//! container's temporary files. It is recreated at every start and removed after the container exits.
 //!
 //! A container may have filled its state directory with symlinks, or passed it to another container that
 //! still has it open. This module therefore never follows symlinks and never reuses a directory.
@@ -20,8 +20,8 @@ use crate::sys::path::ConfinedRootDir;
 
 /// Creates an empty state directory for the container `name` below `base`, writable only by root.
 ///
-/// `lithos_tree` removes a sandbox's directory together with its last state directory, which can happen
-/// concurrently. In that case, creation is retried.
+/// The state directories of one sandbox (application) share a parent directory. `lithos_tree` removes that
+/// parent when it becomes empty, possibly during this call. In that case, creation is retried.
 pub fn create(base: &Path, name: &str) -> io::Result<ConfinedRootDir> {
     const MAX_RETRIES: u32 = 1000;
     let (sandbox, instance) = split(name)?;
@@ -39,8 +39,8 @@ pub fn create(base: &Path, name: &str) -> io::Result<ConfinedRootDir> {
     Ok(ConfinedRootDir::from_fd(fd, base.join(name)))
 }
 
-/// Creates an empty directory for `instance` and returns the enclosing sandbox directory. Fails with
-/// `NotFound` if that directory was removed concurrently.
+/// Creates an empty state directory for the container `instance`, and returns its parent, the directory of
+/// `sandbox`. Fails with `NotFound` if the parent was removed concurrently.
 fn create_instance_dir(top: &ConfinedRootDir, sandbox: &str, instance: &OsStr) -> io::Result<OwnedFd> {
     match top.mkdir(sandbox, 0o755) {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
@@ -68,7 +68,8 @@ pub fn remove(base: &Path, name: &str) -> io::Result<()> {
         Err(e) => return ignore_not_found(e),
         Ok(dir) => force_remove_at(dir.as_fd(), instance.as_ref(), None)?,
     }
-    // This fails while other instances still have state directories.
+    // Removing the sandbox's directory fails harmlessly while it still contains the state directories of
+    // other containers.
     let _ = top.rmdir(sandbox);
     Ok(())
 }
@@ -127,8 +128,8 @@ pub fn create_volume_dir(directory: &VolumeDirectorySpec) -> io::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => return root.open_dir(path).map(drop),
         result => result?,
     }
-    // Use a descriptor from here on. A container with write access to the parent directory may have replaced
-    // the entry.
+    // Access the new directory only through a descriptor from here on. A container with write access to the
+    // parent directory could replace it with a symlink or another directory.
     let fd = at::open_dir(entry.dir(), entry.name)?;
     if !directory.reset_if_exists && !at::list(fd.as_fd())?.is_empty() {
         return Err(io::Error::other(
@@ -149,14 +150,16 @@ pub fn create_volume_dir(directory: &VolumeDirectorySpec) -> io::Result<()> {
     }
 }
 
-/// Writes a generated file into a new state directory and returns its descriptor for mounting.
+/// Writes a generated file, such as `hosts`, into a container's new state directory. Returns the file's
+/// descriptor, so that the file can be mounted in the container.
 ///
-/// Root owns the file. A container that has the directory mounted can unlink the file, but cannot change the
-/// mounted contents. The next start recreates it.
+/// Root owns the file. A container that has the state directory mounted can unlink the file there, but cannot
+/// change the contents of the mounted file. The next start recreates the file.
 pub fn write_file(state: &ConfinedRootDir, file: &GeneratedContainerFile) -> io::Result<OwnedFd> {
     let mut created = state.create_new(file.name, file.mode)?;
     created.write_all(&file.content)?;
-    // The umask is 022 (see `inherited`), so group and other write permissions must be set explicitly.
+    // The umask is 022 (see the `inherited` module), so write permission for the group and for others must be
+    // set explicitly.
     if file.mode & 0o022 != 0 {
         let mode = nix::sys::stat::Mode::from_bits_truncate(file.mode & 0o777);
         nix::sys::stat::fchmod(&created, mode)?;
@@ -245,7 +248,8 @@ mod tests {
         assert_eq!(mode("a/b"), 0o1770, "one that exists stays as it is");
         make("/a/b", 0o700, true).unwrap();
         assert_eq!(mode("a/b"), 0o700);
-        // The symlink resolves beneath the base directory, where its target does not exist.
+        // The symlink's absolute target is resolved beneath the base directory, not from the host's root, and
+        // does not exist there.
         let result = make("/out/x", 0o700, false);
         let inside = t.0.join(outside.0.strip_prefix("/").unwrap()).join("x");
         assert!(result.is_err() || inside.exists(), "{result:?}");

@@ -70,7 +70,8 @@ impl ContainerHostnameAndSysctls {
     }
 }
 
-/// Size of the range from which the service's PID is chosen. `pid_max` is assumed to be larger.
+/// Size of the range from which the service's PID inside the container is chosen at random. The kernel's
+/// `pid_max` is assumed to be larger.
 const PID_RANGE: u64 = 30_000;
 
 /// Makes the next process in this PID namespace get a different PID on each container start.
@@ -93,9 +94,9 @@ fn set(name: &str, value: &str) -> io::Result<()> {
             .write_all(value.as_bytes())
     };
     let written = match write() {
-        // IPC sysctls are owned by the container's root or, in older kernels, by the host's root
-        // (`ipc_permissions()` in ipc/ipc_sysctl.c). The first attempt ran as the host's root, so retry as
-        // the container's root.
+        // Only the owner may write an IPC sysctl. The owner is the container's root or, in older kernels, the
+        // host's root (`ipc_permissions()` in `ipc/ipc_sysctl.c`). The first attempt ran as the host's root
+        // and was denied, so retry as the container's root.
         Err(e) if e.kind() == io::ErrorKind::PermissionDenied => match process::set_ids(0, 0, None) {
             Ok(()) => write(),
             Err(_) => Err(e),
@@ -110,7 +111,8 @@ pub fn default_host_name(container: &str) -> String {
     let (_, instance) = container.split_once('/').unwrap_or_default();
     let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let name: String = instance.chars().map(sanitize).collect();
-    // Truncate from the front, because the suffix distinguishes instances.
+    // Truncate a long hostname from the front, because its end holds the instance number that makes it
+    // unique.
     let cut = name.get(name.len().saturating_sub(MAX_LABEL_BYTES)..);
     cut.unwrap_or_default().trim_start_matches('-').to_string()
 }

@@ -15,12 +15,12 @@ use crate::sys::tty;
 /// File system type of anonymous pipes. See statfs(2).
 const PIPEFS_MAGIC: FsType = FsType(0x5049_5045);
 
-/// Returns two flags: whether the process inherits the caller's stdout, and whether it inherits the caller's
-/// stderr.
+/// Decides which output streams a one-off command inherits from the caller of `lithos_cmd`. Returns two
+/// flags, for stdout and then stderr.
 ///
-/// An interactive process inherits both. Any other process inherits only the streams that the caller
-/// redirected to a file or pipe. The remaining output goes to `log`, and a user at a terminal gets a notice
-/// about that.
+/// An interactive command inherits both streams. Any other command inherits only the streams that the caller
+/// redirected to a file or pipe. The remaining output goes to the file `log`, and a user at a terminal gets a
+/// notice about that.
 pub fn inherited_streams(process: &ContainerProcessSpec, log: &Path) -> [bool; 2] {
     let (out, err) = (io::stdout(), io::stderr());
     if process.interactive || process.output.is_none() {
@@ -45,8 +45,8 @@ fn is_redirected(fd: BorrowedFd<'_>) -> bool {
     matches!(kind, Ok(SFlag::S_IFREG | SFlag::S_IFIFO))
 }
 
-/// Makes an anonymous pipe accessible to all users. Root owns the pipe, so programs could not otherwise open
-/// `/dev/stdout`. Named pipes are left unchanged.
+/// Makes the anonymous pipe `fd` accessible to all users. Root owns the pipe, so a non-root program in the
+/// container could not otherwise reopen it through `/dev/stdout`. Named pipes are left unchanged.
 fn make_pipe_accessible(fd: BorrowedFd<'_>) {
     if fstatfs(fd).is_ok_and(|stat| stat.filesystem_type() == PIPEFS_MAGIC) {
         let _ = fchmod(fd, OUTPUT_PIPE_MODE);

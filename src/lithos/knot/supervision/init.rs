@@ -41,7 +41,8 @@ pub struct ContainerInitProcess {
     pub supervision: ProcessSupervisionSpec,
     /// Whether the service is a daemon rather than a one-off command.
     pub daemon: bool,
-    /// The sandbox log and the output log.
+    /// The logger for the container's two log files: one for the messages of `lithos_knot`, and one for the
+    /// service's stdout and stderr.
     pub report: ContainerLogger,
     /// The pipes that carry the service's output to the output log.
     pub relay: Option<ServiceOutputRelay>,
@@ -50,7 +51,7 @@ pub struct ContainerInitProcess {
     pub inherits_output: [bool; 2],
     /// Listening sockets and their descriptor numbers in the service.
     pub sockets: Vec<(OwnedFd, i32)>,
-    /// The container's exit record.
+    /// The writer of the `.exit` file, which stores the container's state and exit status for `lithos_tree`.
     pub record: ExitRecordWriter,
     /// The socket on which this process reports the container's status to `lithos_tree` or `lithos_cmd` (the
     /// start channel). `None` once it is closed.
@@ -59,7 +60,7 @@ pub struct ContainerInitProcess {
     pub log_receiver: Option<ReopenedLogFdReceiver>,
     /// Tracks OOM kills in the container's cgroup.
     pub oom_monitor: Option<OomKillMonitor>,
-    /// Whether init still had child processes after it last reaped the exited ones.
+    /// Whether the container's init process still had child processes after it last reaped the exited ones.
     pub has_other_processes: bool,
 }
 
@@ -76,7 +77,8 @@ type SpawnServiceFn = fn(
 ) -> io::Result<ChildProcess>;
 
 impl ContainerInitProcess {
-    /// Logs that container setup failed, and reports `reason` on the start channel.
+    /// Logs that container setup failed, and sends `reason` to the program that started the container
+    /// (`lithos_tree` or `lithos_cmd`).
     pub fn report_failure(&self, reason: &str) {
         self.report.log(Level::Error, &format!("{}: {reason}", self.name));
         self.send_message(&KnotStartChannelMessage::Failed(reason.to_string()));
@@ -89,13 +91,13 @@ impl ContainerInitProcess {
         }
     }
 
-    /// Writes the result of the readiness check to the exit record and sends it on the start channel (the
-    /// socket to `lithos_tree` or `lithos_cmd`).
+    /// Reports the result of the readiness check. The result is written to the container's `.exit` file and
+    /// sent on the status socket to `lithos_tree` or `lithos_cmd`.
     ///
-    /// If the service is a daemon without in-place restarts, the channel is then closed, so that
-    /// `lithos_tree` does not hold a descriptor for every running container. The daemon's exit status later
-    /// goes to the exit record. For a one-off command the channel stays open, because the caller waits for
-    /// the exit status.
+    /// For a daemon that is not restarted inside its container, the socket is then closed, so that
+    /// `lithos_tree` does not hold a descriptor for every running container. The daemon's exit status is
+    /// later written to the `.exit` file. For a one-off command, the socket stays open, because `lithos_cmd`
+    /// waits for the exit status on it.
     fn report_readiness(&mut self, is_ready: bool) {
         self.record.set_ready(is_ready);
         self.send_message(&KnotStartChannelMessage::Ready(is_ready));
@@ -212,7 +214,8 @@ impl ContainerInitProcess {
             }
             let now = Instant::now();
             if trim_at.take_if(|at| *at <= now).is_some() {
-                // Release the memory that the child used in our address space before `execve`.
+                // The service was started with `vfork`, so it used this process's memory until `execve`.
+                // Release that memory.
                 let _ = memory::release_unused();
                 memory::trim_stack();
             }
@@ -268,7 +271,8 @@ impl ContainerInitProcess {
         false
     }
 
-    /// Switches to reopened log files. Not inlined, to keep its buffer out of the event loop's stack frame.
+    /// Switches to the new log files that `lithos_tree` has sent after a log rotation. Not inlined, to keep
+    /// this function's buffer out of the event loop's stack frame.
     #[cold]
     #[inline(never)]
     fn receive_log_files(&mut self) {
@@ -383,8 +387,8 @@ impl ContainerInitProcess {
         Ok(None)
     }
 
-    /// Logs a hint if the service has forked itself into the background. Without the hint, the main process
-    /// would seem to exit for no reason.
+    /// Logs a hint if the service has daemonized, that is, forked into the background and let its main
+    /// process exit. Without the hint, the main process would seem to exit for no reason.
     fn warn_if_daemonized(&self, outcome: &message::ContainerExitStatus) {
         let is_daemon = self.daemon && !self.supervision.restart_in_place && !outcome.stop;
         if is_daemon && self.has_other_processes && outcome.code == Some(0) {

@@ -1,8 +1,8 @@
-//! Writes the logs of `lithos_knot`: its own messages to the sandbox log, and the service's output with start
-//! and exit markers to the output log.
+//! Writes the two log files of a container. The sandbox log receives the messages of `lithos_knot` itself.
+//! The output log receives the service's stdout and stderr, with lines that mark each start and exit.
 //!
-//! The files are opened before the root is switched and stay open. Logging failures never stop a container or
-//! prevent it from starting.
+//! The files are opened before the process switches to the container's root directory, and they stay open.
+//! Logging failures never stop a container or prevent it from starting.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -18,12 +18,13 @@ use crate::lithos::knot::message::{signal_name, ContainerExitStatus};
 use crate::lithos::log::lines::{OutputLineFormatter, OutputLineSplitter};
 use crate::lithos::log::reopen::{self, ContainerLogKind};
 
-/// Writes to the sandbox log and the output log of one container.
+/// Writes to the two log files of one container: the sandbox log for the messages of `lithos_knot`, and the
+/// output log for the service's stdout and stderr.
 #[derive(Debug)]
 pub struct ContainerLogger {
     formatter: OutputLineFormatter,
     journal: DaemonLogger,
-    /// The output log, or `None` if it could not be opened.
+    /// The log file for the service's stdout and stderr, or `None` if it could not be opened.
     output: Option<File>,
     /// Number of output lines dropped since the last successful write.
     dropped_lines: u64,
@@ -48,7 +49,7 @@ impl ContainerLogger {
         }
     }
 
-    /// Returns the descriptor of the output log.
+    /// Returns the descriptor of the log file for the service's stdout and stderr.
     pub fn output(&self) -> Option<BorrowedFd<'_>> {
         self.output.as_ref().map(AsFd::as_fd)
     }
@@ -58,12 +59,12 @@ impl ContainerLogger {
         self.journal.fds().chain(self.output()).collect()
     }
 
-    /// Writes a message to the sandbox log.
+    /// Writes a message of `lithos_knot` itself to the sandbox's log file.
     pub fn log(&self, level: Level, text: &str) {
         self.journal.log(level, text);
     }
 
-    /// Replaces one of the two log files with a reopened `file`.
+    /// Replaces the log file that `kind` identifies with `file`, which was newly opened after a log rotation.
     pub fn replace(&mut self, kind: ContainerLogKind, file: File) {
         match kind {
             ContainerLogKind::Output => self.output = Some(file),
@@ -165,7 +166,8 @@ impl ContainerLogger {
                 "{} lines of output were lost: the log could not be written",
                 self.dropped_lines
             );
-            // The leading newline terminates a partially written line.
+            // An earlier failed write may have left an incomplete line in the log. The leading newline
+            // terminates that line.
             let note = [
                 b"\n".as_slice(),
                 &self.formatter.marker(&self.formatter.timestamp(), &note),

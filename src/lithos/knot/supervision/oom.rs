@@ -1,5 +1,5 @@
-//! Detects OOM kills that the main process survives. A server whose workers keep getting killed must not
-//! appear healthy.
+//! Detects OOM kills of a container's other processes while its main process keeps running. A server whose
+//! worker processes keep getting killed must not appear healthy.
 
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
@@ -18,13 +18,14 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct OomKillMonitor {
     counter: CgroupOomKillCounter,
-    /// The kill count when the current main process started.
+    /// The value of the cgroup's OOM kill counter when the current main process started.
     kills_at_start: u64,
     /// The value of the cgroup's OOM kill counter when kills were last reported.
     reported_kills: u64,
     /// Time of the next check, or `None` while waiting for a notification.
     due: Option<Instant>,
-    /// Whether notifications are being ignored until the next periodic check.
+    /// Whether OOM notifications from the kernel are ignored until the next periodic check of the kill
+    /// counter.
     is_throttled: bool,
 }
 
@@ -72,8 +73,8 @@ impl OomKillMonitor {
         self.due.take_if(|due| *due <= now)?;
         let kills = self.counter.read();
         let new_kills = kills.saturating_sub(std::mem::replace(&mut self.reported_kills, kills));
-        // Keep checking periodically even if a notification turned out to have no kills, because the next
-        // notification may already be pending.
+        // After an OOM notification, schedule at least one periodic check even if the kill counter has not
+        // increased, because the next notification may already be pending.
         self.is_throttled = new_kills > 0 || !self.is_throttled;
         self.due = self.is_throttled.then(|| now + CHECK_INTERVAL);
         let processes = match new_kills {

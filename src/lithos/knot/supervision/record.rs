@@ -1,5 +1,6 @@
-//! Writes a container's exit record, `RUNTIME_DIR/knots/SANDBOX/PROCESS.NUMBER.exit`. It makes the
-//! container's state available to `lithos_tree`, even after that process restarts.
+//! Writes a container's exit record, `RUNTIME_DIR/knots/SANDBOX/PROCESS.NUMBER.exit`. This file holds the
+//! container's state and exit status. `lithos_tree` can read it even after `lithos_tree` itself has
+//! restarted.
 
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -33,8 +34,9 @@ impl ExitRecordWriter {
         self.file.as_ref().map(AsFd::as_fd)
     }
 
-    /// Records the number of OOM kills in the cgroup before the current process started. `lithos_tree`
-    /// compares the cgroup's counter with this number to detect an OOM kill of the init process itself.
+    /// Records the value of the cgroup's OOM kill counter before the current main process started. If the
+    /// container's init process is killed, `lithos_tree` compares the counter with this value to find out
+    /// whether the OOM killer was the cause.
     pub fn set_earlier_oom_kills(&mut self, kills: u64) {
         if kills > 0 {
             self.state.earlier_oom_kills = Some(kills);
@@ -54,8 +56,8 @@ impl ExitRecordWriter {
         self.write(&self.state.to_line());
     }
 
-    /// Records the exit of the process. If it will be restarted in place, the container's running state
-    /// follows on a second line.
+    /// Records the exit status of the container's main process. If the process will be restarted in the same
+    /// container, the state of the running container is written on a second line.
     pub fn record_exit(&mut self, outcome: &ContainerExitStatus) {
         let mut text = outcome.to_line();
         if outcome.restarts {
@@ -65,8 +67,9 @@ impl ExitRecordWriter {
         self.write(&text);
     }
 
-    /// Replaces the record's contents with `text`. The file is overwritten first and truncated afterwards, so
-    /// it is never empty. `lithos_tree` would attribute an empty record to an older release.
+    /// Replaces the contents of the container's `.exit` file with `text`. The file is overwritten first and
+    /// truncated afterwards, so it is never empty. `lithos_tree` would interpret an empty file as coming from
+    /// an older `lithos_knot` that writes no status.
     fn write(&self, text: &str) {
         if let Some(file) = &self.file {
             let _ = file.write_all_at(text.as_bytes(), 0);

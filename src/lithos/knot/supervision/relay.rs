@@ -1,7 +1,8 @@
 //! Relays a service's output from pipes to the output log.
 //!
-//! The service does not get the log file itself. Root owns that file, so other users could not open
-//! `/dev/stderr`, and a shell's `> /dev/stderr` would truncate it.
+//! The service writes to a pipe and not directly to the log file, for two reasons. Root owns the log file, so
+//! other users could not open it through `/dev/stderr`. Also, a shell's `> /dev/stderr` would truncate the
+//! file.
 //!
 //! The init process always drains the pipes, so the service never blocks on logging. Output that cannot be
 //! written, for example on a full disk, is counted and dropped.
@@ -19,7 +20,7 @@ use crate::sys::process::pipe;
 
 /// Size of a single read from a pipe.
 const CHUNK_BYTES: usize = 16_384;
-/// Number of chunks that a full pipe holds. See pipe(7).
+/// Number of reads of `CHUNK_BYTES` that it takes to empty a full pipe. See pipe(7).
 const CHUNKS_PER_PIPE: usize = 4;
 /// Permissions of the output pipes. Every user in the container may open them, because servers often switch
 /// users after starting.
@@ -58,7 +59,7 @@ impl ServiceOutputPipe {
     /// Copies pending output to the log and returns `true` if there was any. Reads at most one pipe's
     /// capacity, because the service may write faster than the relay reads.
     ///
-    /// Not inlined, so that `trim_stack` can release the buffer's stack pages.
+    /// Not inlined, so that `memory::trim_stack` can release the stack pages of this function's read buffer.
     #[inline(never)]
     fn drain(&mut self, report: &mut ContainerLogger) -> bool {
         let mut chunk = [0; CHUNK_BYTES];

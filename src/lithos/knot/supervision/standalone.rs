@@ -15,8 +15,8 @@ pub fn receive_signals() -> Result<SignalReceiver, String> {
 
 /// Forwards signals to `child` until it exits, and returns its exit code.
 ///
-/// `before_wait` runs first. It must return as soon as its descriptor becomes readable, which indicates a
-/// pending signal.
+/// `before_wait` is called first, with a descriptor that becomes readable when a signal is pending. It must
+/// return as soon as that descriptor is readable.
 pub fn wait_for(
     child: &ChildProcess,
     signals: &SignalReceiver,

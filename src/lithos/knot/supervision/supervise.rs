@@ -8,10 +8,10 @@
 //! | `Unhealthy` | enter `Stopping` with the remaining time | – | like `Running`, but always a failure | kill |
 //! | `AwaitingRestart` | exit with code 0 | – | – | restart |
 //!
-//! The stop signal goes to the main process first, so that a server can stop its workers in its own order. If
-//! the main process is a wrapper such as `sh -c` or `npm start`, it exits without waiting for the server. The
-//! remaining processes then receive the stop signal and may use the rest of `kill-timeout`. The state machine
-//! handles the exit of the main process only after all of them have exited.
+//! The stop signal is first sent only to the main process, so that a server can stop its workers in its own
+//! order. If the main process is a wrapper such as `sh -c` or `npm start`, it exits without waiting for the
+//! server that it started. The remaining processes then receive the stop signal too, and may use the rest of
+//! `kill-timeout`. The state machine handles the exit of the main process only after all of them have exited.
 
 use std::time::{Duration, Instant};
 
@@ -27,10 +27,11 @@ pub enum MainProcessAction {
     Signal(i32),
     /// Send the signal to all processes that remain in the container.
     SignalRemaining(i32),
-    /// Record the exit of the main process. `lithos_knot` keeps running if `restarts` is set.
+    /// Record the exit status of the main process. If the status has `restarts` set, the container keeps
+    /// running and the process will be restarted in it.
     Record(ContainerExitStatus),
-    /// Report that the process ignored the stop signal. Init exits next, and the kernel then kills every
-    /// process in the container.
+    /// Report that the main process did not exit after the stop signal. The container's init process exits
+    /// next, and the kernel then kills every process in the container.
     ReportStopTimeout {
         /// The grace period that expired.
         after: Duration,
@@ -69,8 +70,8 @@ pub struct MainProcessStateMachine {
     stop_requested_at: Instant,
     /// Whether the process must not be restarted after it exits.
     is_last_run: bool,
-    /// The exit status and OOM flag of a main process that has already exited. They are stored here until the
-    /// container's other processes have stopped.
+    /// The wait status of a main process that has exited, and whether the OOM killer was involved. Both are
+    /// stored here until the container's other processes have exited too.
     deferred_exit: Option<(ChildWaitStatus, bool)>,
 }
 
@@ -191,8 +192,8 @@ impl MainProcessStateMachine {
             .collect()
     }
 
-    /// Handles the exit of the container's last remaining process. If the main process exited earlier and its
-    /// exit was deferred, that exit is handled now.
+    /// Handles the exit of the container's last remaining process. If the main process exited earlier and was
+    /// waiting for the others, its exit is handled now.
     pub fn on_remaining_exited(&mut self, now: Instant) -> Vec<MainProcessAction> {
         match self.deferred_exit.take() {
             Some((status, oom)) => self.on_exit(status, oom, now),

@@ -1,5 +1,5 @@
-//! Resolves conflicts between entries that are configured with the same IP address. This module performs no
-//! I/O.
+//! Resolves conflicts between processes file entries that are configured with the same IP address. This
+//! module performs no I/O.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +10,20 @@ use crate::lithos::tree::lifecycle::{
     SandboxConfigReadResults,
 };
 
-/// Marks entries as invalid until no IP address is assigned twice. Returns one message per invalidated entry.
+/// Marks processes file entries as invalid until no IP address is assigned twice. Returns one message per
+/// invalidated entry.
 ///
-/// If one of the conflicting instances already has the address in `active_entries`, it keeps the address. A
-/// new entry therefore cannot take over the address of a running container. If no instance has the address
-/// yet, the first entry in name order gets it.
+/// `active_entries` is the configuration that is currently in use. If one of the conflicting instances
+/// already has the address there, it keeps the address. A new entry therefore cannot take over the address of
+/// a running container. If no instance has the address yet, the first entry in name order gets it.
 pub fn resolve_conflicts(
     readings: &mut SandboxConfigReadResults,
     active_entries: &BTreeMap<&str, &DesiredDaemonConfig>,
 ) -> Vec<String> {
     let mut problems = Vec::new();
     loop {
-        // Check again until no conflict remains. An invalidated entry falls back to the addresses of its
-        // previous configuration, which can cause new conflicts.
+        // Check again until no IP address conflict remains. A processes file entry that is marked invalid
+        // falls back to its previous configuration, whose addresses can cause new conflicts.
         let broken = find_conflicts(readings, active_entries);
         let ConfigReadResult::Good(sandboxes) = &mut *readings else {
             return problems;
@@ -62,8 +63,8 @@ fn find_conflicts(
             }
         };
         for instance in unchanged {
-            // Ignore duplicates in the active configuration, which an older version of lithos may have
-            // accepted.
+            // Ignore duplicate IP addresses in the active configuration. An older version of lithos may have
+            // accepted them.
             let _ = addresses.reserve(
                 ConfiguredProcessKind::Daemon,
                 address_request(instance).into_iter(),
@@ -201,8 +202,8 @@ mod tests {
             invalidated_entries(&now, &[("a", &[2]), ("b", &[1])]),
             ["app/a", "app/c"]
         );
-        // `b` is invalidated because `a` has address 1. `b` then does not reserve address 2 either, so `c`
-        // can use it.
+        // Entry `b` becomes invalid because entry `a` already has 10.0.0.1. `b` then does not reserve
+        // 10.0.0.2 either, so entry `c` can use that address.
         let now = [("a", Some(&[1][..])), ("b", Some(&[2, 1])), ("c", Some(&[2]))];
         assert_eq!(invalidated_entries(&now, &[]), ["app/b"]);
     }

@@ -1,5 +1,5 @@
-//! Converts a processes file entry and its container file into the instance descriptions that the lifecycle
-//! state machine uses.
+//! Combines a processes file entry with its container's configuration file into the desired state of each
+//! instance. The supervisor's state machine uses the result to decide which containers to start and stop.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::lithos::tree::lifecycle::{
     DesiredContainerInstance, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
 };
 
-/// Builds the description of instance `index` of `entry`. Fails with a message that lists the violated policy
-/// rules.
+/// Builds the desired state of instance number `index` of the processes file entry `entry`. Fails with a
+/// message that lists the violated configuration rules.
 pub fn describe_instance(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
@@ -45,8 +45,9 @@ pub fn describe_instance(
             max: Duration::from_millis(backoff.max),
             jitter: backoff.jitter,
         }),
-        // Always wait for `lithos_knot` to report readiness, even without a readiness check. The instance is
-        // ready when its process runs, not when its container is created.
+        // Always wait for `lithos_knot` to report readiness, even if no readiness check is configured. The
+        // instance is then ready once its service process has started, and not already when its container is
+        // created.
         reports_readiness: true,
         lacks_readiness_check: is_lithos_port || !has_reliable_readiness_check(container),
         ports: host_sockets(sandbox, container, &effective),
@@ -59,7 +60,8 @@ pub fn describe_instance(
     })
 }
 
-/// Returns whether the container has a readiness check that reflects the current process.
+/// Returns whether the container has a readiness check whose result can only come from the currently running
+/// process.
 ///
 /// A check that looks for a readiness file is reliable only if the file is in a volume that is deleted with
 /// the container. Anywhere else, the file may be left over from an earlier process.

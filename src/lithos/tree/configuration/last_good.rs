@@ -16,15 +16,16 @@ fn path(runtime: &Path) -> PathBuf {
     runtime.join("last-good/entries.json")
 }
 
-/// Saves the state machine's active configuration.
+/// Saves the supervisor's active configuration to disk.
 ///
-/// The next `lithos_tree` uses the saved copy for configuration files that it cannot read. Without the copy,
-/// it leaves the affected containers untouched.
+/// If a restarted `lithos_tree` cannot read a configuration file, it uses this saved copy instead. Without
+/// the copy, it leaves the affected containers untouched.
 pub fn write(runtime: &Path, lifecycle: &ContainerSupervisionStateMachine) -> io::Result<()> {
     last_good::write(&path(runtime), &lifecycle.last_good())
 }
 
-/// Reads the saved entries, keyed by `SANDBOX/PROCESS`. Returns an empty map if the file does not exist.
+/// Reads the saved last valid configuration of each processes file entry, keyed by `SANDBOX/PROCESS`. Returns
+/// an empty map if none was saved.
 pub fn read(runtime: &Path) -> io::Result<BTreeMap<String, DesiredDaemonConfig>> {
     Ok(last_good::read(&path(runtime))?.unwrap_or_default())
 }

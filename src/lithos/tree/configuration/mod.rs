@@ -33,7 +33,8 @@ pub struct SupervisorConfigLoadParams<'a> {
     pub master: &'a LithosMasterConfig,
     /// The absolute path of the master file.
     pub path: &'a Path,
-    /// The currently active entries, which keep their IP addresses in case of a conflict.
+    /// The processes file entries of the currently active configuration. If two entries request the same IP
+    /// address, the one that already has it here keeps it.
     pub active_entries: BTreeMap<&'a str, &'a DesiredDaemonConfig>,
 }
 
@@ -46,8 +47,8 @@ pub struct BackgroundConfigLoader(Option<ConfigLoadJob>);
 
 /// A running helper process that loads the configuration.
 ///
-/// The helper prints each sandbox's name before reading the sandbox's files. Its last line is the complete
-/// configuration.
+/// The helper process prints each sandbox's name before it reads that sandbox's files, so that a hang can be
+/// attributed to the sandbox. The last line of its output is the complete configuration.
 #[derive(Debug)]
 struct ConfigLoadJob {
     process: ForkedWorkerProcess,
@@ -161,7 +162,8 @@ impl BackgroundConfigLoader {
         }
     }
 
-    /// Kills the helper and restarts loading without the sandbox on which the helper hung or crashed.
+    /// Kills the helper process that loads the configuration, and starts a new one. The new one skips the
+    /// sandbox whose files made the old one hang or crash.
     pub fn skip_hung_sandbox(
         &mut self,
         source: &SupervisorConfigLoadParams<'_>,

@@ -1,5 +1,5 @@
-//! Reads the sandbox files, processes files and container files, validates them, and builds the input for the
-//! lifecycle state machine.
+//! Reads and validates the sandbox files, processes files and container files. The result is the desired
+//! state for the state machine that starts and stops containers.
 //!
 //! Each error invalidates the smallest possible part of the configuration and produces one log message.
 
@@ -39,7 +39,8 @@ pub const READ_STALLED_MESSAGE: &str =
 /// The result of loading all sandboxes, processes files and container files of a node.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LoadedNodeConfig {
-    /// The per-sandbox and per-entry results, which are the input for the lifecycle state machine.
+    /// The parsed configuration, or an error, for each sandbox and each entry of its processes file. This is
+    /// the input for the state machine that starts and stops containers.
     pub readings: SandboxConfigReadResults,
     /// Error messages for the log.
     pub problems: Vec<String>,
@@ -51,8 +52,8 @@ pub struct LoadedNodeConfig {
     pub history: Vec<(String, String)>,
     /// The number of sandbox files.
     pub sandboxes: usize,
-    /// The fingerprints of the container file and the sandbox file of each valid entry, keyed by
-    /// `SANDBOX/PROCESS`.
+    /// For each valid processes file entry, the hashes of its container file and its sandbox file, used to
+    /// detect edits. Keyed by `SANDBOX/PROCESS`.
     #[serde(skip)]
     origins: BTreeMap<String, (u64, u64)>,
     /// The log files of each sandbox with their rotation rules.
@@ -74,9 +75,9 @@ impl LoadedNodeConfig {
         }
     }
 
-    /// Returns the fingerprints of the configuration files that the container `name` (`SANDBOX/PROCESS.N`)
-    /// would use if it started now. `master` is the fingerprint of the master file. Returns `None` if the
-    /// container's entry could not be read.
+    /// Returns the hashes of the configuration files that the container `name` (`SANDBOX/PROCESS.N`) would
+    /// use if it started now. `master` is the hash of `master.yaml`. Returns `None` if the container's entry
+    /// in the processes file could not be read.
     pub fn origin(&self, name: &str, master: u64) -> Option<ContainerConfigFingerprints> {
         let (container, sandbox) = *self.origins.get(split_name(name)?.0)?;
         Some(ContainerConfigFingerprints {
@@ -91,8 +92,8 @@ impl LoadedNodeConfig {
 /// Paths that override the processes files of some sandboxes, keyed by sandbox name.
 pub type ProcessesFileOverrides = BTreeMap<String, PathBuf>;
 
-/// Reads all sandboxes of a master file. If two entries request the same IP address, an entry that already
-/// has it in `active_entries` keeps it.
+/// Reads the configuration of all sandboxes that `master.yaml` refers to. If two processes file entries
+/// request the same IP address, the entry that already has it in `active_entries` keeps it.
 pub fn read(
     master: &LithosMasterConfig,
     master_path: &Path,
@@ -109,8 +110,9 @@ pub fn read(
     )
 }
 
-/// Reads the configuration like `read`, but skips `hung_sandboxes`. Calls `on_progress` with a sandbox's name
-/// before reading the sandbox and before reading each of its entries.
+/// Reads the configuration like `read`, but skips the sandboxes in `hung_sandboxes`. Calls `on_progress` with
+/// the current sandbox's name before reading its sandbox file, and again before each entry of its processes
+/// file.
 pub fn read_with_progress(
     master: &LithosMasterConfig,
     master_path: &Path,
@@ -288,7 +290,7 @@ impl ConfigFilesReader<'_> {
         process: &str,
         entry: &ConfiguredProcess,
     ) -> ConfigReadResult<DesiredDaemonConfig> {
-        // An entry without instances does not need its image to exist.
+        // A processes file entry with zero instances runs nothing, so its image does not have to exist.
         if entry.instances == 0 {
             return ConfigReadResult::Good(without_instances(entry));
         }

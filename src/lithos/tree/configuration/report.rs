@@ -1,7 +1,7 @@
 //! The result of the supervisor's latest configuration reload, stored in `RUNTIME/taken.json`.
 //!
-//! `lithos_switch` waits for this report, so that its exit code shows whether the new processes file is
-//! active. The supervisor never bases a decision on the report.
+//! `lithos_switch` waits for this report, so that its exit code can show whether the new processes file is
+//! active. `lithos_tree` only writes the report and never bases a decision on it.
 
 use std::collections::BTreeMap;
 use std::io;

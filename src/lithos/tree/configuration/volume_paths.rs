@@ -23,7 +23,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// An unresolved volume path: a trusted base directory on the host and a path relative to it.
 type ConfiguredVolumePath = (PathBuf, PathBuf);
 
-/// Collects the persistent volume paths of each `SANDBOX/PROCESS` entry and resolves them in one batch.
+/// Collects the host paths of the persistent volumes of each processes file entry, keyed by
+/// `SANDBOX/PROCESS`. Then resolves the symlinks in all paths in one batch.
 #[derive(Debug, Default)]
 pub struct VolumePathResolver(BTreeMap<String, BTreeSet<ConfiguredVolumePath>>);
 
@@ -42,7 +43,8 @@ impl VolumePathResolver {
         self.0.insert(key.to_string(), configured);
     }
 
-    /// Resolves all recorded paths and stores the results in the instances of `readings`.
+    /// Resolves the symlinks in all recorded volume paths, and stores the results in the container instances
+    /// of the newly read configuration `readings`.
     pub fn resolve_into(self, readings: &mut SandboxConfigReadResults) {
         let all: BTreeSet<ConfiguredVolumePath> = self.0.values().flatten().cloned().collect();
         let resolved = resolve_with_timeout(&all);

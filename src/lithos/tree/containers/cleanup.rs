@@ -102,7 +102,8 @@ impl ContainerCleaner {
         Ok(())
     }
 
-    /// Handles the exit of the child process `pid`. Returns `false` if it is not a cleanup helper.
+    /// Handles the exit of the child process `pid`. Returns `false` if that process is not one of the helper
+    /// processes that remove state directories.
     pub fn handle_remover_exit(&mut self, pid: i32) -> bool {
         let before = self.removers.len();
         self.removers.retain(|remover| remover.pid() != pid);
@@ -112,8 +113,8 @@ impl ContainerCleaner {
     /// Removes the cgroup of a container whose processes were all killed at once, so that the cgroup is not
     /// reused. A cgroup that still contains processes is not removed.
     ///
-    /// The container may have been killed through `cgroup.kill`. Some kernels immediately kill any process
-    /// that is later cloned into such a cgroup.
+    /// The container may have been killed through the `cgroup.kill` file. On some kernels, any process that
+    /// is later cloned into such a cgroup is killed immediately.
     pub fn discard_cgroup(&self, name: &str) {
         let _ = self.remove_cgroup(name);
     }
@@ -158,7 +159,8 @@ impl ContainerCleaner {
     }
 
     /// Returns the PID of another `lithos_tree` that uses the same cgroup as this one but a different runtime
-    /// directory. If there is one, empty cgroups may belong to containers that it is starting.
+    /// directory. If there is one, an empty cgroup is not necessarily a leftover: it may belong to a
+    /// container that the other supervisor is starting.
     fn other_tree(&self) -> Option<i32> {
         let own_pid = std::process::id() as i32;
         let members = self.cgroups.as_ref()?.supervisor_pids().into_iter();
@@ -216,8 +218,8 @@ impl ContainerCleaner {
         warnings
     }
 
-    /// Removes the cgroups and state directories of commands whose `lithos_cmd` has died, unless they still
-    /// have processes. Returns the names of the removed commands.
+    /// Removes the cgroups and state directories of one-off commands whose `lithos_cmd` process has died,
+    /// unless the command still has running processes. Returns the names of the removed commands.
     pub fn remove_orphaned_commands(&mut self) -> BTreeSet<String> {
         let scopes = self.cgroups.as_ref().and_then(|groups| groups.scopes().ok());
         let scopes = scopes.unwrap_or_default().0.into_iter();

@@ -24,24 +24,25 @@ pub struct ContainerHandle {
     pub(super) init_pid: Option<i32>,
     /// Whether the init process is a child of this supervisor, which then receives its exit status.
     is_child: bool,
-    /// A pidfd for the init process. None is needed if init is a child of the supervisor, because a child's
-    /// PID cannot be reused until the supervisor reaps it.
+    /// A pidfd for the container's init process. It is not needed if init is a child of the supervisor,
+    /// because a child's PID cannot be reused until the supervisor reaps it.
     pidfd: Option<OwnedFd>,
     /// The channel for messages from `lithos_knot`. `None` once the other end is closed.
     channel: Option<FdPassingSocket>,
-    /// The fingerprints of the files and the image from which the container was started.
+    /// Hashes of the configuration files, and the identity of the image, from which the container was
+    /// started.
     pub(super) origin: Option<ContainerConfigFingerprints>,
     /// The reason why the container's setup failed.
     pub(super) failure: Option<String>,
-    /// The exit outcome of the container's main process.
+    /// The exit status of the container's main process.
     pub(super) outcome: Option<Box<ContainerExitStatus>>,
-    /// Whether the container was adopted before it reported readiness. The supervisor then polls its status
-    /// file.
+    /// Whether this supervisor took over the container from a previous supervisor before the container had
+    /// reported readiness. The supervisor then polls the container's status file for the result.
     pub(super) readiness_pending: bool,
 }
 
 impl ContainerHandle {
-    /// Creates a handle for a container that `knot` is setting up.
+    /// Creates a handle for a container that the `lithos_knot` process `knot` is setting up.
     pub fn started(knot: ChildProcess, channel: FdPassingSocket) -> ContainerHandle {
         ContainerHandle {
             setup_process: Some(knot),
@@ -189,8 +190,9 @@ pub fn readiness_event(name: &str, is_ready: bool, journal: &DaemonLogger) -> Co
     ContainerLifecycleEvent::Ready(is_ready)
 }
 
-/// Converts a container's outcome and wait status into the exit description that the lifecycle state machine
-/// uses.
+/// Builds the exit details that the supervisor's state machine needs. `outcome` is the exit status that the
+/// container reported for its main process. `status` is the wait status of the container's `lithos_knot`
+/// process.
 pub fn container_exit(
     normal: bool,
     outcome: Option<&ContainerExitStatus>,
@@ -208,8 +210,8 @@ pub fn container_exit(
     }
 }
 
-/// Determines why a container exited. Uses the reported `outcome` of the main process if there is one, and
-/// otherwise the wait `status` of `lithos_knot`.
+/// Determines why a container exited. Uses `outcome`, the exit status reported for the container's main
+/// process, if there is one. Otherwise uses `status`, the wait status of `lithos_knot`.
 fn exit_cause(outcome: Option<&ContainerExitStatus>, status: Option<ChildWaitStatus>) -> InstanceExitCause {
     let signal =
         |number: i32| u8::try_from(number).map_or(InstanceExitCause::Unknown, InstanceExitCause::Signal);

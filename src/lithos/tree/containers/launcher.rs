@@ -1,5 +1,6 @@
-//! Spawns `lithos_knot` with its command line, file descriptors and a minimal environment, which includes the
-//! descriptor number of the start channel.
+//! Spawns `lithos_knot`, the program that sets up one container, with its command line, file descriptors and
+//! a minimal environment. The environment includes the descriptor number of the socket on which `lithos_knot`
+//! reports the container's status.
 
 use std::ffi::OsString;
 use std::io;
@@ -21,7 +22,7 @@ const INHERITED_ENV_VARS: [&str; 4] = ["TERM", "RUST_LOG", "RUST_BACKTRACE", LOG
 pub struct LithosKnotLauncher {
     /// The path of the `lithos_knot` executable.
     pub knot: PathBuf,
-    /// The absolute path of the master file.
+    /// The absolute path of `master.yaml`.
     pub master: PathBuf,
     /// Logging options, appended after the other command-line arguments.
     pub options: Vec<String>,

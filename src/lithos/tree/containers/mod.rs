@@ -45,7 +45,8 @@ pub enum ContainerPollEvent {
     Exited,
 }
 
-/// Manages the processes, sockets and records of all supervised containers, keyed by `SANDBOX/PROCESS.N`.
+/// Manages the processes, listening sockets and on-disk records of all supervised containers, keyed by
+/// `SANDBOX/PROCESS.N`.
 #[derive(Debug)]
 pub struct ContainerManager {
     handles: BTreeMap<String, ContainerHandle>,
@@ -118,7 +119,8 @@ impl ContainerManager {
         self.records.knot_status(name)
     }
 
-    /// Returns the fingerprints of the files and the image from which a container was started.
+    /// Returns the hashes of the configuration files, and the identity of the image, from which the container
+    /// `name` was started.
     pub fn origin(&self, name: &str) -> Option<ContainerConfigFingerprints> {
         self.handles.get(name)?.origin
     }
@@ -159,8 +161,8 @@ impl ContainerManager {
     /// Logs that `instance` must wait for another container to exit.
     ///
     /// If both containers are in the same sandbox, this also duplicates the listening sockets that `instance`
-    /// needs from the other container. This supervisor may not have those sockets, because an earlier
-    /// supervisor may have opened them.
+    /// needs from the other container's process. The current `lithos_tree` process may not hold those
+    /// sockets, because an earlier `lithos_tree` process may have opened them.
     pub fn defer_start(
         &mut self,
         instance: &DesiredContainerInstance,
@@ -233,8 +235,8 @@ impl ContainerManager {
         }
         let written = || ContainerExitStatus::parse(&self.records.exit_text(name)?).map(Box::new);
         let mut outcome = live.outcome.or_else(written);
-        // If `restarts` is set, `outcome` describes an earlier restart of the process inside the container.
-        // It does not describe this exit of the container.
+        // If `restarts` is set, the stored exit status belongs to an earlier run of the main process, which
+        // was then restarted inside the container. It does not describe this exit of the container.
         if outcome.as_ref().is_none_or(|outcome| outcome.restarts) {
             if self.was_oom_killed(name, status) {
                 outcome = Some(Box::new(ContainerExitStatus::INIT_OOM_KILLED));
@@ -274,8 +276,8 @@ impl ContainerManager {
         )))
     }
 
-    /// Returns whether the OOM killer killed the container's init process. `status` is `None` for an adopted
-    /// container.
+    /// Returns whether the OOM killer killed the container's init process. `status` is `None` if a previous
+    /// supervisor started the container, because its wait status is then unavailable.
     fn was_oom_killed(&self, name: &str, status: Option<ChildWaitStatus>) -> bool {
         let earlier_kills = || self.records.knot_status(name)?.earlier_oom_kills;
         status.is_none_or(|status| status == ChildWaitStatus::Signaled(libc::SIGKILL))
@@ -326,10 +328,11 @@ impl ContainerManager {
         events
     }
 
-    /// Polls the status files of containers that were adopted before they reported readiness.
+    /// Polls the readiness of containers that this supervisor took over from a previous supervisor before
+    /// they had reported readiness.
     ///
-    /// Such containers have no channel to this supervisor. They write a result at the latest when
-    /// `ready.timeout` expires.
+    /// Such containers have no socket to this supervisor, so their status files are read instead. They write
+    /// a result at the latest when `ready.timeout` expires.
     pub fn poll_adopted_readiness(
         &mut self,
         now: MonotonicTime,
@@ -443,8 +446,8 @@ impl ContainerManager {
         }
     }
 
-    /// Removes the records, state directories and cgroups that belong neither to a container in `alive` nor
-    /// to a running command.
+    /// Removes leftover on-disk records, state directories and cgroups. Keeps those of the containers in
+    /// `alive` and of running one-off commands.
     pub fn remove_orphans(&mut self, alive: &BTreeSet<String>, journal: &DaemonLogger) {
         for name in self.cleaner.orphaned_state_dirs(alive) {
             let _ = self.records.remove(&name);
@@ -453,7 +456,8 @@ impl ContainerManager {
         warnings.iter().for_each(|warning| journal.warn(warning));
     }
 
-    /// Handles the exit of the child process `pid`. Returns `false` if it is not a cleanup helper.
+    /// Handles the exit of the child process `pid`. Returns `false` if that process is not one of the helper
+    /// processes that remove state directories.
     pub fn handle_remover_exit(&mut self, pid: i32) -> bool {
         self.cleaner.handle_remover_exit(pid)
     }
@@ -474,8 +478,8 @@ impl ContainerManager {
 
     /// Takes over the containers and sockets that `lithos_tree` saved before it re-executed itself.
     ///
-    /// Returns the name and init PID of each container without a record. Records can be missing because they
-    /// were deleted or because `runtime-dir` has changed.
+    /// Returns the name and init PID of each container that has no on-disk record. A record can be missing
+    /// because it was deleted or because the `runtime-dir` setting has changed.
     pub fn inherit(
         &mut self,
         handles: BTreeMap<String, ContainerReexecSnapshot>,
@@ -509,7 +513,8 @@ impl ContainerManager {
         self.schedule_readiness_poll(MonotonicTime::now());
     }
 
-    /// Copies the listening sockets of adopted containers into this process.
+    /// Duplicates the listening sockets of containers that a previous supervisor started into this process,
+    /// so that the sockets stay open when those containers restart.
     pub fn recover_sockets<'a>(&mut self, in_use: impl Iterator<Item = &'a DesiredContainerInstance>) {
         for instance in in_use {
             if let Some(pid) = self.handles.get(&instance.name).and_then(|live| live.init_pid) {

@@ -21,9 +21,9 @@ use crate::sys::time::MonotonicTime;
 pub struct ContainerRecord {
     /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
-    /// The instance's JSON description, as passed to `lithos_knot`.
+    /// The instance's JSON configuration, as passed to `lithos_knot`.
     pub instance: String,
-    /// The master file of the supervisor that owns the container.
+    /// The path of the `master.yaml` of the supervisor that owns the container.
     pub master: PathBuf,
     /// The PID of the container's init process.
     pub pid: i32,
@@ -37,11 +37,11 @@ pub struct ContainerRecord {
     pub started_at: MonotonicTime,
     /// The container's restart backoff state.
     pub throttle: SavedRestartBackoff,
-    /// The fingerprints of the files from which the container was started, if known.
+    /// Hashes of the configuration files from which the container was started, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<ContainerConfigFingerprints>,
-    /// The persistent directories and IP address that the container uses. `None` in records written by older
-    /// versions.
+    /// The persistent volume directories and the IP address that the container uses. `None` in records
+    /// written by older versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<ClaimedDirsAndAddress>,
 }
@@ -111,14 +111,14 @@ impl ContainerRecordStore {
         Ok(())
     }
 
-    /// Reads the status of a running container's `lithos_knot`. Returns `None` if there is no status, as with
-    /// older versions of `lithos_knot`.
+    /// Reads the state that a running container's `lithos_knot` process has written to disk. Returns `None`
+    /// if there is none, as with older versions of `lithos_knot`.
     pub fn knot_status(&self, name: &str) -> Option<RunningContainerStatusRecord> {
         RunningContainerStatusRecord::parse(&self.exit_text(name)?)
     }
 
-    /// Reads the `.exit` file in which `lithos_knot` stores its status or the exit outcome of the container's
-    /// process.
+    /// Reads the container's `.exit` file. `lithos_knot` stores two things there: the state of the container
+    /// while it runs, and the exit status of the container's main process.
     pub fn exit_text(&self, name: &str) -> Option<String> {
         std::fs::read_to_string(self.path(name, "exit").ok()?).ok()
     }
@@ -148,8 +148,8 @@ pub struct LoadedContainerRecords {
     pub records: Vec<ContainerRecord>,
     /// One error message for each unreadable record or directory.
     pub errors: Vec<String>,
-    /// The first permission error, which means that the list may be incomplete. Only root can read the
-    /// records.
+    /// The first permission error while reading the container records. If set, the list of records may be
+    /// incomplete. Only root can read the records.
     pub permission_error: Option<String>,
 }
 

@@ -1,7 +1,7 @@
 //! Manages listening sockets in the host's network, which stay open across container restarts.
 //!
-//! There is one socket per sandbox and address, shared by all instances in the sandbox. The sockets are
-//! close-on-exec in the supervisor and are passed explicitly to each `lithos_knot`.
+//! There is one socket per sandbox (application) and address, shared by all of that sandbox's containers. The
+//! sockets are close-on-exec in the supervisor and are passed explicitly to each `lithos_knot`.
 //!
 //! Sockets with `reuse-port` are created for each `lithos_knot` and are not kept open here.
 
@@ -15,13 +15,14 @@ use crate::daemon::handover::{claim, set_inheritable};
 use crate::lithos::tree::lifecycle::{DesiredContainerInstance, HostListenSocketSpec};
 use crate::sys::{listen, pidfd, proc};
 
-/// Identifies a shared listening socket. The key includes the sandbox, because sandboxes never share sockets.
+/// Identifies a listening socket that the containers of one sandbox (application) share. The key includes the
+/// sandbox name, because different sandboxes never share sockets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ListenSocketKey {
     sandbox: String,
     address: SocketAddr,
-    /// Whether the socket accepts both IPv4 and IPv6. This is part of the key because it cannot change on a
-    /// listening socket.
+    /// Whether the socket accepts both IPv4 and IPv6. This is part of the socket's identity, because the
+    /// option cannot be changed once a socket is listening.
     #[serde(default)]
     dual_stack: bool,
 }
@@ -120,9 +121,9 @@ impl ListenSocketPool {
             .collect()
     }
 
-    /// Recovers the listening sockets of `instance` that this pool does not have, by duplicating them from
-    /// the `lithos_knot` process `pid` and its children. Sockets that cannot be duplicated are opened later,
-    /// when needed.
+    /// Obtains the listening sockets of `instance` that this pool does not hold, by duplicating them from the
+    /// container's `lithos_knot` process `pid` and its children. Sockets that cannot be duplicated are opened
+    /// later, when needed.
     pub fn recover(&mut self, instance: &DesiredContainerInstance, pid: i32) {
         let missing: Vec<ListenSocketKey> = keys(instance)
             .map(|(key, _)| key)

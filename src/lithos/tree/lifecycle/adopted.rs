@@ -1,5 +1,5 @@
-//! Initializes the state machine with the containers that are already running and with the saved last good
-//! configuration.
+//! Initializes the supervisor's state machine after a restart, with the containers that are already running
+//! and with the last valid configuration that was saved to disk.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub struct DiscoveredContainer {
     pub name: String,
     /// The PID of the container's init process.
     pub pid: i32,
-    /// The JSON description of the instance that the container runs.
+    /// The JSON configuration of the instance that the container runs.
     pub json: String,
     /// The identity of the container's image, if known.
     pub image: Option<InodeAndBirthTime>,
@@ -31,14 +31,14 @@ pub struct DiscoveredContainer {
     pub rapid_exits: u32,
     /// The result of the readiness check, or `None` if it is still pending.
     pub ready: Option<bool>,
-    /// The directories and IP address listed in the container's record. `None` if an older version started
-    /// the container.
+    /// The persistent volume directories and the IP address that the container uses, according to its on-disk
+    /// record. `None` if an older lithos version started the container.
     pub claims: Option<ClaimedDirsAndAddress>,
 }
 
 impl ContainerSupervisionStateMachine {
-    /// Applies the saved configuration `last_good` to each entry whose configuration has not been read
-    /// successfully yet.
+    /// Applies the saved configuration `last_good` to each processes file entry whose current configuration
+    /// has not been read successfully yet.
     pub fn restore(&mut self, last_good: BTreeMap<String, DesiredDaemonConfig>) {
         for (key, entry) in last_good {
             let group = self
@@ -51,7 +51,8 @@ impl ContainerSupervisionStateMachine {
         }
     }
 
-    /// Adopts a running container. Must be called before `configure`.
+    /// Starts supervising a container that was already running when the supervisor started. Must be called
+    /// before `configure`.
     ///
     /// Returns `false` if the name is invalid or a container with that name is already alive.
     pub fn adopt(&mut self, found: DiscoveredContainer, now: MonotonicTime) -> bool {

@@ -1,5 +1,5 @@
-//! Prevents two entries from using the same persistent host directory or bridge IP address at the same time,
-//! unless the configuration assigns the resource to both.
+//! Prevents two services (processes file entries) from using the same persistent host directory or bridge IP
+//! address at the same time, unless the configuration assigns the resource to both.
 //!
 //! If a new container needs a resource that an exiting container still uses, the new container waits for that
 //! exit. For example, a database that is writing its final checkpoint must not share its files with its
@@ -70,8 +70,8 @@ impl ClaimedDirsAndAddress {
         self
     }
 
-    /// Returns a description of a resource that both sets of claims contain. Nested directories count as the
-    /// same resource.
+    /// If the containers described by `self` and `other` use the same directory or IP address, returns a
+    /// description of that resource. Nested directories count as the same resource.
     fn describe_conflict(&self, other: &ClaimedDirsAndAddress) -> Option<String> {
         let overlaps = |directory: &&PersistentDirectory| {
             let mut others = other.directories.iter();
@@ -100,8 +100,8 @@ pub struct StartBlockingContainer {
     pub resource: String,
 }
 
-/// Returns the resources that the container in `slot` will release when it exits, excluding those that its
-/// replacement will use again.
+/// Returns the persistent directories and IP address that the container instance `slot` will release when it
+/// exits. Resources that its replacement will use again are left out.
 ///
 /// Returns `None` if the container cannot block another container's start, for example because it keeps
 /// running. Returns `Some(Err(()))` if its resources are unknown.
@@ -137,8 +137,9 @@ fn claims_to_be_released(
     }
 }
 
-/// Returns a container that must exit before `instance` of the entry `key` can start. `slot` is the
-/// instance's current state, if it has any.
+/// Returns a container that must exit before `instance` can start, because both need the same directory or IP
+/// address. `key` (`SANDBOX/PROCESS`) names the processes file entry of `instance`. `slot` is the instance's
+/// current state, if it has any.
 pub fn find_blocker(
     groups: &BTreeMap<String, DaemonInstanceGroup>,
     key: &str,
@@ -197,8 +198,8 @@ impl ContainerSupervisionStateMachine {
     /// Breaks deadlocks between rolling updates by stopping the blocking containers immediately.
     ///
     /// In a rolling update, an old instance keeps its directories and IP address until its replacement is
-    /// ready. Two entries deadlock if the new instance of each one needs a resource that the old instance of
-    /// the other still holds.
+    /// ready. The updates of two services deadlock if the new instance of each needs a resource that the old
+    /// instance of the other still holds.
     pub(super) fn break_deadlocks(&mut self) -> Vec<ContainerSupervisorAction> {
         let waits = self.slots().filter_map(|(key, _, slot)| {
             let (other, index) = split_name(&slot.blocked_by.as_ref()?.name)?;
@@ -266,7 +267,8 @@ mod tests {
         ConfigReadResult::Good(sandboxes)
     }
 
-    /// Builds a state machine in which the given entries are running and ready.
+    /// Builds a state machine in which the given services are running and ready. Each is a pair of
+    /// `SANDBOX/PROCESS` and its persistent directory.
     fn running_lifecycle(entries: &[(&str, &str)]) -> ContainerSupervisionStateMachine {
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         lifecycle.configure(&config_with_directories(entries), at(0));
@@ -375,7 +377,8 @@ mod tests {
             lifecycle.configure(&config_with_directories(&[(key, "/srv")]), at(1));
             assert_eq!(lifecycle.blocked_instances().len(), usize::from(waits), "{key}");
         }
-        // The container's claims become known as soon as its current configuration is read.
+        // The directories that the container uses become known as soon as a configuration that matches the
+        // container is read.
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
         lifecycle.adopt(old("/srv"), at(0));
         lifecycle.configure(&config_with_directories(&[("a/old", "/srv")]), at(1));

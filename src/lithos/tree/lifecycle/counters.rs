@@ -1,13 +1,13 @@
-//! The supervisor's counters. The state machine updates them and the metrics publisher reads them. They never
-//! influence a decision.
+//! The counters that `lithos_tree` publishes as metrics. The supervisor's state machine updates them and the
+//! metrics publisher reads them. They never influence a decision.
 
 use std::collections::BTreeMap;
 
 use crate::sys::time::MonotonicTime;
 use serde_derive::{Deserialize, Serialize};
 
-/// The metric counters of one `SANDBOX/PROCESS` entry. They keep their values across reloads for as long as
-/// the entry is configured.
+/// The metric counters of one processes file entry (`SANDBOX/PROCESS`). They keep their values across
+/// configuration reloads for as long as the entry is configured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerStartExitCounters {
@@ -21,7 +21,8 @@ pub struct ContainerStartExitCounters {
     pub ooms: u64,
     /// The number of exits caused by a failed liveness check.
     pub unhealthy: u64,
-    /// The number of restarts after an unrequested exit, either in place or in a new container.
+    /// The number of restarts after an exit that lithos did not request, whether in the same container or in
+    /// a new one.
     pub restarts: u64,
     /// The number of running containers.
     pub running: u64,
@@ -39,20 +40,21 @@ pub struct SupervisorCounters {
     pub sandboxes: u64,
     /// The number of configured daemon instances.
     pub containers: u64,
-    /// The number of delayed starts.
+    /// The number of containers that are waiting for their restart delay to expire.
     pub queue: u64,
     /// The number of stray `lithos_knot` processes that this supervisor does not manage.
     pub unknown: u64,
     /// The number of main loop iterations.
     pub turns: u64,
-    /// The totals over all entries, including removed entries.
+    /// The counters summed over all processes file entries, including entries that have been removed.
     pub total: ContainerStartExitCounters,
-    /// The counters of each entry, keyed by `SANDBOX/PROCESS`.
+    /// The counters of each processes file entry, keyed by `SANDBOX/PROCESS`.
     pub entries: BTreeMap<String, ContainerStartExitCounters>,
 }
 
 impl SupervisorCounters {
-    /// Applies `change` to both the counters of `entry` and the totals.
+    /// Applies `change` to the counters of the processes file entry `entry`, and to the totals over all
+    /// entries.
     pub fn update(&mut self, entry: &str, change: impl Fn(&mut ContainerStartExitCounters)) {
         change(&mut self.total);
         match self.entries.get_mut(entry) {

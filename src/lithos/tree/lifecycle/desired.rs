@@ -1,5 +1,5 @@
-//! The desired state for the lifecycle state machine. These are plain data types that `configuration::read`
-//! builds from the configuration files.
+//! The desired state of the containers, which is the input for the supervisor's state machine. These are
+//! plain data types that `configuration::read` builds from the configuration files.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,8 +17,8 @@ use crate::sys::fs::InodeAndBirthTime;
 pub struct DesiredContainerInstance {
     /// The instance name, `SANDBOX/PROCESS.N`.
     pub name: String,
-    /// The instance's JSON description. A running container is up to date only if its description is
-    /// byte-for-byte equal.
+    /// The instance's configuration as JSON. A running container is up to date only if it was started with
+    /// exactly the same JSON, byte for byte.
     pub json: String,
     /// The identity of the image that the image name resolves to. A container that runs another image is
     /// replaced.
@@ -34,8 +34,9 @@ pub struct DesiredContainerInstance {
     #[serde(default)]
     #[serde(rename = "waits")]
     pub reports_readiness: bool,
-    /// Whether the instance has no reliable readiness check. If it has none, only its uptime shows that it
-    /// works. A check is not reliable if it looks for a file that an earlier process may have left behind.
+    /// Whether the instance has no reliable readiness check. If so, the only evidence that it works is that
+    /// it keeps running. A check is unreliable if it looks for a file that an earlier process may have left
+    /// behind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[serde(rename = "silent")]
     pub lacks_readiness_check: bool,
@@ -49,7 +50,7 @@ pub struct DesiredContainerInstance {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "places")]
     pub directories: Option<Vec<PersistentDirectory>>,
-    /// The log that receives the container's output. `None` in state written by 0.10.0.
+    /// The log file that receives the container's stdout and stderr. `None` in state saved by lithos 0.10.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output_log: Option<OutputLogFile>,
 }
@@ -68,8 +69,8 @@ pub struct OutputLogFile {
 const MIN_PROBATION: Duration = Duration::from_secs(1);
 
 impl DesiredContainerInstance {
-    /// Returns whether a container with the given JSON description and image is up to date. An unknown image
-    /// matches any image.
+    /// Returns whether a running container with the JSON configuration `json` and the given `image` is up to
+    /// date with this desired instance. An unknown image matches any image.
     pub fn matches(&self, json: &str, image: Option<InodeAndBirthTime>) -> bool {
         let image_differs = self
             .image
@@ -154,8 +155,8 @@ pub struct DesiredDaemonConfig {
 /// The result of reading one part of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigReadResult<T> {
-    /// This part of the configuration is valid. Any sandbox or entry that it no longer lists has been removed
-    /// from the configuration.
+    /// This part of the configuration is valid. A sandbox or processes file entry that was configured before
+    /// and is missing from it has been removed on purpose.
     Good(T),
     /// This part of the configuration is unreadable or invalid, for the given reason. Its last good version
     /// stays active.
@@ -164,17 +165,19 @@ pub enum ConfigReadResult<T> {
 
 /// The read results of one sandbox's daemon and job entries, keyed by process name.
 pub type DaemonConfigReadResults = BTreeMap<String, ConfigReadResult<DesiredDaemonConfig>>;
-/// The read results of all sandboxes, keyed by sandbox name.
+/// The parsed configuration, or an error, for each sandbox, keyed by sandbox name.
 pub type SandboxConfigReadResults =
     ConfigReadResult<BTreeMap<String, ConfigReadResult<DaemonConfigReadResults>>>;
 
 impl DesiredDaemonConfig {
-    /// Returns the regular or surge instance with the given index.
+    /// Returns the instance with the given index. It may be a regular instance, or an extra (surge) instance
+    /// that runs only during a rolling update.
     pub fn instance(&self, index: u32) -> Option<&DesiredContainerInstance> {
         self.all_instances().nth(usize::try_from(index).ok()?)
     }
 
-    /// Returns the regular instances followed by the surge instances, in index order.
+    /// Returns all instances in index order: first the regular instances, then the extra (surge) instances
+    /// that run only during a rolling update.
     pub fn all_instances(&self) -> impl Iterator<Item = &DesiredContainerInstance> {
         self.instances.iter().chain(&self.surge_instances)
     }
@@ -188,9 +191,9 @@ pub fn split_name(name: &str) -> Option<(&str, u32)> {
     (canonical && !sandbox.is_empty() && !process.is_empty()).then_some((entry, index.parse().ok()?))
 }
 
-/// The result of looking up a `SANDBOX/PROCESS` entry in a newly read configuration.
+/// The result of looking up a processes file entry (`SANDBOX/PROCESS`) in a newly read configuration.
 pub enum DaemonConfigLookupResult {
-    /// The entry or its sandbox is unreadable or invalid.
+    /// The processes file entry, or the configuration of its sandbox, is unreadable or invalid.
     Unreadable,
     /// The entry is not in the configuration.
     Removed,
@@ -198,7 +201,7 @@ pub enum DaemonConfigLookupResult {
     Configured(DesiredDaemonConfig),
 }
 
-/// Looks up the entry `key` (`SANDBOX/PROCESS`) in `readings`.
+/// Looks up the processes file entry `key` (`SANDBOX/PROCESS`) in the newly read configuration `readings`.
 pub fn look_up_entry(readings: &SandboxConfigReadResults, key: &str) -> DaemonConfigLookupResult {
     let (ConfigReadResult::Good(sandboxes), Some((sandbox, process))) = (readings, key.split_once('/'))
     else {
@@ -215,7 +218,7 @@ pub fn look_up_entry(readings: &SandboxConfigReadResults, key: &str) -> DaemonCo
     }
 }
 
-/// Returns the `SANDBOX/PROCESS` keys of all valid entries.
+/// Returns the `SANDBOX/PROCESS` keys of all valid processes file entries.
 pub(super) fn valid_entry_keys(readings: &SandboxConfigReadResults) -> Vec<String> {
     let ConfigReadResult::Good(sandboxes) = readings else {
         return Vec::new();

@@ -1,6 +1,7 @@
 //! Tracks the exits of a container since its last configuration change, for status reports.
 //!
-//! A worker that exits normally after each batch is reported as continuously ready.
+//! Some services exit normally after each batch of work and are restarted by design. Such a batch worker is
+//! reported as continuously ready.
 
 use std::time::Duration;
 
@@ -20,8 +21,8 @@ use crate::sys::time::{millis, MonotonicTime};
 /// A server that prints its usage or forks into the background also exits with 0, but does so immediately.
 const MIN_UNDECLARED_RUN_TIME: Duration = Duration::from_secs(1);
 
-/// A summary of the container exits that lithos did not request. If a batch worker finishes its work and
-/// exits normally, its next start does not count as a restart.
+/// A summary of a container's exits that lithos did not request. A process that exits normally after
+/// finishing a batch of work is restarted by design, and that does not count as a restart here.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerExitHistory {
@@ -63,8 +64,9 @@ impl ContainerExitHistory {
         };
     }
 
-    /// Forgets that the instance has completed runs as a batch worker. Called on a configuration change, so
-    /// that the next run must pass its readiness check.
+    /// Forgets that the instance's process has finished its work and exited normally before, which made it
+    /// count as ready between runs. Called on a configuration change, so that the next run must pass its
+    /// readiness check.
     pub fn forget_completed_runs(&mut self) {
         self.worker_ready_since = None;
     }
@@ -88,23 +90,23 @@ impl SupervisedContainerInstance {
     }
 
     /// Records an exit after which the container restarts with the same configuration. `completed` is `true`
-    /// if the process finished its work normally. The caller must get it from `completes_run` before changing
-    /// the slot's state.
+    /// if the process finished its work normally. The caller must get that value from `completes_run` before
+    /// it changes the instance's state.
     pub fn record_exit(&mut self, cause: InstanceExitCause, completed: bool, now: MonotonicTime) {
         if !completed {
             return self.history.record_restart(cause, now);
         }
         let started = self.started.unwrap_or(now);
         self.history.worker_ready_since.get_or_insert(started);
-        // Do not overwrite the cause of an earlier failure while the restart count still includes that
-        // failure.
+        // The process exited normally. Record that as the cause only if no failure has been counted, so that
+        // a nonzero restart count is always shown with the cause of a failure.
         if self.history.restarts == 0 {
             self.history.cause = Some(cause);
         }
     }
 
-    /// Returns whether the instance is a worker whose last run completed and whose current run has not
-    /// failed.
+    /// Returns whether the instance is a process that exits and is restarted by design, its last run
+    /// succeeded, and its current run has not failed.
     pub fn is_healthy_worker(&self) -> bool {
         self.history.worker_ready_since.is_some() && !self.history.readiness_timed_out && !self.is_stopping()
     }

@@ -16,9 +16,10 @@ use crate::sys::time::MonotonicTime;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DesiredDaemonConfigStatus {
-    /// The entry has never been read successfully. Its running containers are left alone.
+    /// The configuration of this processes file entry has never been read successfully. Its running
+    /// containers are left alone.
     Unknown,
-    /// The entry's last good configuration.
+    /// The last valid configuration of the processes file entry.
     Is(DesiredDaemonConfig),
     /// The entry was removed from the configuration.
     Removed,
@@ -35,7 +36,7 @@ pub struct DaemonInstanceGroup {
 }
 
 impl DaemonInstanceGroup {
-    /// Creates a group with an unknown configuration and no containers.
+    /// Creates the state of a processes file entry whose configuration is unknown and that has no containers.
     pub fn unknown() -> DaemonInstanceGroup {
         DaemonInstanceGroup {
             desired: DesiredDaemonConfigStatus::Unknown,
@@ -43,7 +44,7 @@ impl DaemonInstanceGroup {
         }
     }
 
-    /// Returns the entry's last good configuration, if it has one.
+    /// Returns the last valid configuration of the processes file entry, if it has one.
     pub fn entry(&self) -> Option<&DesiredDaemonConfig> {
         match &self.desired {
             DesiredDaemonConfigStatus::Is(entry) => Some(entry),
@@ -67,9 +68,9 @@ impl DaemonInstanceGroup {
         (entry.max_unavailable.is_some() && !probation.is_zero()).then(|| since + probation)
     }
 
-    /// Sets the entry's configuration and shortens pending restart delays. A waiting instance starts
-    /// immediately if its configuration has changed. Otherwise it waits only for `restart-timeout`, without
-    /// the backoff.
+    /// Sets the configuration of the processes file entry, and shortens the delays of instances that are
+    /// waiting to restart. Such an instance starts immediately if its configuration has changed. Otherwise it
+    /// waits only for `restart-timeout`, without the exponential backoff.
     pub fn set_desired(&mut self, entry: DesiredDaemonConfig, now: MonotonicTime) {
         for (index, slot) in &mut self.slots {
             let old = match &self.desired {
@@ -109,8 +110,8 @@ impl DaemonInstanceGroup {
 
     /// Records the image from which the container `index` was started.
     ///
-    /// The image's symlink may have changed since the configuration was read. In that case the new target
-    /// becomes the desired image, so that the container is not replaced needlessly.
+    /// The image name may be a symlink whose target has changed since the configuration was read. In that
+    /// case the new target becomes the desired image, so that the container is not replaced needlessly.
     pub fn record_image(&mut self, index: u32, image: Option<InodeAndBirthTime>) {
         let Some(slot) = self.slots.get_mut(&index) else {
             return;
@@ -127,7 +128,8 @@ impl DaemonInstanceGroup {
         }
     }
 
-    /// Appends the start and stop actions that move the group towards its desired state.
+    /// Appends the start and stop actions that bring the containers of this processes file entry closer to
+    /// their desired state.
     pub fn reconcile(
         &mut self,
         key: &str,
@@ -140,7 +142,8 @@ impl DaemonInstanceGroup {
             DesiredDaemonConfigStatus::Removed => rollout::RollingUpdateStep::default(),
             DesiredDaemonConfigStatus::Is(entry) => rollout::plan(entry, &self.slots),
         };
-        // Use cheap range checks, because this code runs for every event of possibly thousands of containers.
+        // Check only the range of instance indexes instead of iterating over all instances. This code runs
+        // for every event, and there may be thousands of containers.
         if self.slots.range(plan.target_count..).next().is_some() {
             self.retire(|index| index >= plan.target_count, key, actions);
         }
@@ -163,8 +166,8 @@ impl DaemonInstanceGroup {
         self.start_due(key, others, now, actions);
     }
 
-    /// Stops each container whose index is selected by `should_retire`. If a selected slot has no running
-    /// container, removes the slot and cleans up the resources that were kept for its restart.
+    /// Stops each container whose instance index `should_retire` selects. If a selected instance has no
+    /// running container, forgets the instance and cleans up the resources that were kept for its restart.
     pub fn retire(
         &mut self,
         should_retire: impl Fn(u32) -> bool,

@@ -1,7 +1,7 @@
 //! The supervisor's state machine, which turns configurations and container events into actions.
 //!
 //! This module does not access clocks, processes or files. The `supervisor` module feeds it events and
-//! executes its actions. The model test does the same in a simulation.
+//! executes its actions. The randomized test in `model` does the same in a simulation.
 //!
 //! | state | started | failed | ready | exited | timer | removed | configuration changed | shutdown |
 //! |---|---|---|---|---|---|---|---|---|
@@ -104,7 +104,7 @@ impl ContainerExitDetails {
 /// The state of a starting or running container that is saved in its on-disk record.
 #[derive(Debug, Clone, Copy)]
 pub struct RunningContainerRecordFields<'a> {
-    /// The instance's JSON description.
+    /// The instance's configuration as JSON.
     pub json: &'a str,
     /// The time of the last start.
     pub started: Option<MonotonicTime>,
@@ -119,7 +119,8 @@ pub struct RunningContainerRecordFields<'a> {
 pub enum ContainerSupervisorAction {
     /// Start a container with its listening sockets.
     Start(DesiredContainerInstance),
-    /// Log that a container cannot start until another one exits, and keep its sockets open.
+    /// Log that a container cannot start until another container exits, and keep the waiting container's
+    /// listening sockets open.
     Wait {
         /// The instance whose start is deferred.
         instance: DesiredContainerInstance,
@@ -141,11 +142,11 @@ pub enum ContainerSupervisorAction {
     Finish,
 }
 
-/// The state machine that decides when to start and stop each container. Its state is passed across `exec` as
-/// JSON.
+/// The state machine that decides when to start and stop each container. When `lithos_tree` re-executes
+/// itself, it passes this state to the new program as JSON.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ContainerSupervisionStateMachine {
-    /// The instance groups, keyed by `SANDBOX/PROCESS`.
+    /// The configuration and instances of each processes file entry, keyed by `SANDBOX/PROCESS`.
     groups: BTreeMap<String, DaemonInstanceGroup>,
     /// The JSON description with which each job was last started, keyed by `SANDBOX/PROCESS`. It is restored
     /// from disk after `exec`.
@@ -174,8 +175,8 @@ impl ContainerSupervisionStateMachine {
 
     /// Applies a new configuration and returns the resulting actions.
     ///
-    /// Valid entries replace their previous version, absent entries are stopped, and invalid entries keep
-    /// their last good version.
+    /// A valid processes file entry replaces its previous version. An invalid entry keeps its last valid
+    /// version. The containers of entries that are no longer listed are stopped.
     pub fn configure(
         &mut self,
         readings: &SandboxConfigReadResults,
@@ -214,7 +215,7 @@ impl ContainerSupervisionStateMachine {
         self.init_entry_counters();
     }
 
-    /// Creates counters for every configured entry that has none yet.
+    /// Creates metric counters for every configured processes file entry that has none yet.
     pub fn init_entry_counters(&mut self) {
         for (key, group) in &self.groups {
             let configured = group.entry().is_some_and(|entry| !entry.instances.is_empty());
@@ -245,8 +246,9 @@ impl ContainerSupervisionStateMachine {
                 .slot(key, index)
                 .is_some_and(SupervisedContainerInstance::is_stopping)
         {
-            // Repeat the stop request now that the container has started. The first request went to the setup
-            // process, so the container itself may not have received it.
+            // Repeat the stop request now that the container has started. The first request went to the
+            // `lithos_knot` process that was setting up the container, so the container itself may not have
+            // received it.
             actions.push(ContainerSupervisorAction::Stop(name.to_string()));
         }
         if exited {
@@ -254,7 +256,7 @@ impl ContainerSupervisionStateMachine {
             let permanently = slots.is_none_or(|slots| !slots.contains_key(&index));
             let name = name.to_string();
             let clean = ContainerSupervisorAction::Clean { name, permanently };
-            // The cleanup must run first, and only once.
+            // The cleanup of the exited container must be the first action, and must appear only once.
             actions.retain(|action| *action != clean);
             actions.insert(0, clean);
         }
@@ -342,7 +344,8 @@ impl ContainerSupervisionStateMachine {
         })
     }
 
-    /// Returns every slot with its `SANDBOX/PROCESS` key and instance index.
+    /// Returns the state of every instance, with the `SANDBOX/PROCESS` key of its processes file entry and
+    /// its index.
     fn slots(&self) -> impl Iterator<Item = (&str, u32, &SupervisedContainerInstance)> + Clone {
         let groups = self.groups.iter();
         groups.flat_map(|(key, group)| {
@@ -402,7 +405,7 @@ impl ContainerSupervisionStateMachine {
         })
     }
 
-    /// Returns the last good configuration of each entry, keyed by `SANDBOX/PROCESS`.
+    /// Returns the last valid configuration of each processes file entry, keyed by `SANDBOX/PROCESS`.
     pub fn last_good(&self) -> BTreeMap<&str, &DesiredDaemonConfig> {
         let known = self
             .groups
@@ -512,8 +515,8 @@ impl ContainerSupervisionStateMachine {
         keys.iter().flat_map(|key| self.reconcile(key, now)).collect()
     }
 
-    /// Moves the entry `key` towards its desired state. Drops the entry once it has no configuration and no
-    /// containers.
+    /// Returns the actions that bring the containers of the processes file entry `key` closer to their
+    /// desired state. Forgets the entry once it has no configuration and no containers.
     fn reconcile(&mut self, key: &str, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let Some(mut group) = self.groups.remove(key) else {
             return Vec::new();

@@ -1,8 +1,8 @@
 //! A randomized test of the lifecycle state machine against a reference model in a simulation.
 //!
 //! After any sequence of crashes, reloads and configuration changes, exactly the configured containers must
-//! be running. A name must never run twice, and no container may start in a directory that an outgoing
-//! container still uses.
+//! be running. Two containers with the same name must never run at once. No container may start with a
+//! persistent directory that a container that is being replaced or removed still uses.
 
 mod random_steps;
 
@@ -13,7 +13,8 @@ use super::tests::ms;
 use super::*;
 use crate::sys::time::millis;
 
-/// The version and instance count of a simulated entry. Even versions use a rolling update.
+/// The version and instance count of a simulated processes file entry. An entry with an even version number
+/// is configured for rolling updates.
 type SimulatedDaemonConfig = (u32, u32);
 
 #[derive(Clone)]
@@ -40,7 +41,8 @@ struct SimulatedContainer {
     /// Whether the stop request came from the current supervisor process, and not only from one that has
     /// since crashed.
     stopped_by_current_supervisor: bool,
-    /// The persistent directories and IP address that the container's record lists.
+    /// The persistent directories and IP address that the container uses, according to its simulated on-disk
+    /// record.
     claims: Option<ClaimedDirsAndAddress>,
 }
 
@@ -59,13 +61,13 @@ struct ContainerSupervisorSimulation {
     /// The saved last good configuration, which survives a supervisor crash.
     last_good: BTreeMap<String, DesiredDaemonConfig>,
     config: BTreeMap<&'static str, SimulatedSandboxConfig>,
-    /// The reference model: the expected version and instance count of each entry, updated on each
-    /// configuration read.
+    /// The reference model: the expected version and instance count of each processes file entry. It is
+    /// updated whenever the configuration is read.
     expected: BTreeMap<String, SimulatedDaemonConfig>,
     log: Vec<String>,
     /// The number of init processes that had to be killed.
     killed: usize,
-    /// The JSON description of each container that exited without a stop request, keyed by name.
+    /// The JSON configuration of each container that exited without a stop request, keyed by container name.
     crashed: BTreeMap<String, String>,
     /// The number of starts that had to wait for another container.
     waited: usize,
@@ -73,8 +75,8 @@ struct ContainerSupervisorSimulation {
 
 const SANDBOXES: [&str; 2] = ["blue", "green"];
 const ENTRIES: [&str; 2] = ["web", "job.x"];
-/// The persistent directories of the simulated entries. Successive versions of an entry cycle through this
-/// list. The last directory is inside the first.
+/// The persistent directories that the simulated services use. Successive versions of a service cycle through
+/// this list. The last directory is inside the first.
 const DIRECTORIES: [&str; 3] = ["/srv/a", "/srv/b", "/srv/a/deep"];
 /// The time allowed for a container to stop.
 const KILL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -193,11 +195,13 @@ impl ContainerSupervisorSimulation {
         self.tick();
     }
 
-    /// Starts a new supervisor from the saved configuration and the running containers only.
+    /// Simulates the start of a new `lithos_tree`. It knows only the saved configuration and the running
+    /// containers.
     fn start_tree(&mut self) {
         let mut tree = ContainerSupervisionStateMachine::new(self.random);
         tree.restore(self.last_good.clone());
-        // A new supervisor waits for pending setups, so containers whose setup fails are never adopted.
+        // A new supervisor waits until containers that are being set up have finished their setup. It
+        // therefore never takes over a container whose setup fails.
         self.containers
             .retain(|_, knot| !matches!(knot.setup, Some((_, true))));
         for (pid, knot) in &mut self.containers {
@@ -222,7 +226,8 @@ impl ContainerSupervisorSimulation {
         self.release_hung_containers();
     }
 
-    /// Lets hung containers exit if only a crashed supervisor asked them to stop.
+    /// Lets a simulated container that ignores stop requests exit, if its stop request came from a supervisor
+    /// that has since crashed.
     ///
     /// The new supervisor does not stop or kill a container whose configuration is unknown. Without this
     /// step, such a container would hang forever.
@@ -322,8 +327,9 @@ impl ContainerSupervisorSimulation {
         self.containers.insert(self.next_pid, knot);
     }
 
-    /// Asserts that `instance` does not start in a directory that another entry is giving up. A running
-    /// container of another entry may share the directory only if that entry is still configured to use it.
+    /// Asserts that `instance` does not start with a persistent directory that another service is about to
+    /// release. A running container of another service may share the directory only if that service is still
+    /// configured to use it.
     fn assert_no_directory_conflict(&mut self, instance: &DesiredContainerInstance) {
         if self.crashed.remove(&instance.name).as_ref() == Some(&instance.json) {
             return;

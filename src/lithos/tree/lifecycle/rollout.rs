@@ -1,21 +1,23 @@
-//! Plans rolling updates: how many containers of an entry should exist and which outdated ones may stop now.
-//! This module performs no I/O.
+//! Plans rolling updates. For one service (processes file entry), it decides how many containers should exist
+//! and which outdated containers may stop now. This module performs no I/O.
 
 use std::collections::BTreeMap;
 
 use super::desired::DesiredDaemonConfig;
 use super::slot::SupervisedContainerInstance;
 
-/// The next step of an entry's rolling update.
+/// The next step in the rolling update of one service (processes file entry).
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RollingUpdateStep {
-    /// The number of containers that should exist, including surge instances. Their indexes start at 0.
+    /// The number of containers that should exist, including the extra (surge) instances that run during the
+    /// update. Their indexes start at 0.
     pub target_count: u32,
     /// The indexes of the containers to stop, so that they restart with the current configuration.
     pub replace: Vec<u32>,
 }
 
-/// Plans the next step for `entry`, given the state of its instances by index.
+/// Plans the next step of the rolling update of the processes file entry `entry`. `slots` holds the state of
+/// its instances by index.
 pub fn plan(
     entry: &DesiredDaemonConfig,
     slots: &BTreeMap<u32, SupervisedContainerInstance>,
@@ -73,11 +75,11 @@ fn needs_surge_instances(
         })
 }
 
-/// Selects the outdated instances that may stop now.
+/// Selects the outdated instances that a rolling update may stop now.
 ///
-/// Instances that are not serving are always selected. Serving instances are selected only while enough
-/// others remain available. Instances beyond `target_count` do not count as available, because they are being
-/// stopped.
+/// Outdated instances that are not ready, or are already stopping, are always selected. Ready instances are
+/// selected only while enough other instances remain available. Instances whose index is `target_count` or
+/// higher do not count as available, because they are being stopped.
 fn select_batch(
     entry: &DesiredDaemonConfig,
     slots: &BTreeMap<u32, SupervisedContainerInstance>,
@@ -85,8 +87,8 @@ fn select_batch(
     target_count: u32,
     max_unavailable: usize,
 ) -> Vec<u32> {
-    // Without surge instances, at least one instance must be allowed to be unavailable, or the update could
-    // never progress.
+    // If the rolling update may not start extra (surge) instances, at least one instance must be allowed to
+    // be unavailable. Otherwise the update could never progress.
     let max_unavailable = if entry.surge_instances.is_empty() {
         max_unavailable.max(1)
     } else {

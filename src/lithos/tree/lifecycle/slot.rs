@@ -11,7 +11,8 @@ use super::exit_history::ContainerExitHistory;
 use crate::sys::fs::InodeAndBirthTime;
 use crate::sys::time::MonotonicTime;
 
-/// The supervisor's state for one instance index of an entry, whether or not its container is running.
+/// The supervisor's state for one numbered instance of a processes file entry, whether or not its container
+/// is running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupervisedContainerInstance {
     /// The instance's lifecycle state.
@@ -63,7 +64,7 @@ pub enum ContainerLifecyclePhase {
     },
     /// `lithos_knot` is setting up the container.
     Starting {
-        /// The JSON description of the instance being started.
+        /// The JSON configuration of the instance that is being started.
         json: String,
         /// Whether a stop has been requested.
         stop: bool,
@@ -72,7 +73,7 @@ pub enum ContainerLifecyclePhase {
     Running {
         /// The PID of the container's init process, `lithos_knot`.
         pid: i32,
-        /// The JSON description of the running instance.
+        /// The JSON configuration of the running instance.
         json: String,
         /// Whether the container is ready to serve.
         ready: bool,
@@ -82,7 +83,7 @@ pub enum ContainerLifecyclePhase {
 }
 
 impl SupervisedContainerInstance {
-    /// Creates a slot whose container is scheduled to start at `until`.
+    /// Creates the state of an instance whose container is scheduled to start at `until`.
     pub fn waiting(until: MonotonicTime) -> SupervisedContainerInstance {
         SupervisedContainerInstance {
             state: ContainerLifecyclePhase::Waiting { until },
@@ -98,7 +99,8 @@ impl SupervisedContainerInstance {
         }
     }
 
-    /// Returns the JSON description of the container, or `None` if it is neither starting nor running.
+    /// Returns the JSON configuration of the instance's container, or `None` if the container is neither
+    /// starting nor running.
     pub fn json(&self) -> Option<&str> {
         match &self.state {
             ContainerLifecyclePhase::Waiting { .. } => None,
@@ -121,8 +123,9 @@ impl SupervisedContainerInstance {
         }
     }
 
-    /// Returns whether a rolling update counts the instance as available. The instance must either be serving
-    /// and have run for its probation period, or be a batch worker whose last run completed normally.
+    /// Returns whether a rolling update counts the instance as available. This is true if its container is
+    /// ready, is not stopping, and has stayed up for a minimum period. It is also true for a process that
+    /// exits and is restarted by design, if its last run succeeded.
     pub fn is_available(&self) -> bool {
         self.probation_end.is_none() && self.is_serving() || self.is_healthy_worker()
     }
@@ -149,8 +152,8 @@ impl SupervisedContainerInstance {
         }
     }
 
-    /// Moves the slot to the running state. The container is ready immediately unless `reports_readiness` is
-    /// set.
+    /// Marks the instance's container as running. The container is ready immediately unless
+    /// `reports_readiness` is set.
     ///
     /// Also clears the kill deadline. If a stop was requested during setup, the request must be sent again
     /// and gets a new deadline.
@@ -166,8 +169,8 @@ impl SupervisedContainerInstance {
         }
     }
 
-    /// Records the result of the readiness check. A ready container counts as available after
-    /// `probation_end`.
+    /// Records the result of the readiness check. A rolling update counts a ready container as available only
+    /// once it has kept running until the time `probation_end`.
     pub fn set_ready(&mut self, is_ready: bool, probation_end: Option<MonotonicTime>) {
         if let ContainerLifecyclePhase::Running { ready, .. } = &mut self.state {
             *ready = is_ready;
@@ -181,7 +184,8 @@ impl SupervisedContainerInstance {
         self.rapid_exits = self.rapid_exits.max(1);
     }
 
-    /// Resets the backoff, exit history and claims, so that the next start is treated as a new container.
+    /// Resets the instance's restart backoff and exit history, and forgets the directories and IP address
+    /// that it used. Its next start is then treated as that of a new container.
     pub fn reset_history(&mut self) {
         (self.rapid_exits, self.history) = (0, ContainerExitHistory::default());
         self.claims = Some(ClaimedDirsAndAddress::default());

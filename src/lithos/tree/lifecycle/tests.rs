@@ -51,7 +51,7 @@ pub(super) fn config_with(entry: Option<ConfigReadResult<DesiredDaemonConfig>>) 
     ConfigReadResult::Good([("app".to_string(), ConfigReadResult::Good(entries))].into())
 }
 
-/// Builds a discovered running container of the entry `app/web`.
+/// Builds a container of the service `app/web` that was already running when the supervisor started.
 pub(super) fn discovered_container(index: u32, json: &str) -> DiscoveredContainer {
     DiscoveredContainer {
         name: format!("app/web.{index}"),
@@ -158,12 +158,13 @@ fn replaces_container_when_image_name_resolves_to_new_image() {
         action_strings(&lifecycle.configure(&config_with_image(3), at(5))),
         [""; 0]
     );
-    // The symlink changed and a reload ran while a container was starting from the old image.
+    // While a container was starting from the old image, the image's symlink was changed and the
+    // configuration was reloaded.
     lifecycle.handle("app/web.0", ContainerLifecycleEvent::Exited(NORMAL), at(9000));
     lifecycle.configure(&config_with_image(4), at(9001));
     lifecycle.record_image("app/web.0", Some((3, 0)));
     assert_eq!(lifecycle.preview()["app/web.0"], ContainerReloadAction::Replace);
-    // The image of a container that an older version has started is unknown.
+    // If an older lithos version started a container, the container's image is unknown.
     let mut lifecycle = ContainerSupervisionStateMachine::new(1);
     lifecycle.adopt(discovered_container(0, "a"), at(0));
     assert_eq!(
@@ -360,8 +361,8 @@ fn max_unavailable_limits_batch_size() {
     );
 }
 
-/// In this test, each start or stop completes without delay. However, all actions of one batch are issued
-/// before the first of them completes.
+/// In this test, each start or stop completes without delay. However, the state machine issues all actions of
+/// one rolling update step before the first of them completes.
 #[test]
 fn rollout_keeps_minimum_availability_while_scaling() {
     let rolling = |json: &str, count: u32, surge: u32, missing: usize| DesiredDaemonConfig {

@@ -1,5 +1,6 @@
-//! Finds the address on which a service listens on its port. In the host network, the service may bind to one
-//! specific host address, or to `::1`, which Node.js uses for `localhost`.
+//! Finds the IP address at which a service can be reached on its port, for health checks. A service that
+//! shares the host's network may bind to one specific address of the host instead of 127.0.0.1. It may also
+//! bind to `::1`, which Node.js uses for `localhost`.
 
 use std::net::SocketAddr;
 
@@ -16,12 +17,13 @@ const OWNERSHIP_BY_EXIT_CODE: [ListenerOwnerCheckResult; 4] = [
     ListenerOwnerCheckResult::Other,
 ];
 
-/// Determines who owns the socket at `address`. The check runs as the container's user, because only that
-/// user may inspect the service's descriptors.
+/// Determines whether the socket that listens on `address` belongs to the container. The check runs as the
+/// container's user, because only that user may inspect the service's descriptors.
 pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwnerCheckResult {
     let inspect = || {
-        // Inspecting the descriptors of a process requires every capability that the process has, such as
-        // `CAP_NET_BIND_SERVICE`. Raise the capabilities again after switching the user.
+        // To inspect the descriptors of a process, the caller needs every capability that the process has,
+        // such as `CAP_NET_BIND_SERVICE`. Switching the user clears the effective capabilities, so raise them
+        // again.
         let switched = process::set_ids(uid, gid, None).and_then(|()| capability::raise_permitted());
         switched.map_or(ListenerOwnerCheckResult::Unknown, |()| {
             ready_notification::listener_owner(&address)
@@ -45,9 +47,9 @@ pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwne
     reported.copied().unwrap_or(ListenerOwnerCheckResult::Unknown)
 }
 
-/// Returns the address at which to probe the service. This is normally `default_address`. If that is a
-/// loopback address on which nothing listens, the result is another listening address with the same port for
-/// which `is_service` returns true, if there is one.
+/// Returns the address at which a health check should connect to the service. This is normally
+/// `default_address`. If that is a loopback address on which nothing listens, other listening addresses with
+/// the same port are considered. One for which `is_service` returns true is returned instead.
 pub fn find(default_address: SocketAddr, is_service: impl Fn(SocketAddr) -> bool) -> SocketAddr {
     // A container with its own IP address must be reachable at that address.
     if !default_address.ip().is_loopback()

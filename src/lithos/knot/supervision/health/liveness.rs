@@ -1,8 +1,8 @@
 //! Runs the liveness check of a service, either by probing it periodically or by waiting for watchdog
 //! messages.
 //!
-//! Stopping a healthy service is worse than detecting a failure late, and an external problem would stop all
-//! instances at once. The check is therefore conservative:
+//! Stopping a healthy service is worse than detecting a failure late. Also, a problem outside the service
+//! could fail the checks of all its instances and stop them all at once. The check is therefore conservative:
 //!
 //! - It uses only the monotonic clock. A file's mtime must change, but is never compared with the current
 //!   time.
@@ -205,8 +205,9 @@ impl LivenessChecker {
     }
 }
 
-/// Returns `true` if the socket at `address` may belong to the service. A socket with an unknown owner is
-/// accepted, so that a service is not stopped merely because its descriptors cannot be read.
+/// Returns `true` if the socket that listens on `address` may belong to the service. A socket with an unknown
+/// owner counts as the service's, so that a service is not stopped merely because its descriptors cannot be
+/// inspected.
 fn may_belong_to_service(address: SocketAddr, ids: (u32, u32)) -> bool {
     matches!(
         listen_address::socket_owner(address, ids),
@@ -281,8 +282,9 @@ mod tests {
         let mut checker = LivenessChecker::start(check_spec(LivenessProbe::Watchdog), start);
         checker.poll(start + seconds(10));
         checker.poll(start + seconds(20));
-        // A third failed probe would mark the service as unhealthy. This probe must not count, because the
-        // checker was stalled for a minute and the service may have been stalled too.
+        // A third failed probe would mark the service as unhealthy. The next probe must not count as a
+        // failure, because the checker itself was suspended for a minute and the service may have been
+        // suspended too.
         let back = start + seconds(90);
         assert_eq!(checker.poll(back), None);
         assert_eq!(checker.deadline(), back + seconds(10));
@@ -369,8 +371,8 @@ mod tests {
         drop(listener);
         assert_eq!((probe_at(20), probe_at(30)), (None, None));
         assert!(is_unhealthy(probe_at(40)));
-        // With a full backlog the connection never completes. The probe fails at its timeout without
-        // blocking.
+        // If the listener's accept queue is full, the connection never completes. The probe must then fail at
+        // its timeout, without blocking the checker.
         let full = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         nix::sys::socket::listen(&full, nix::sys::socket::Backlog::new(0).unwrap()).unwrap();
         let address = full.local_addr().unwrap();

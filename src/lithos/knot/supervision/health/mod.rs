@@ -38,7 +38,8 @@ pub enum HealthCheckEvent {
 pub struct ServiceHealthMonitor {
     config: ProcessSupervisionSpec,
     notify_socket: Option<SdNotifySocket>,
-    /// Sockets that were already listening on the readiness port before the process started.
+    /// Inodes of the sockets that were already listening on the readiness check's port before the service
+    /// started. They cannot belong to the service.
     preexisting_sockets: Vec<u64>,
     readiness: ReadinessChecker,
     liveness: Option<LivenessChecker>,
@@ -47,8 +48,8 @@ pub struct ServiceHealthMonitor {
 }
 
 impl ServiceHealthMonitor {
-    /// Creates a monitor for a process that is about to start. The container `name` becomes part of the
-    /// notification socket's address.
+    /// Creates the health monitor for a service that is about to start. The container's `name` becomes part
+    /// of the address of the socket that receives sd_notify(3) messages.
     ///
     /// Fails if that socket cannot be created.
     pub fn new(config: &ProcessSupervisionSpec, name: &str) -> io::Result<ServiceHealthMonitor> {
@@ -101,7 +102,7 @@ impl ServiceHealthMonitor {
         has_no_readiness_check
     }
 
-    /// Returns the notification socket, to be polled for readability.
+    /// Returns the socket that receives the service's sd_notify(3) messages, to be polled for readability.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.notify_socket.as_ref().map(SdNotifySocket::fd)
     }
@@ -156,7 +157,8 @@ impl ServiceHealthMonitor {
         self.notify_socket = None;
     }
 
-    /// Reads pending notifications, runs the checks that are due, and returns the resulting events.
+    /// Reads the service's pending sd_notify(3) messages, runs the health checks that are due, and returns
+    /// the resulting events.
     pub fn poll(&mut self, now: Instant) -> Vec<HealthCheckEvent> {
         let notifications = self
             .notify_socket

@@ -43,7 +43,8 @@ pub struct ReadinessChecker {
 struct PendingReadinessCheck {
     condition: ReadinessCondition,
     ids: (u32, u32),
-    /// Sockets that were listening on the port before the service started, and so cannot belong to it.
+    /// Inodes of the sockets that were listening on the checked port before the service started. They cannot
+    /// belong to the service.
     preexisting_sockets: Vec<u64>,
     timeout_at: Instant,
     next_probe_at: Instant,

@@ -43,14 +43,15 @@ pub struct SdNotifySocket {
 }
 
 impl SdNotifySocket {
-    /// Opens the socket for the container `name`. It uses the abstract namespace, which needs no writable
-    /// directory. `receive` verifies each sender.
+    /// Opens the sd_notify(3) socket for the container `name`. The socket is in the abstract Unix socket
+    /// namespace, so it needs no writable directory. Such a socket has no file permissions, so `receive`
+    /// verifies each sender.
     pub fn listen(name: &str) -> io::Result<SdNotifySocket> {
         let nanos = std::time::SystemTime::now()
             .duration_since(std::time::UNIX_EPOCH)
             .map_or(0, |d| d.as_nanos());
-        // Truncate the name, because an address is limited to 107 bytes (see unix(7)). The timestamp keeps
-        // the address unique.
+        // Truncate the container name, because a Unix socket address is limited to 107 bytes (see unix(7)).
+        // The address also contains a timestamp, which keeps it unique.
         let mut length = name.len().min(MAX_NAME_BYTES);
         while !name.is_char_boundary(length) {
             length -= 1;
@@ -68,14 +69,14 @@ impl SdNotifySocket {
         &self.address
     }
 
-    /// Returns the socket's descriptor. It must be drained for as long as the service runs, because a full
-    /// queue would block the service's next message.
+    /// Returns the descriptor of the sd_notify(3) socket. The caller must keep reading from it for as long as
+    /// the service runs, because a full queue would block the service's next message.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 
-    /// Reads up to `MAX_MESSAGES_PER_POLL` pending messages. Messages from outside the container are ignored.
-    /// They are recognized by their sender having no PID in the container's PID namespace.
+    /// Reads up to `MAX_MESSAGES_PER_POLL` pending sd_notify(3) messages. Messages from outside the container
+    /// are ignored. A sender is outside the container if it has no PID in the container's PID namespace.
     #[inline(never)]
     pub fn receive(&self) -> SdNotifyBatch {
         let mut notifications = SdNotifyBatch::default();
