@@ -159,7 +159,7 @@ fn vagga_config_does_not_call_build_code() {
         {
             let name = item.rsplit("::").next().unwrap();
             let is_data_type = name.starts_with(char::is_uppercase)
-                && (name.ends_with("Step") || name.ends_with("Source"))
+                && (name.ends_with("Step") || name == "SubConfigFileLocation")
                 && name != "BuildStep";
             assert!(is_data_type, "config imports {name} from build");
             types.push(name.to_string());

@@ -208,7 +208,7 @@ fn move_contents(path: &Path, file: &File, dropped: u64, keep: u32) -> io::Resul
     let collapsible_bytes = size.saturating_sub(1) / BLOCK_BYTES * BLOCK_BYTES;
     let mut rotated = match keep {
         0 => None,
-        _ => Some(PartialRotatedLogFile::new(path)?),
+        _ => Some(UnfinishedRotatedLogFile::new(path)?),
     };
     if let Some(rotated) = &mut rotated {
         rotated.copy_range(file, dropped, collapsible_bytes)?;
@@ -234,14 +234,14 @@ fn move_contents(path: &Path, file: &File, dropped: u64, keep: u32) -> io::Resul
 }
 
 /// A rotated log file that is being written. It has a temporary name until it is complete.
-struct PartialRotatedLogFile {
+struct UnfinishedRotatedLogFile {
     path: PathBuf,
     file: File,
     done: bool,
 }
 
-impl PartialRotatedLogFile {
-    fn new(log: &Path) -> io::Result<PartialRotatedLogFile> {
+impl UnfinishedRotatedLogFile {
+    fn new(log: &Path) -> io::Result<UnfinishedRotatedLogFile> {
         let mut name = log.as_os_str().to_os_string();
         name.push(".new");
         let path = PathBuf::from(name);
@@ -255,7 +255,7 @@ impl PartialRotatedLogFile {
             .create_new(true)
             .mode(mode)
             .open(&path)?;
-        Ok(PartialRotatedLogFile {
+        Ok(UnfinishedRotatedLogFile {
             path,
             file,
             done: false,
@@ -288,7 +288,7 @@ impl PartialRotatedLogFile {
     }
 }
 
-impl Drop for PartialRotatedLogFile {
+impl Drop for UnfinishedRotatedLogFile {
     fn drop(&mut self) {
         if !self.done {
             let _ = fs::remove_file(&self.path);

@@ -17,7 +17,7 @@ use crate::vagga::run;
 use crate::vagga::run::setup::persistent;
 use crate::vagga::run::setup::spawner::NetworkToJoin;
 use crate::vagga::run::supervision::background::{
-    can_run_in_background, BackgroundGroupStartResult, BackgroundServiceGroupHandle, PrerequisiteServices,
+    can_run_in_background, BackgroundServiceGroupHandle, BackgroundServicesStartResult, PrerequisiteServices,
 };
 use crate::vagga::storage::ProjectStorage;
 
@@ -154,7 +154,7 @@ impl CommandSequenceRunner<'_> {
             {
                 run::start_or_join_services(project, globals, (name, group), arguments, &background)?
             }
-            _ => BackgroundGroupStartResult::Exited(run::run_command(
+            _ => BackgroundServicesStartResult::Exited(run::run_command(
                 project,
                 globals,
                 name,
@@ -163,8 +163,8 @@ impl CommandSequenceRunner<'_> {
             )?),
         };
         match outcome {
-            BackgroundGroupStartResult::Exited(status) => Ok(status),
-            BackgroundGroupStartResult::Ready(services) => {
+            BackgroundServicesStartResult::Exited(status) => Ok(status),
+            BackgroundServicesStartResult::Ready(services) => {
                 running.push(services);
                 Ok(0)
             }

@@ -31,7 +31,7 @@ use planning::inotify;
 use planning::spec::{check_external_volumes, InvocationWideSettings};
 use setup::spawner::NetworkToJoin;
 use sharing::JoinOrStartGroup;
-use supervision::background::{self, BackgroundGroupStartResult, PrerequisiteServices};
+use supervision::background::{self, BackgroundServicesStartResult, PrerequisiteServices};
 use supervision::control_socket::ServiceGroupControlSocket;
 use supervision::{single, supervise};
 
@@ -71,7 +71,7 @@ pub fn start_or_join_services(
     (name, info): (&str, &ServiceGroupConfig),
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
-) -> Result<BackgroundGroupStartResult, VaggaError> {
+) -> Result<BackgroundServicesStartResult, VaggaError> {
     let requested = sharing::group_record(
         project,
         &ProjectStorage::open(project)?,

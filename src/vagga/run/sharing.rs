@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::planning::conflicts::{self, ServiceGroupRecord, ServiceGroupStartDecision};
 use super::planning::image_volumes;
 use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
-use super::supervision::background::{self, BackgroundGroupStartResult, PrerequisiteServices};
+use super::supervision::background::{self, BackgroundServicesStartResult, PrerequisiteServices};
 use super::supervision::control_socket::ServiceGroupControlSocket;
 use super::supervision::supervise::select_services;
 use super::UserCommandArguments;
@@ -26,7 +26,7 @@ const CONNECT_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// caller may start one.
 pub enum JoinOrStartGroup {
     /// The service group was already running, and this process has connected to it.
-    Joined(BackgroundGroupStartResult),
+    Joined(BackgroundServicesStartResult),
     /// The service group is not running, so the caller may start it. The value holds the locked registry of
     /// running groups, if that registry is available. No other group can start while the caller holds the
     /// lock.

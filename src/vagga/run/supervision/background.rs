@@ -62,7 +62,7 @@ pub struct BackgroundServiceGroupHandle {
 
 /// The outcome of starting or joining a background service group.
 #[derive(Debug)]
-pub enum BackgroundGroupStartResult {
+pub enum BackgroundServicesStartResult {
     /// All services are ready.
     Ready(BackgroundServiceGroupHandle),
     /// The service group exited before it became ready, or vagga received a termination signal. Contains
@@ -95,7 +95,7 @@ pub fn start(
     claim: Option<(ServiceGroupRegistry, ServiceGroupRecord)>,
     prerequisites: &PrerequisiteServices<'_>,
     run: &mut dyn FnMut(ServiceGroupControlSocket) -> Result<u8, VaggaError>,
-) -> Result<BackgroundGroupStartResult, VaggaError> {
+) -> Result<BackgroundServicesStartResult, VaggaError> {
     let fail = |e: io::Error| {
         VaggaError::new(format!(
             "cannot start {name:?}: {e}; check the process and open file limits (`ulimit -a`)"
@@ -128,13 +128,13 @@ pub fn start(
                 disconnected: false,
             };
             let outcome = services.await_startup(&signals).map_err(fail)?;
-            Ok(outcome.unwrap_or_else(BackgroundGroupStartResult::Exited))
+            Ok(outcome.unwrap_or_else(BackgroundServicesStartResult::Exited))
         }
     }
 }
 
 /// Connects to a running service group and waits until it is ready. Returns `None` if the group exits first.
-pub fn join(name: &str, group: &RegisteredServiceGroup) -> io::Result<Option<BackgroundGroupStartResult>> {
+pub fn join(name: &str, group: &RegisteredServiceGroup) -> io::Result<Option<BackgroundServicesStartResult>> {
     let signals = SignalReceiver::new(&HANDLED_SIGNALS)?;
     let services = BackgroundServiceGroupHandle {
         name: name.to_string(),
@@ -211,13 +211,13 @@ impl BackgroundServiceGroupHandle {
     fn await_startup(
         mut self,
         signals: &SignalReceiver,
-    ) -> io::Result<Result<BackgroundGroupStartResult, u8>> {
+    ) -> io::Result<Result<BackgroundServicesStartResult, u8>> {
         Ok(match self.wait_until_ready(signals)? {
-            ReadinessWaitEndReason::Ready => Ok(BackgroundGroupStartResult::Ready(self)),
+            ReadinessWaitEndReason::Ready => Ok(BackgroundServicesStartResult::Ready(self)),
             ReadinessWaitEndReason::Exited => Err(self.disconnect()?),
             ReadinessWaitEndReason::Signal(signal) => {
                 self.disconnect()?;
-                Ok(BackgroundGroupStartResult::Exited(128 + signal as u8))
+                Ok(BackgroundServicesStartResult::Exited(128 + signal as u8))
             }
         })
     }

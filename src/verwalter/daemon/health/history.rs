@@ -14,7 +14,7 @@ use crate::verwalter::daemon::membership::network::{ClusterProtocolDriver, ELECT
 use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
 
-/// The parts of a cluster problem whose change is recorded as an event.
+/// The attributes of a cluster problem that the event history compares. A change in any of them is an event.
 #[derive(Clone, PartialEq, Eq)]
 struct RecordedClusterProblem {
     node: String,
