@@ -68,7 +68,7 @@ YAML
     vagga _build both
     run vagga _hardlink
     contains "$output" 'Found and linked 2 (0B)'
-    contains "$output" 'its checksum does not match'
+    contains "$output" 'the file was modified after its image was built'
     [ "$(cat .vagga/hello/etc/hello.txt)" = 'Hello mould!' ]
     [ "$(cat .vagga/both/etc/hello.txt)" = 'Hello world!' ]
 }

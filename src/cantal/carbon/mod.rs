@@ -411,7 +411,7 @@ mod tests {
         assert!(warnings[0].contains("a.carbon.yaml:1"), "{}", warnings[0]);
         assert!(
             warnings[0]
-                .ends_with(" of the carbon server; keeping the previous settings for this carbon server"),
+                .ends_with("(did you mean \"host\"?); keeping the previous settings for this carbon server"),
             "{}",
             warnings[0]
         );
