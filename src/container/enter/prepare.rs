@@ -93,6 +93,17 @@ impl PreparedMountPlan<'_> {
         )?)
     }
 
+    /// Returns the device numbers of the file systems that contain the mount sources on the host.
+    pub fn source_devices(&self) -> io::Result<Vec<u64>> {
+        let sources = self.inputs.iter().filter_map(|input| match input {
+            MountSourceHandle::DetachedMount(tree) => Some(tree),
+            _ => None,
+        });
+        sources
+            .map(|tree| Ok(crate::sys::at::fstat(tree.as_fd())?.dev))
+            .collect()
+    }
+
     /// Builds the root file system and pivots this process into it, like `MountPlan::enter` but with extra
     /// restrictions:
     ///

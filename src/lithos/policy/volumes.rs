@@ -8,6 +8,12 @@ use super::{effective_ids, id_maps, to_host_id, ContainerUidAndGid, SandboxPolic
 use crate::lithos::config::container::StateDirVolumeConfig;
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 
+/// Limits for the `subdirs` of `!Tmpfs` volumes. Planning copies every ancestor of each path on the host, so
+/// an image could otherwise exhaust the host's memory. The count applies to all volumes of a container.
+const MAX_SUBDIRS: usize = 256;
+const MAX_SUBDIR_PATH_BYTES: usize = 4096;
+const MAX_SUBDIR_COMPONENTS: usize = 16;
+
 /// A path on the host, split into a trusted base directory and an untrusted relative path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeHostPath {
@@ -57,6 +63,7 @@ pub(super) fn check(
     container: &LithosContainerConfig,
 ) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
+    let mut subdir_count = 0;
     for (target, volume) in &container.volumes {
         let (readonly, writable) = (&sandbox.readonly_paths, &sandbox.writable_paths);
         let path_error = match volume {
@@ -65,13 +72,9 @@ pub(super) fn check(
             LithosVolumeConfig::Statedir(volume) => has_parent_dir_component(&volume.path)
                 .then(|| format!("{:?} must not contain `..`", volume.path)),
             LithosVolumeConfig::Tmpfs(volume) => {
+                subdir_count += volume.subdirs.len();
                 let mut subdirs = volume.subdirs.keys();
-                let invalid = subdirs.find(|path| {
-                    path.is_absolute() || path.file_name().is_none() || has_parent_dir_component(path)
-                });
-                invalid.map(|path| {
-                    format!("subdirs: {path:?} must be a relative path below the mount point, without `..`")
-                })
+                subdirs.find_map(|path| check_subdir(target, path, subdir_count))
             }
         };
         let object = format!("volumes.{}", target.display());
@@ -93,6 +96,23 @@ pub(super) fn check(
         violations.extend(path_error.map(|reason| SandboxPolicyViolation::new(&object, reason)));
     }
     violations
+}
+
+/// Checks one `subdirs` entry of the volume at `target`. `count` is the number of entries in this volume and
+/// the preceding ones.
+fn check_subdir(target: &Path, path: &Path, count: usize) -> Option<String> {
+    let reason = if count > MAX_SUBDIRS {
+        format!("the container has more than {MAX_SUBDIRS} entries; remove some")
+    } else if target.as_os_str().len() + 1 + path.as_os_str().len() > MAX_SUBDIR_PATH_BYTES {
+        format!("a path exceeds {MAX_SUBDIR_PATH_BYTES} bytes, including the mount point; shorten it")
+    } else if path.components().count() > MAX_SUBDIR_COMPONENTS {
+        format!("{path:?} has more than {MAX_SUBDIR_COMPONENTS} components; shorten it")
+    } else if path.is_absolute() || path.file_name().is_none() || has_parent_dir_component(path) {
+        format!("{path:?} must be a relative path below the mount point, without `..`")
+    } else {
+        return None;
+    };
+    Some(format!("subdirs: {reason}"))
 }
 
 /// Returns whether `target` is reserved for the root or a kernel file system, so that no volume may be
@@ -191,4 +211,18 @@ fn check_owner(
 
 fn has_parent_dir_component(path: &Path) -> bool {
     path.components().any(|c| c == Component::ParentDir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subdirs_are_limited_in_count_length_and_depth() {
+        let accepts = |path: &str, count| check_subdir(Path::new("/run"), Path::new(path), count).is_none();
+        assert!(accepts("a", 256) && !accepts("a", 257));
+        assert!(accepts(&"a".repeat(4091), 1) && !accepts(&"a".repeat(4092), 1));
+        assert!(accepts(&"a/".repeat(16), 1) && !accepts(&"a/".repeat(17), 1));
+        assert!(!accepts("/a", 1) && !accepts("../a", 1) && !accepts(".", 1));
+    }
 }

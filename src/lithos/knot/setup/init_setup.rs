@@ -7,7 +7,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use nix::sys::stat::{fchmod, Mode};
+use nix::sys::statfs::{fstatfs, TMPFS_MAGIC};
 
 use crate::container::PreparedMountPlan;
 use crate::lithos::knot::message::{self, exit};
@@ -23,7 +26,7 @@ use crate::sys::namespace::unshare;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, NamespaceFlags};
-use crate::sys::{keyring, listen};
+use crate::sys::{at, keyring, listen};
 
 /// The settings that a container's init process applies before it starts the service.
 #[derive(Debug)]
@@ -71,6 +74,11 @@ impl ContainerInitSetup {
             randomize_next_pid();
         }
         self.init.report.leave_root();
+        let host_devices = if self.tmpfs_subdirs.is_empty() {
+            Vec::new()
+        } else {
+            root.source_devices()?
+        };
         root.enter().map_err(|e| {
             let hint = e
                 .hint
@@ -85,7 +93,7 @@ impl ContainerInitSetup {
             self.init.sockets.push((fd, socket.fd));
         }
         self.close_unused_fds()?;
-        self.drop_privileges()?;
+        self.drop_privileges(&host_devices)?;
         // Make the process non-dumpable only after changing its user and group IDs, because that change can
         // make it dumpable again. See `fs.suid_dumpable` in proc(5).
         set_non_dumpable()?;
@@ -121,14 +129,13 @@ impl ContainerInitSetup {
 
     /// Creates the `subdirs` of `!Tmpfs` volumes. This is not part of the mount plan, because a process cannot
     /// create files in a tmpfs of a user namespace until it has switched to a mapped user.
-    fn create_tmpfs_subdirs(&self) -> io::Result<()> {
+    fn create_tmpfs_subdirs(&self, host_devices: &[u64]) -> io::Result<()> {
         for (path, mode) in &self.tmpfs_subdirs {
             let create = || {
                 capability::raise_permitted()?;
                 let root = ConfinedRootDir::open("/")?;
-                root.mkdir(path, 0o700)?;
-                root.chown(path, self.init.ids.uid, self.init.ids.gid)?;
-                root.chmod(path, *mode)
+                let owner = (self.init.ids.uid, self.init.ids.gid);
+                create_tmpfs_subdir(&root, path, *mode, owner, host_devices)
             };
             create().map_err(|e| {
                 io::Error::new(
@@ -142,7 +149,7 @@ impl ContainerInitSetup {
 
     /// Drops the privileges of the container's init process. It keeps only the capabilities that the service
     /// gets, plus those needed to signal the service and to switch to the service's user on a restart.
-    fn drop_privileges(&mut self) -> io::Result<()> {
+    fn drop_privileges(&mut self, host_devices: &[u64]) -> io::Result<()> {
         let with_context = |context: &str, e: io::Error| io::Error::new(e.kind(), format!("{context}: {e}"));
         capability::limit_bounding_set(self.init.process.capabilities).map_err(|e| {
             with_context(
@@ -170,7 +177,7 @@ impl ContainerInitSetup {
                 e,
             )
         })?;
-        self.create_tmpfs_subdirs()?;
+        self.create_tmpfs_subdirs(host_devices)?;
         if self.init.process.output.is_none() && self.init.inherits_output != [true; 2] {
             let relay = ServiceOutputRelay::new(self.init.report.formats_lines());
             self.init.relay = Some(relay.map_err(|e| {
@@ -193,5 +200,47 @@ impl ContainerInitSetup {
             },
         )?;
         capability::no_new_privileges()
+    }
+}
+
+/// Creates a directory in one of the container's own tmpfs mounts. A symlink in the image or a later mount can
+/// redirect `path` to a host volume, so the parent is opened once and checked. A host volume can be on a tmpfs
+/// too, so the parent must not be on one of `host_devices`.
+fn create_tmpfs_subdir(
+    root: &ConfinedRootDir,
+    path: &Path,
+    mode: u32,
+    (uid, gid): (u32, u32),
+    host_devices: &[u64],
+) -> io::Result<()> {
+    let entry = root.resolve_parent(path)?;
+    let is_tmpfs = fstatfs(entry.dir())?.filesystem_type() == TMPFS_MAGIC;
+    if !is_tmpfs || host_devices.contains(&at::fstat(entry.dir())?.dev) {
+        return Err(io::Error::other(
+            "the path leads out of the !Tmpfs volume; check for a symlink in the image or another volume \
+             that covers it",
+        ));
+    }
+    at::mkdir(entry.dir(), entry.name, 0o700)?;
+    let dir = at::open_dir(entry.dir(), entry.name)?;
+    std::os::unix::fs::fchown(&dir, Some(uid), Some(gid))?;
+    Ok(fchmod(&dir, Mode::from_bits_truncate(mode))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::LockedTempDir;
+
+    #[test]
+    fn subdir_is_not_created_in_a_host_volume() {
+        let temp = LockedTempDir::new(&std::env::temp_dir(), "subdirs").unwrap();
+        let root = ConfinedRootDir::open(temp.path()).unwrap();
+        root.mkdir("data", 0o755).unwrap();
+        root.symlink("/data", "t").unwrap();
+        let host_devices = [root.stat("data").unwrap().dev];
+        let error = create_tmpfs_subdir(&root, Path::new("/t/a"), 0o755, (0, 0), &host_devices).unwrap_err();
+        assert!(error.to_string().contains("!Tmpfs"), "{error}");
+        assert!(!root.exists("data/a"));
     }
 }
