@@ -2,15 +2,22 @@
 //! shares the host's network may bind to one specific address of the host instead of 127.0.0.1. It may also
 //! bind to `::1`, which Node.js uses for `localhost`.
 
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+use std::time::{Duration, Instant};
 
 use crate::daemon::ready_notification;
 use crate::sys::capability;
 use crate::sys::listeners::ListenerOwnerCheckResult;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
-/// The results that the inspecting child can report. Its exit code is an index into this list.
-const OWNERSHIP_BY_EXIT_CODE: [ListenerOwnerCheckResult; 4] = [
+/// Maximum time that an inspection may block the init process. The inspecting child runs as the service's
+/// user, so the service can suspend it.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The results that the inspecting child can report. It sends an index into this list.
+const OWNERSHIP_BY_CODE: [ListenerOwnerCheckResult; 4] = [
     ListenerOwnerCheckResult::Unknown,
     ListenerOwnerCheckResult::NoListener,
     ListenerOwnerCheckResult::Candidate,
@@ -19,7 +26,9 @@ const OWNERSHIP_BY_EXIT_CODE: [ListenerOwnerCheckResult; 4] = [
 
 /// Determines whether the socket that listens on `address` belongs to the container. The check runs as the
 /// container's user, because only that user may inspect the service's descriptors.
-pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwnerCheckResult {
+///
+/// Returns `None` if the inspection timed out.
+pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> Option<ListenerOwnerCheckResult> {
     let inspect = || {
         // To inspect the descriptors of a process, the caller needs every capability that the process has,
         // such as `CAP_NET_BIND_SERVICE`. Switching the user clears the effective capabilities, so raise them
@@ -29,22 +38,40 @@ pub fn socket_owner(address: SocketAddr, (uid, gid): (u32, u32)) -> ListenerOwne
             ready_notification::listener_owner(&address)
         })
     };
-    let status = match process::fork(NamespaceFlags::empty()) {
-        Ok(ForkParentOrChild::Child) => {
+    inspect_in_child(inspect, INSPECTION_TIMEOUT)
+}
+
+/// Runs `inspect` in a child process. Returns `None` if the child does not report within `timeout`.
+fn inspect_in_child(
+    inspect: impl FnOnce() -> ListenerOwnerCheckResult,
+    timeout: Duration,
+) -> Option<ListenerOwnerCheckResult> {
+    let run = || -> io::Result<usize> {
+        let (mut parent_end, mut child_end) = UnixStream::pair()?;
+        parent_end.set_read_timeout(Some(timeout))?;
+        // Hide the error kind, because fork(2) fails with `EAGAIN` at the PID limit, as a timed-out read does.
+        let forked = process::fork(NamespaceFlags::empty()).map_err(io::Error::other)?;
+        let ForkParentOrChild::Parent(child) = forked else {
             let ownership = inspect();
-            let code = OWNERSHIP_BY_EXIT_CODE
-                .iter()
-                .position(|known| *known == ownership);
-            process::exit_now(code.unwrap_or(0) as i32)
+            let code = OWNERSHIP_BY_CODE.iter().position(|known| *known == ownership);
+            let _ = child_end.write_all(&[code.unwrap_or(0) as u8]);
+            process::exit_now(0)
+        };
+        drop(child_end);
+        let mut code = [0];
+        let received = parent_end.read_exact(&mut code);
+        // Kill the child even if it has reported, because the service could still suspend it before it exits.
+        let _ = child.signal(libc::SIGKILL);
+        let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
+        received.map(|()| code[0].into())
+    };
+    match run() {
+        Err(e) if e.kind() == io::ErrorKind::WouldBlock => None,
+        result => {
+            let reported = result.ok().and_then(|code| OWNERSHIP_BY_CODE.get(code));
+            Some(reported.copied().unwrap_or(ListenerOwnerCheckResult::Unknown))
         }
-        Ok(ForkParentOrChild::Parent(child)) => process::wait(Some(child.pid), ChildWaitOptions::default()),
-        Err(e) => Err(e),
-    };
-    let reported = match status {
-        Ok(Some((_, ChildWaitStatus::Exited(code)))) => OWNERSHIP_BY_EXIT_CODE.get(code as usize),
-        _ => None,
-    };
-    reported.copied().unwrap_or(ListenerOwnerCheckResult::Unknown)
+    }
 }
 
 /// Returns the address at which a health check should connect to the service. This is normally
@@ -57,7 +84,10 @@ pub fn find(default_address: SocketAddr, is_service: impl Fn(SocketAddr) -> bool
     {
         return default_address;
     }
-    let mut others = ready_notification::listening_addresses(default_address.port()).into_iter();
+    // Limit the whole search, because the service can add addresses and delay the inspection of each one.
+    let deadline = Instant::now() + INSPECTION_TIMEOUT;
+    let addresses = ready_notification::listening_addresses(default_address.port());
+    let mut others = addresses.into_iter().take_while(|_| Instant::now() < deadline);
     others.find(|other| is_service(*other)).unwrap_or(default_address)
 }
 
@@ -65,6 +95,17 @@ pub fn find(default_address: SocketAddr, is_service: impl Fn(SocketAddr) -> bool
 mod tests {
     use super::*;
     use std::net::TcpListener;
+
+    #[test]
+    fn inspection_reports_its_result_or_times_out() {
+        let other = || ListenerOwnerCheckResult::Other;
+        assert_eq!(inspect_in_child(other, Duration::from_secs(60)), Some(other()));
+        let suspended = || {
+            let _ = nix::sys::signal::raise(nix::sys::signal::Signal::SIGSTOP);
+            other()
+        };
+        assert_eq!(inspect_in_child(suspended, Duration::from_millis(50)), None);
+    }
 
     #[test]
     fn finds_service_on_specific_host_address() {

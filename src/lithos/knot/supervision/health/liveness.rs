@@ -211,7 +211,7 @@ impl LivenessChecker {
 fn may_belong_to_service(address: SocketAddr, ids: (u32, u32)) -> bool {
     matches!(
         listen_address::socket_owner(address, ids),
-        ListenerOwnerCheckResult::Candidate | ListenerOwnerCheckResult::Unknown
+        None | Some(ListenerOwnerCheckResult::Candidate | ListenerOwnerCheckResult::Unknown)
     )
 }
 

@@ -17,6 +17,7 @@ use crate::daemon::ready_notification;
 use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ProcessSupervisionSpec, ReadinessCondition};
 use crate::lithos::knot::supervision::health::checks::LivenessProbe;
 use crate::lithos::knot::supervision::health::liveness::{LivenessChecker, LivenessProblem};
+use crate::lithos::knot::supervision::health::probe::ServiceProbe;
 use crate::lithos::knot::supervision::health::readiness::{ReadinessChecker, ReadinessPollResult};
 use crate::lithos::knot::supervision::health::sd_notify::{SdNotifyBatch, SdNotifySocket};
 use crate::sys::poll::FdPollCondition;
@@ -63,7 +64,10 @@ impl ServiceHealthMonitor {
                 None
             },
             preexisting_sockets: match config.ready.as_ref().map(|ready| &ready.condition) {
-                Some(ReadinessCondition::Tcp(address)) => ready_notification::foreign_sockets(address),
+                Some(ReadinessCondition::Tcp(address)) => foreign_sockets_on_port(address.port()),
+                Some(ReadinessCondition::Service(ServiceProbe::Http { address, .. })) => {
+                    foreign_sockets_on_port(address.port())
+                }
                 _ => Vec::new(),
             },
             readiness: ReadinessChecker::default(),
@@ -226,6 +230,16 @@ impl ServiceHealthMonitor {
         }
         self.liveness.as_mut()?.poll(now)
     }
+}
+
+/// Returns the inodes of the sockets on which other processes listen on `port`. All bind addresses count,
+/// because a check may connect to any of them.
+fn foreign_sockets_on_port(port: u16) -> Vec<u64> {
+    let addresses = ready_notification::listening_addresses(port);
+    addresses
+        .iter()
+        .flat_map(ready_notification::foreign_sockets)
+        .collect()
 }
 
 #[cfg(test)]

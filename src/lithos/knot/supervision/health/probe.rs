@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::command_probe::RunningProbeCommand;
 use super::listen_address;
 use crate::daemon::http_check::{HttpCheckError, HttpCheckRequest, HttpCheckTarget};
+use crate::daemon::ready_notification;
 use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
 use crate::sys::listeners::ListenerOwnerCheckResult;
 use crate::sys::poll::FdPollCondition;
@@ -63,6 +64,7 @@ enum RunningProbe {
 pub struct ServiceProbeRunner {
     probe: ServiceProbe,
     timeout: Duration,
+    preexisting_sockets: Vec<u64>,
     running: Option<RunningProbe>,
 }
 
@@ -71,8 +73,16 @@ impl ServiceProbeRunner {
         ServiceProbeRunner {
             probe,
             timeout,
+            preexisting_sockets: Vec::new(),
             running: None,
         }
+    }
+
+    /// Sets the inodes of the sockets that were listening before the service started. These sockets cannot
+    /// pass an HTTP probe when their owner is unknown.
+    pub fn ignoring_sockets(mut self, preexisting_sockets: &[u64]) -> ServiceProbeRunner {
+        self.preexisting_sockets = preexisting_sockets.to_vec();
+        self
     }
 
     /// Returns the time at which the current run ends, or `None` between runs.
@@ -129,7 +139,7 @@ impl ServiceProbeRunner {
     fn start(&self, deadline: Instant) -> Result<RunningProbe, ProbeOutcome> {
         match &self.probe {
             ServiceProbe::Http { address, target, ids } => {
-                let address = service_address(*address, *ids)?;
+                let address = service_address(*address, *ids, &self.preexisting_sockets)?;
                 let request = HttpCheckRequest::begin(address, target, deadline);
                 request.map(RunningProbe::Http).map_err(classify_http_error)
             }
@@ -142,19 +152,42 @@ impl ServiceProbeRunner {
 
 /// Returns the address at which the service listens. In the host network, another program on the same port, such
 /// as the previous instance, must not pass the check in its place.
-fn service_address(address: SocketAddr, ids: (u32, u32)) -> Result<SocketAddr, ProbeOutcome> {
+fn service_address(
+    address: SocketAddr,
+    ids: (u32, u32),
+    preexisting_sockets: &[u64],
+) -> Result<SocketAddr, ProbeOutcome> {
     if !address.ip().is_loopback() {
         return Ok(address);
     }
-    let is_foreign = |address| listen_address::socket_owner(address, ids) == ListenerOwnerCheckResult::Other;
-    let address = listen_address::find(address, |other| !is_foreign(other));
-    if is_foreign(address) {
-        Err(ProbeOutcome::Failed(
+    let is_foreign = |address: SocketAddr| {
+        Some(match listen_address::socket_owner(address, ids)? {
+            ListenerOwnerCheckResult::Other => true,
+            ListenerOwnerCheckResult::Unknown => has_only_preexisting(
+                &ready_notification::listening_sockets(&address),
+                preexisting_sockets,
+            ),
+            ListenerOwnerCheckResult::Candidate | ListenerOwnerCheckResult::NoListener => false,
+        })
+    };
+    let address = listen_address::find(address, |other| is_foreign(other) != Some(true));
+    match is_foreign(address) {
+        Some(false) => Ok(address),
+        Some(true) => Err(ProbeOutcome::Failed(
             "a program outside the container listens on this port".into(),
-        ))
-    } else {
-        Ok(address)
+        )),
+        None => Err(ProbeOutcome::CannotRun(
+            "timed out finding the process that listens on this port; check for an overloaded host".into(),
+        )),
     }
+}
+
+/// Returns `true` if the port was in use before the service started and has no new listener.
+fn has_only_preexisting(listeners: &[u64], preexisting_sockets: &[u64]) -> bool {
+    !preexisting_sockets.is_empty()
+        && listeners
+            .iter()
+            .all(|socket| preexisting_sockets.contains(socket))
 }
 
 fn classify_http_error(error: HttpCheckError) -> ProbeOutcome {
@@ -203,6 +236,14 @@ mod tests {
             Some(ProbeOutcome::Failed(reason))
         );
         assert_eq!(runner.deadline(), None);
+    }
+
+    #[test]
+    fn listener_of_unknown_owner_must_be_new() {
+        assert!(has_only_preexisting(&[7], &[7, 8]));
+        assert!(!has_only_preexisting(&[7, 9], &[7, 8]));
+        assert!(!has_only_preexisting(&[7], &[]));
+        assert!(!has_only_preexisting(&[], &[]));
     }
 
     #[test]

@@ -66,9 +66,10 @@ impl ReadinessChecker {
             next_probe_at: now,
         });
         let runner = match ready.map(|ready| &ready.condition) {
-            Some(ReadinessCondition::Service(probe)) => {
-                Some(ServiceProbeRunner::new(probe.clone(), SERVICE_PROBE_TIMEOUT))
-            }
+            Some(ReadinessCondition::Service(probe)) => Some(
+                ServiceProbeRunner::new(probe.clone(), SERVICE_PROBE_TIMEOUT)
+                    .ignoring_sockets(preexisting_sockets),
+            ),
             _ => None,
         };
         ReadinessChecker {
@@ -143,12 +144,12 @@ impl ReadinessChecker {
 /// `preexisting_sockets`.
 fn is_service_listening(address: SocketAddr, ids: (u32, u32), preexisting_sockets: &[u64]) -> bool {
     let address = listen_address::find(address, |other| {
-        listen_address::socket_owner(other, ids) == ListenerOwnerCheckResult::Candidate
+        listen_address::socket_owner(other, ids) == Some(ListenerOwnerCheckResult::Candidate)
     });
     if ready_notification::listener_owner(&address) == ListenerOwnerCheckResult::NoListener {
         return false;
     }
-    match listen_address::socket_owner(address, ids) {
+    match listen_address::socket_owner(address, ids).unwrap_or(ListenerOwnerCheckResult::Unknown) {
         ListenerOwnerCheckResult::Candidate => true,
         ListenerOwnerCheckResult::NoListener | ListenerOwnerCheckResult::Other => false,
         ListenerOwnerCheckResult::Unknown => {
