@@ -52,10 +52,26 @@ pub fn raise_hard_limits(process: &ContainerProcessSpec) -> io::Result<()> {
     })
 }
 
-/// Applies the limits in the container's process.
-pub fn apply(process: &ContainerProcessSpec) -> io::Result<()> {
+/// Applies the limits in the container's process, before it switches its user. The limit on open files is
+/// only raised here, because renumbering the descriptors needs temporary numbers above the highest `fd`.
+pub fn apply_before_setup(process: &ContainerProcessSpec) -> io::Result<()> {
     for_each_limit(process, |resource, soft, requested_hard| {
-        let (_, hard) = getrlimit(resource)?;
-        setrlimit(resource, soft, requested_hard.min(hard).max(soft))
+        if resource != Resource::RLIMIT_NOFILE {
+            return set_limit(resource, soft, requested_hard);
+        }
+        let highest = getrlimit(resource)?.1.max(soft);
+        // If the configured limit is unreachable, `apply` reports the error.
+        let _ = setrlimit(resource, highest, highest);
+        Ok(())
     })
+}
+
+/// Applies the final limits. After [`apply_before_setup`], this only lowers them and needs no privileges.
+pub fn apply(process: &ContainerProcessSpec) -> io::Result<()> {
+    for_each_limit(process, set_limit)
+}
+
+fn set_limit(resource: Resource, soft: u64, requested_hard: u64) -> nix::Result<()> {
+    let (_, hard) = getrlimit(resource)?;
+    setrlimit(resource, soft, requested_hard.min(hard).max(soft))
 }

@@ -213,7 +213,7 @@ fn prepare(
     if process.ambient {
         capability::keep_across_setuid().map_err(step("cannot keep capabilities"))?;
     }
-    rlimits::apply(process).map_err(step("cannot set resource limits"))?;
+    rlimits::apply_before_setup(process).map_err(step("cannot set resource limits"))?;
     process::set_ids(uid, gid, Some(&[])).map_err(step(format!(
         "cannot switch to user {uid} and group {gid} (`uid-map` and `gid-map` in the sandbox or container \
          file must include these container IDs)"
@@ -251,7 +251,8 @@ fn prepare(
     // Do not close the output file. The descriptors have just been renumbered, so its old number may now
     // refer to a socket.
     std::mem::forget(file);
-    arranged
+    arranged?;
+    rlimits::apply(process).map_err(step("cannot set resource limits"))
 }
 
 /// Opens the output file as the container's user, beneath the container's root. Dangling symlinks and devices
