@@ -24,7 +24,7 @@ YAML
     [ -n "$last" ]
     count=$(head -n "$last" trace | grep -cv -e 'resumed>' -e '^[0-9]* +++' -e '^[0-9]* ---')
     echo "syscalls up to the exec: $count"
-    # 387 in the first command after a build, 356 in later ones, and two more each time that a slow machine makes somebody wait.
+    # About 391 in the first command after a build and fewer in later ones. Each wait on a slow host adds two.
     [ "$count" -le 400 ]
     execs=$(head -n $((last - 1)) trace | grep execve | grep -c " = 0")
     [ "$execs" -le 1 ]

@@ -32,8 +32,7 @@ pub fn reset_signals() -> io::Result<()> {
 pub(super) fn reset_handlers_and(ignored: u64) -> io::Result<()> {
     let to_reset =
         |status: &str| Some(non_default_signals(status)? & (ignored | parse_signal_mask(status, "SigCgt:")?));
-    // Reset all signals if `/proc` cannot be read.
-    let changed = mask_from_proc_status(to_reset).unwrap_or(u64::MAX);
+    let changed = mask_from_proc_status(to_reset).unwrap_or_else(|| query_signals_to_reset(ignored));
     for signal in 1..=MAX_SIGNAL {
         let is_unchangeable = signal == libc::SIGKILL || signal == libc::SIGSTOP;
         if changed & (1 << (signal - 1)) != 0 && !is_unchangeable {
@@ -41,6 +40,32 @@ pub(super) fn reset_handlers_and(ignored: u64) -> io::Result<()> {
         }
     }
     set_mask(0).map(drop)
+}
+
+/// Returns the mask of signals that have a handler, or that are ignored and in the mask `ignored`. Needs one
+/// system call per signal, so it is used only if `/proc` cannot be read.
+fn query_signals_to_reset(ignored: u64) -> u64 {
+    (1..=MAX_SIGNAL).fold(0, |mask, signal| {
+        // The handler is the first field of the kernel's `sigaction` on the supported architectures.
+        let mut action = [libc::SIG_DFL; 16];
+        // SAFETY: `action` is writable and larger than the kernel's struct. The new-action pointer is null,
+        // and the mask size is 8 bytes.
+        unsafe {
+            libc::syscall(
+                libc::SYS_rt_sigaction,
+                signal,
+                ptr::null::<u64>(),
+                action.as_mut_ptr(),
+                8,
+            )
+        };
+        let bit = 1u64 << (signal - 1);
+        match action[0] {
+            libc::SIG_DFL => mask,
+            libc::SIG_IGN => mask | (bit & ignored),
+            _ => mask | bit,
+        }
+    })
 }
 
 /// Reads `/proc/self/status` and passes its contents to `parse`.
@@ -115,4 +140,17 @@ pub(crate) fn change_mask(how: i32, mask: u64) -> io::Result<u64> {
     let r = unsafe { libc::syscall(libc::SYS_rt_sigprocmask, how, &mask, &mut old, 8) };
     check_errno(r as i32)?;
     Ok(old)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn query_without_proc_selects_an_ignored_signal_only_on_request() {
+        // The Rust runtime ignores `SIGPIPE`.
+        let sigpipe = signal_mask(&[libc::SIGPIPE]);
+        assert_eq!(query_signals_to_reset(0) & sigpipe, 0);
+        assert_eq!(query_signals_to_reset(sigpipe) & sigpipe, sigpipe);
+    }
 }

@@ -107,7 +107,7 @@ pub(super) struct PreparedExecPlan<'a> {
     paths: Vec<(CString, AtomicI32)>,
     /// The numbers of the child's temporary copies of `plan.descriptors`.
     descriptor_copies: Vec<AtomicI32>,
-    /// The descriptors to mark as close-on-exec one by one, if close_range(2) cannot do it (before Linux 5.11).
+    /// The descriptors to close one by one, if close_range(2) is not available (before Linux 5.9).
     open_descriptors: Option<Vec<i32>>,
     parent_pid: i32,
     descriptors_errno: AtomicI32,
@@ -125,7 +125,7 @@ impl<'a> PreparedExecPlan<'a> {
         let prepare_path =
             |path: &PathBuf| Ok((CString::new(path.as_os_str().as_bytes())?, AtomicI32::new(0)));
         // No descriptor has this number, so the call only tests whether the kernel supports it.
-        let needs_list = close_range_on_exec(i32::MAX).is_err();
+        let needs_list = close_range(i32::MAX, i32::MAX).is_err();
         let list = || open_descriptors().unwrap_or_else(|_| (0..descriptor_limit()).collect());
         Ok(PreparedExecPlan {
             plan,
@@ -215,15 +215,6 @@ impl<'a> PreparedExecPlan<'a> {
     }
 
     fn arrange_descriptors(&self) -> io::Result<()> {
-        match &self.open_descriptors {
-            None => close_range_on_exec(FIRST_NON_STANDARD_FD)?,
-            Some(list) => {
-                for &fd in list.iter().filter(|fd| **fd >= FIRST_NON_STANDARD_FD) {
-                    // SAFETY: integer arguments only. `EBADF` for an unused number is harmless.
-                    unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) };
-                }
-            }
-        }
         let mappings = self.plan.descriptors.iter().zip(&self.descriptor_copies);
         // Put the temporary copies above all target numbers, so that no copy is overwritten.
         let targets = self
@@ -242,7 +233,36 @@ impl<'a> PreparedExecPlan<'a> {
             // SAFETY: integer arguments only. The child has its own descriptor table.
             check_errno(unsafe { libc::dup2(copy.load(Ordering::Relaxed), *target) })?;
         }
-        Ok(())
+        self.close_other_descriptors()
+    }
+
+    /// Closes every descriptor from 3 up that is not a target. Close-on-exec is not enough: the kernel wakes
+    /// the vfork parent before it closes those descriptors, so the child would briefly keep locks and sockets.
+    fn close_other_descriptors(&self) -> io::Result<()> {
+        let targets = || self.plan.descriptors.iter().map(|(_, target)| *target);
+        if let Some(list) = &self.open_descriptors {
+            for &fd in list {
+                if fd >= FIRST_NON_STANDARD_FD && targets().all(|target| target != fd) {
+                    // SAFETY: the child has its own descriptor table. `EBADF` for an unused number is harmless.
+                    unsafe { libc::close(fd) };
+                }
+            }
+            // The temporary copies are not in the list.
+            for copy in &self.descriptor_copies {
+                // SAFETY: the child has its own descriptor table, and no copy has the number of a target.
+                unsafe { libc::close(copy.load(Ordering::Relaxed)) };
+            }
+            return Ok(());
+        }
+        let mut first = FIRST_NON_STANDARD_FD;
+        while let Some(target) = targets().filter(|target| *target >= first).min() {
+            if target > first {
+                close_range(first, target - 1)?;
+            }
+            // dup2(2) accepted `target`, so it is below `i32::MAX`.
+            first = target.saturating_add(1);
+        }
+        close_range(first, i32::MAX)
     }
 
     fn die_with_parent(&self) -> io::Result<()> {
@@ -256,13 +276,11 @@ impl<'a> PreparedExecPlan<'a> {
     }
 }
 
-/// Marks all descriptors numbered `first` or higher as close-on-exec.
-fn close_range_on_exec(first: i32) -> io::Result<()> {
-    let (first, last) = (first as libc::c_uint, libc::c_uint::MAX);
-    // SAFETY: integer arguments only, and no descriptor is closed yet.
-    check_errno(
-        unsafe { libc::syscall(libc::SYS_close_range, first, last, libc::CLOSE_RANGE_CLOEXEC) } as i32,
-    )
+/// Closes the descriptors from `first` to `last` inclusive.
+fn close_range(first: i32, last: i32) -> io::Result<()> {
+    let (first, last) = (first as libc::c_uint, last as libc::c_uint);
+    // SAFETY: integer arguments only. Open descriptors are closed only in a child that is about to exec.
+    check_errno(unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } as i32)
 }
 
 #[cfg(test)]
@@ -318,6 +336,27 @@ mod tests {
         let too_many_groups = vec![0; 70_000];
         let result = start(&["/bin/sh"], "", Some((0, 0, Some(&too_many_groups))));
         assert!(matches!(result, Err(ExecPlanError::Ids(_))), "{result:?}");
+    }
+
+    #[test]
+    fn only_the_targets_stay_open_before_exec() {
+        let file = std::fs::File::open("/bin/sh").unwrap();
+        let source = std::os::fd::AsFd::as_fd(&file);
+        let target = file.as_raw_fd() + 2;
+        // The kernel resolves this path before it closes the close-on-exec descriptors.
+        let execute = |fd: i32| {
+            let plan = ExecPlan {
+                paths: &[format!("/proc/self/fd/{fd}").into()],
+                argv: &["sh", "-c", ":"].map(Into::into),
+                descriptors: &[(source, target)],
+                ..ExecPlan::default()
+            };
+            plan.start()
+                .map(|child| wait(Some(child.pid), ChildWaitOptions::default()).unwrap())
+                .is_ok()
+        };
+        assert!(!execute(file.as_raw_fd()));
+        assert!(execute(target));
     }
 
     #[test]
