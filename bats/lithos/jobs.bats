@@ -48,6 +48,21 @@ kill_tree() { kill -KILL "$TREE"; wait "$TREE" || true; }
     [ "$(cat "$L/processes/.jobs.json")" = '{}' ]
 }
 
+@test "a reload restores a deleted .jobs.json and repeats no job" {
+    job_entry one | processes
+    start_tree
+    eventually has_runs 1
+    rm "$L/processes/.jobs.json"
+    job_entry one | switch
+    echo 0 > "$DATA/code"
+    eventually shows 'done, revision one'
+    rm "$L/processes/.jobs.json"
+    job_entry one | switch
+    eventually grep -q '"state":"done"' "$L/processes/.jobs.json"
+    shows 'done, revision one'
+    has_runs 1
+}
+
 @test "a changed job waits for the run in progress, and switch waits for neither" {
     job_entry one | processes
     start_tree

@@ -17,8 +17,9 @@ use crate::metrics::instance::InstanceExitCause;
 use crate::metrics::job::{JobState, JobStatus, JobStatusMap};
 use crate::sys::fs::replace;
 
-#[derive(Debug, Serialize, Deserialize)]
-struct JobRun {
+/// One run of a job, as stored on disk and passed to the new program on a reload.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct JobRun {
     /// The JSON description with which the job started.
     instance: String,
     status: JobStatus,
@@ -32,6 +33,8 @@ pub struct JobRunStore {
     /// Set if the file exists but cannot be used. No job starts then, because it may have run already.
     read_error: Option<String>,
     has_unsaved_changes: bool,
+    /// Whether `save` has returned an error since the last successful write.
+    is_write_error_reported: bool,
 }
 
 impl JobRunStore {
@@ -52,6 +55,26 @@ impl JobRunStore {
             runs: runs.unwrap_or_default(),
             path,
             has_unsaved_changes: false,
+            is_write_error_reported: false,
+        }
+    }
+
+    /// Returns the runs to pass on in a reload. There are none if the file was unreadable, so that a repaired
+    /// file takes effect.
+    pub fn runs_for_handover(&self) -> BTreeMap<String, JobRun> {
+        match self.read_error {
+            None => self.runs.clone(),
+            Some(_) => BTreeMap::new(),
+        }
+    }
+
+    /// Takes over the runs from before a reload. They override the file, which may have been deleted, damaged
+    /// or replaced, or may now be in another `processes-dir`.
+    pub fn inherit(&mut self, runs: BTreeMap<String, JobRun>) {
+        if runs.iter().any(|(key, run)| self.runs.get(key) != Some(run)) {
+            self.runs.extend(runs);
+            self.read_error = None;
+            self.has_unsaved_changes = true;
         }
     }
 
@@ -87,7 +110,7 @@ impl JobRunStore {
             },
         );
         self.has_unsaved_changes = true;
-        self.read_error.clone().map_or_else(|| self.save(), Err)
+        self.read_error.clone().map_or_else(|| self.write(), Err)
     }
 
     /// Records the result if `event` ends the running job `key`.
@@ -136,11 +159,19 @@ impl JobRunStore {
         self.has_unsaved_changes |= self.runs.len() != count;
     }
 
-    /// Writes the runs to disk if they have changed. A failed write is retried only after the next change.
+    /// Writes the runs to disk if they have changed. Every call retries a failed write, but only the first
+    /// failure returns an error, so that a full disk does not flood the log.
     pub fn save(&mut self) -> Result<(), String> {
-        if !std::mem::take(&mut self.has_unsaved_changes) || self.read_error.is_some() {
+        if !self.has_unsaved_changes || self.read_error.is_some() {
             return Ok(());
         }
+        match self.write() {
+            Err(e) if !std::mem::replace(&mut self.is_write_error_reported, true) => Err(e),
+            _ => Ok(()),
+        }
+    }
+
+    fn write(&mut self) -> Result<(), String> {
         let write = || {
             self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
             // The descriptions contain template variables, which may be passwords.
@@ -148,7 +179,10 @@ impl JobRunStore {
         };
         write().map_err(|e| {
             format!("cannot record the state of jobs in {}: {e}; check free space and permissions in processes-dir", self.path.display())
-        })
+        })?;
+        self.has_unsaved_changes = false;
+        self.is_write_error_reported = false;
+        Ok(())
     }
 }
 
@@ -162,8 +196,9 @@ fn job_result(exit: &ContainerExitDetails) -> (JobState, Option<u8>) {
         InstanceExitCause::Code(code) => (JobState::Failed, Some(code)),
         InstanceExitCause::Signal(signal) => killed_by(signal),
         // The OOM killer killed a helper process, and the main process succeeded anyway.
-        InstanceExitCause::Memory if exit.normal => (JobState::Done, Some(0)),
-        InstanceExitCause::Memory => killed_by(libc::SIGKILL as u8),
+        // `normal` alone is not enough, because it is also set after SIGTERM.
+        InstanceExitCause::Memory if exit.normal && exit.signal.is_none() => (JobState::Done, Some(0)),
+        InstanceExitCause::Memory => killed_by(exit.signal.unwrap_or(libc::SIGKILL as u8)),
         InstanceExitCause::Setup => (JobState::Failed, None),
         InstanceExitCause::Unhealthy | InstanceExitCause::Unknown => (JobState::Interrupted, None),
     }
@@ -209,6 +244,41 @@ mod tests {
     }
 
     #[test]
+    fn job_killed_by_sigterm_after_an_oom_kill_has_failed() {
+        let outcome = ContainerExitStatus {
+            signal: Some(libc::SIGTERM),
+            normal: true,
+            ..ContainerExitStatus::INIT_OOM_KILLED
+        };
+        let exit = container_exit(true, Some(&outcome), None);
+        assert_eq!(job_result(&exit), (JobState::Failed, Some(143)));
+    }
+
+    #[test]
+    fn failed_write_is_reported_once_and_retried() {
+        let dir = TestTempDir::new();
+        let mut store = JobRunStore::open(&dir.0);
+        store.record_start("app/job", INSTANCE).unwrap();
+        // A directory in place of the file makes writes fail, even for root.
+        fs::remove_file(&store.path).unwrap();
+        fs::create_dir(&store.path).unwrap();
+        store.record_event(
+            "app/job",
+            &ContainerLifecycleEvent::Failed { counted: true },
+            false,
+        );
+        assert!(store.save().is_err());
+        assert_eq!(store.save(), Ok(()));
+        assert!(store.record_start("app/other", INSTANCE).is_err());
+        fs::remove_dir(&store.path).unwrap();
+        store.save().unwrap();
+        assert_eq!(
+            JobRunStore::open(&dir.0).statuses()["app/job"].state,
+            JobState::Failed
+        );
+    }
+
+    #[test]
     fn run_without_container_or_exit_record_was_interrupted() {
         let dir = TestTempDir::new();
         JobRunStore::open(&dir.0)
@@ -232,6 +302,7 @@ mod tests {
             .unwrap_err()
             .contains(".jobs.json"));
         store.save().unwrap();
+        assert!(store.runs_for_handover().is_empty());
         assert_eq!(fs::read_to_string(dir.0.join(".jobs.json")).unwrap(), "{");
     }
 }

@@ -200,6 +200,7 @@ pub fn container_exit(
 ) -> ContainerExitDetails {
     ContainerExitDetails {
         cause: exit_cause(outcome, status),
+        signal: outcome.and_then(|outcome| u8::try_from(outcome.signal?).ok()),
         normal,
         oom: outcome.is_some_and(|outcome| outcome.oom),
         unhealthy: outcome.is_some_and(|outcome| outcome.unhealthy),

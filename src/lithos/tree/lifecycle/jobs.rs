@@ -13,9 +13,16 @@ use super::{ContainerLifecycleEvent, ContainerSupervisionStateMachine, Container
 use crate::sys::time::MonotonicTime;
 
 impl ContainerSupervisionStateMachine {
-    /// Sets the JSON description with which each job was last started, keyed by `SANDBOX/PROCESS`.
+    /// Sets the JSON description with which each job was last started, keyed by `SANDBOX/PROCESS`. A running
+    /// job counts as started even if `started` lacks it.
     pub fn restore_started_jobs(&mut self, started: BTreeMap<String, String>) {
         self.started_jobs = started;
+        for (key, group) in &self.groups {
+            let job = group.slots.get(&0).filter(|slot| slot.is_job);
+            if let Some(json) = job.and_then(SupervisedContainerInstance::json) {
+                self.started_jobs.insert(key.clone(), json.to_string());
+            }
+        }
     }
 
     /// Returns whether the job `key` has been started and has not been removed from the configuration since.
@@ -169,6 +176,16 @@ mod tests {
         assert_eq!(
             action_strings(&lifecycle.configure(&job("a"), at(3))),
             ["start app/web.0 a"]
+        );
+    }
+
+    #[test]
+    fn running_job_without_a_recorded_run_is_not_started_again() {
+        let mut lifecycle = running_job();
+        lifecycle.restore_started_jobs(BTreeMap::new());
+        assert_eq!(
+            action_strings(&lifecycle.handle(NAME, EXITED, at(1))),
+            ["clean app/web.0 for good"]
         );
     }
 

@@ -85,6 +85,8 @@ pub struct ContainerExitDetails {
     pub stop_requested: bool,
     /// The exit cause shown in status reports.
     pub cause: InstanceExitCause,
+    /// The signal that killed the main process. `cause` omits it after an OOM kill.
+    pub signal: Option<u8>,
     /// The run time of the process, or zero if unknown.
     pub uptime: Duration,
 }
@@ -97,6 +99,7 @@ impl ContainerExitDetails {
         unhealthy: false,
         stop_requested: false,
         cause: InstanceExitCause::Setup,
+        signal: None,
         uptime: Duration::ZERO,
     };
 }
@@ -149,7 +152,7 @@ pub struct ContainerSupervisionStateMachine {
     /// The configuration and instances of each processes file entry, keyed by `SANDBOX/PROCESS`.
     groups: BTreeMap<String, DaemonInstanceGroup>,
     /// The JSON description with which each job was last started, keyed by `SANDBOX/PROCESS`. It is restored
-    /// from disk after `exec`.
+    /// from the recorded runs and the running jobs after `exec`.
     #[serde(skip)]
     started_jobs: BTreeMap<String, String>,
     stopping: bool,

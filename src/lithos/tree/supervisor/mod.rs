@@ -488,6 +488,7 @@ impl NodeContainerSupervisor {
             lifecycle: self.lifecycle.clone(),
             containers: lives,
             sockets,
+            jobs: self.jobs.runs_for_handover(),
             log_watch: self.logs.growth.set_inheritable(inheritable),
             standbys: BTreeMap::new(),
             pid_file: set_inheritable(self.pid_file.fd(), inheritable)?,

@@ -305,11 +305,13 @@ impl NodeContainerSupervisor {
                     containers: lives,
                     sockets,
                     log_watch,
+                    jobs,
                     standbys,
                     ..
                 } = state;
                 self.logs.growth.inherit(log_watch);
                 self.lifecycle = lifecycle;
+                self.jobs.inherit(jobs);
                 self.lifecycle.restore_started_jobs(self.jobs.started_jobs());
                 self.jobs
                     .recover(self.containers.records(), |name| lives.contains_key(name));

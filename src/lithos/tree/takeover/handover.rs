@@ -10,6 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::legacy::LegacyStandbyContainer;
 use crate::daemon::handover;
 use crate::lithos::tree::containers::sockets::ListenSocketKey;
+use crate::lithos::tree::job_store::JobRun;
 use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
 
 /// Environment variable that holds the file descriptor number of a memfd. The memfd contains the state that
@@ -39,6 +40,9 @@ pub struct SupervisorReexecSnapshot {
     /// File descriptor that becomes readable when a log file is written to.
     #[serde(default)]
     pub log_watch: Option<i32>,
+    /// The latest run of each job, keyed by `SANDBOX/PROCESS`. Older versions do not write this field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<String, JobRun>,
     /// Replacement containers that were prepared in advance and are waiting for the running container of the
     /// same name to exit. Only older `lithos_tree` versions write this field.
     #[serde(default, skip_serializing)]
