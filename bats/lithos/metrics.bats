@@ -115,7 +115,7 @@ T
     eventually running 1
     reload
     # Once for what ran before, once for each configuration.
-    count=$(grep -c 'metrics files: /proc/none/metrics' "$L/log/master.log")
+    count=$(grep -c 'cannot create the metrics files.*: /proc/none/metrics' "$L/log/master.log")
     [ "$count" -ge 1 ]
     [ "$count" -le 3 ]
 }

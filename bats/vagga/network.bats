@@ -455,7 +455,7 @@ SH
     nothing_is_left
 }
 
-@test "without sudo the way as root is named, and nothing is left" {
+@test "without sudo the hint is to install it, and nothing is left" {
     [ "$(id -u)" -ne 0 ] || skip "root needs none"
     mkdir "$BATS_TEST_TMPDIR/bin"
     ln -s $(type -P vagga newuidmap newgidmap) "$BATS_TEST_TMPDIR/bin"
@@ -463,7 +463,7 @@ SH
     run --separate-stderr env PATH="$BATS_TEST_TMPDIR/bin" vagga _create_netns
     [ "$status" -eq 121 ]
     contains "$stderr" "cannot set up the network namespace: sudo: "
-    contains "$stderr" 'run `vagga _create_netns` as root'
+    contains "$stderr" 'install sudo, which `vagga _create_netns` needs'
     [ ! -e "$XDG_RUNTIME_DIR/vagga" ]
     nothing_is_left
 }
