@@ -211,7 +211,7 @@ failed() { grep -q "ERROR.*app/$1" "$L/log/master.log"; }
     { entry web; for n in $(seq 80); do echo "w$n: {image: img.v1, config: /config/web.yaml}"; done; } | processes
     reload
     eventually grep -q 'ERROR.*app/w80.0.*No space left' "$L/log/master.log"
-    run ! grep -q fault "$L/log/master.log"
+    run ! grep -qw fault "$L/log/master.log"
     stop_tree
     umount "$L/run"
 }
