@@ -129,7 +129,8 @@ impl ProgramInvocation {
             Some((candidate, e)) => exec_failure(candidate, e),
             None => {
                 let failure = VaggaError::new(format!(
-                    "program {name:?} not found in the container's PATH {path:?}"
+                    "program {name:?} not found in the container's PATH {path:?}; check the name, and that \
+                     a step in the container's `setup` installs the program"
                 ))
                 .with_exit(exit::SETUP);
                 match find_outside_path(name, environ.get(OsStr::new("HOME"))) {

@@ -145,7 +145,8 @@ pub fn choose<'m>(
             .filter(|p| !p.starts_with("unknown"))
             .collect();
         VaggaError::new(format!(
-            "the image is not available for {platform}; available platforms: {}",
+            "the image is not available for {platform}; available platforms: {}; choose one with \
+             `!FromImage {{ image: NAME, platform: linux/ARCHITECTURE }}`, or use another image",
             offered.join(", ")
         ))
     })
@@ -371,7 +372,7 @@ mod tests {
             .unwrap_err()
             .message;
         assert!(
-            error.ends_with("available platforms: windows/amd64, linux/arm64"),
+            error.contains("available platforms: windows/amd64, linux/arm64; "),
             "{error}"
         );
         assert_eq!(OciPlatform::parse("linux/aarch64").unwrap(), arm);

@@ -202,7 +202,8 @@ fn blob_path(digest: &OciDigest) -> PathBuf {
 
 fn unknown_tag_error(tag: &str, available: impl Iterator<Item = String>) -> VaggaError {
     VaggaError::new(format!(
-        "no image has the tag {tag:?}; available: {}",
+        "no image has the tag {tag:?}; available: {}; set `tag` to one of these, as in `!FromImage {{ \
+         image: ./app.tar, tag: TAG }}`",
         format_tags(available)
     ))
 }

@@ -24,7 +24,8 @@ impl ProjectStorage {
                     "cannot acquire the build lock {path:?}: another process is building this container"
                 ))
                 .with_hint(
-                    "try again when that build has finished, or set `build-lock-wait: true` in your settings",
+                    "try again when that build has finished, or set `build-lock-wait: true` in \
+                     ~/.vagga.yaml",
                 )
             });
         }

@@ -51,8 +51,9 @@ impl NodeDrainArgs<'_> {
         let is_drained = NodeDrainProgress::fetch(client, host)?.is_some();
         match (self.undo, is_drained) {
             (true, true) | (false, false) => Err(
-                "the cluster's scheduler script does not support draining nodes; in scheduler/v1/main.lua of \
-                 the cluster configuration, place services with `plan:spread` from the toolbox/cluster module"
+                "the cluster's scheduler script does not support draining nodes; in scheduler/v1/main.lua \
+                 of the cluster configuration, place services with `plan:spread` from the toolbox/cluster \
+                 module (for examples, see docs/concepts/scheduling.md in the manual)"
                     .into(),
             ),
             (true, false) => {

@@ -309,7 +309,8 @@ fn fetch_welcome(
     let response = response.map_err(|reason| {
         format!(
             "{reason}; check that verwalter is running on that node and that the node was set up with \
-             `verwalter init` or `verwalter join` (the port is open only if the node has an accept.yaml)"
+             `verwalter init` or `verwalter join` (these commands write /etc/verwalter/accept.yaml, without \
+             which the port stays closed)"
         )
     })?;
     if response.status != 200 {

@@ -213,8 +213,9 @@ fn verify_signature(
                 family.keyring_package()
             ),
             SignatureVerifyError::Bad(_) => {
-                "if the error reports a problem on this host, fix that problem; otherwise the download is \
-                 corrupt or was tampered with, so try again or use another mirror"
+                "if the error names a local file or program, check it and the free disk space. Otherwise \
+                 the download is corrupt or was tampered with: build again, or choose another mirror with \
+                 `debian-mirror` or `ubuntu-mirror` in ~/.vagga.yaml"
                     .to_string()
             }
         };

@@ -249,9 +249,9 @@ fn already_running_error(group: &ServiceGroupRecord, reason: &str) -> VaggaError
         )
     } else {
         format!(
-            "view its output with `vagga _logs -f`, or stop it with `vagga _stop {command}`; a command \
-             with `prerequisites: [{command}]` can share the running group if all of its services set \
-             `ready`"
+            "view its output with `vagga _logs -f`, or stop it with `vagga _stop {command}`. To use its \
+             running services from another command, add `prerequisites: [{command}]` to that command; each \
+             service needs a readiness check (`ready`)"
         )
     })
 }

@@ -498,7 +498,8 @@ pub fn check_external_volumes(project: &VaggaProject) -> Result<(), VaggaError> 
                 VaggaError::new(format!("cannot access external volume {name:?} at {path:?}: {e}"))
                     .with_exit(exit::SETUP)
                     .with_hint(format!(
-                        "create {path:?}, or remove {name:?} from external-volumes in your settings"
+                        "create {path:?}, or remove {name:?} from external-volumes in your settings \
+                         (usually ~/.vagga.yaml)"
                     )),
             );
         }
@@ -521,7 +522,8 @@ fn command_ids(
             .with_exit(exit::SETUP);
             if maps.is_single_id() {
                 failure.with_hint(
-                    "without subordinate IDs, only ID 0 exists; run `vagga _doctor` for setup instructions",
+                    "without subordinate IDs, only ID 0 exists; your host user needs ID ranges in \
+                     /etc/subuid and /etc/subgid, so run `vagga _doctor` for setup instructions",
                 )
             } else {
                 failure.with_hint("add user IDs to the container's `uids`, and group IDs to its `gids`")

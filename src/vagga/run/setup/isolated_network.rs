@@ -28,7 +28,7 @@ pub fn create() -> Result<JoinableNetworkNamespaces, VaggaError> {
             if let Err(e) = prepare(&theirs) {
                 crate::report!(
                     "vagga: cannot set up the isolated network (isolate-network) and its loopback \
-                     interface: {e}"
+                     interface: {e}; run `vagga _doctor` to check this host"
                 );
             }
             process::exit_now(0)

@@ -44,8 +44,9 @@ pub fn move_to_file(
     let file = Path::new(GENERATED_FILES_DIR).join(VARIABLES_FILE_NAME);
     let reader = program.with_sourced_file(&file).ok_or_else(|| {
         fail(format!("the kernel's limit is {MAX_VARIABLE_BYTES} bytes")).with_hint(
-            "write `run` as a string instead of a list in vagga.yaml, so that a shell loads the value from a \
-             file; if the value comes from `options`, you can use `accepts-arguments: true` instead",
+            "write `run` as a string (`run: make test`) in vagga.yaml, not as a list (`run: [make, \
+             test]`); vagga then passes the value to the shell through a file. If the value comes from \
+             `options`, you can replace `options` with `accepts-arguments: true`",
         )
     })?;
     write(&file, variables.iter().filter(is_long))

@@ -158,8 +158,9 @@ fn set_owner(root: &ConfinedRootDir, name: &PathBuf, uid: u32, gid: u32) -> io::
     match root.chown(name, uid, gid) {
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
             log::warn!(
-                "cannot change the owner of {name:?} to {uid}:{gid}: the container has no such user or group \
-                 ID; add the IDs to the container's `uids` and `gids` in vagga.yaml"
+                "cannot change the owner of the volume directory {name:?} to {uid}:{gid}: the container has \
+                 no such user or group ID; add the IDs to the container's `uids` and `gids` in vagga.yaml, \
+                 for example `uids: [0-65535]`"
             );
             Ok(())
         }

@@ -414,7 +414,9 @@ fn bind_source(path: &Path, sources: &ContainerMountPlanParams<'_>) -> Result<Bi
     }
     let Ok(name) = path.strip_prefix("/volumes") else {
         return Err(setup_error(format!(
-            "mount source {path:?} must start with /work, /volumes/NAME or /vagga/root"
+            "mount source {path:?} must start with /work, /volumes/NAME or /vagga/root; to mount a host \
+             directory outside the project, set `external-volumes: {{ data: /host/directory }}` in \
+             ~/.vagga.yaml and use /volumes/data as the source"
         )));
     };
     for (volume, host) in sources.external {
@@ -442,7 +444,8 @@ fn cache_dir(path: &Path, sources: &ContainerMountPlanParams<'_>) -> Result<Bind
     }
     if path.is_absolute() {
         return Err(setup_error(format!(
-            "cannot mount !CacheDir {path:?}: the path must be relative"
+            "cannot mount !CacheDir {path:?}: the path must be relative; it names a directory in vagga's \
+             cache, as in `!CacheDir pip`"
         )));
     }
     if !path.components().all(|c| matches!(c, Component::Normal(_))) {

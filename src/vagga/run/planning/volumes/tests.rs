@@ -190,7 +190,8 @@ fn bad_sources_and_targets_are_refused() {
     let e = message("/x", VaggaVolumeConfig::CacheDir("/cache".into()));
     assert_eq!(
         e.message,
-        "cannot mount !CacheDir \"/cache\": the path must be relative"
+        "cannot mount !CacheDir \"/cache\": the path must be relative; it names a directory in vagga's \
+         cache, as in `!CacheDir pip`"
     );
     message("/x", VaggaVolumeConfig::CacheDir("../x".into()));
     message("/x", VaggaVolumeConfig::BindRW("/etc".into()));
