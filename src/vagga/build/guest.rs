@@ -145,8 +145,8 @@ impl BuildCommandLauncher<'_> {
     fn enter_and_start(&self, streams: BuildCommandOutputStreams, errors: &OwnedFd) -> Result<i32, String> {
         let what = |what: &'static str| move |e: io::Error| format!("{what}: {e}");
         process::set_parent_death_signal(libc::SIGKILL).map_err(what(
-            "cannot start the build command: prctl(PR_SET_PDEATHSIG) failed, possibly because a seccomp \
-             policy on this host blocks it",
+            "cannot start the build command: prctl(PR_SET_PDEATHSIG) failed (if vagga runs under a seccomp \
+             policy, allow prctl in that policy)",
         ))?;
         if let Some(fd) = self.network {
             namespace::setns(fd, NamespaceFlags::NET).map_err(what(

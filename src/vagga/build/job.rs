@@ -63,7 +63,7 @@ impl ContainerBuildJob<'_> {
             Ok(ChildWaitStatus::Exited(0)) => return Ok(BuildInputChangeTiming::receive(result_reader)),
             Ok(ChildWaitStatus::Exited(code)) => (
                 exit::LAUNCHER,
-                format!("the build process exited with code {code}"),
+                format!("the build process exited with code {code}; see the error above"),
             ),
             Ok(status) => (
                 exit::LAUNCHER,
@@ -116,7 +116,8 @@ impl ContainerBuildJob<'_> {
             |context: &str, e: VaggaError| e.with_context(format!("container {:?}: {context}", self.name));
         let mut timings = self
             .prepare()
-            .map_err(|e| with_context("cannot prepare the build directory", e))?;
+            .map_err(|e| with_context("cannot prepare the build directory (check its owner, its permissions \
+             and the free disk space)", e))?;
         let mut b =
             ImageBuilder::start(self).map_err(|e| with_context("cannot set up the root file system", e))?;
         timings.mark("Prepare");

@@ -35,8 +35,8 @@ pub fn repositories(root: &ConfinedRootDir, arch: &str) -> Result<Vec<ApkReposit
     let (local, usable): (Vec<_>, Vec<_>) = all.partition(|r| r.url.starts_with('/'));
     for repository in local {
         log::warn!(
-            "ignoring repository {} because it is a directory inside the image; to use it, run `!Sh apk \
-             add --repository …`",
+            "ignoring repository {0} because it is a directory inside the image; to install from it, add \
+             the step `!Sh apk add --repository {0} PACKAGE`",
             repository.url
         );
     }

@@ -408,7 +408,8 @@ pub(super) fn write_key(
     }
     let binary = armor::dearmor(bytes).ok_or_else(|| {
         VaggaError::new(format!(
-            "key {name} is not a valid ASCII-armored key; export it again with `gpg --export --armor`"
+            "signing key {name:?} is not a valid ASCII-armored key; replace the key file that this step \
+             uses with the output of `gpg --export --armor FINGERPRINT`"
         ))
     })?;
     let path = format!("{dir}/{name}.gpg");

@@ -124,8 +124,8 @@ fn merge_usr(
             .and_then(|()| root.symlink(format!("usr/{name}"), name))
             .map_err(|e| {
                 VaggaError::new(format!(
-                    "cannot create the symlink /{name} -> usr/{name} in the \
-                new image: {e}"
+                    "cannot create the symlink /{name} -> usr/{name} in the new image: {e}; if an earlier \
+                     step creates /{name}, move that step after this one"
                 ))
             })?;
     }

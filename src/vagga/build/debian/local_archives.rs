@@ -27,8 +27,9 @@ pub fn mount_all(b: &mut ImageBuilder) -> Result<(), VaggaError> {
             b.expose_host_dir(dir)?;
         } else {
             b.progress.warn(&format!(
-                "apt in the container cannot use {dir:?} because it is outside the project; to allow \
-                 access, set `debian-mirror` or `ubuntu-mirror` to its `file:` URL in your settings"
+                "apt in the container cannot use the host directory {dir:?} because it is outside the \
+                 project; to allow access, add `debian-mirror: file://DIR` (or `ubuntu-mirror`) to \
+                 ~/.vagga.yaml, where DIR is that directory"
             ));
         }
     }

@@ -256,8 +256,9 @@ impl<'u, 'a> DebianDependencySelection<'u, 'a> {
                         .find(|(o, _)| o.name() != package.name() && self.relation_matches(&relation, *o));
                     if let Some((other, _)) = other {
                         return Err(format!(
-                            "{} {} conflicts with {} {}, but both are required; request fewer packages for \
-                             the base system, or try another mirror",
+                            "{} {} conflicts with {} {}, but both are required; choose a smaller base \
+                             system (for example `variant: minbase` in !DebianRelease), or try another \
+                             mirror",
                             package.name(),
                             package.version(),
                             other.name(),
@@ -460,8 +461,8 @@ mod tests {
         ];
         assert_eq!(
             names(&all, DebianBootstrapVariant::Essential).unwrap_err(),
-            "a 1 conflicts with b 1, but both are required; request fewer packages for the base system, or \
-             try another mirror"
+            "a 1 conflicts with b 1, but both are required; choose a smaller base system (for example \
+             `variant: minbase` in !DebianRelease), or try another mirror"
         );
         let all = [
             ("a", "1", &*format!("{ESSENTIAL}\nConflicts: b")),

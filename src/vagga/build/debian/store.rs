@@ -214,8 +214,8 @@ impl<'t> DebianDownloadCache<'t> {
         if let Err(reason) = verify_file(&partial_path, expected) {
             remove(&partial_path);
             return Err(MirrorFetchError::Failed(format!(
-                "{description} from {url} does not match the repository index: {reason}; the download was \
-                     discarded, so try again or use another mirror"
+                "{description} from {url} does not match the repository index: {reason}; the next build \
+                 downloads the file again"
             )));
         }
         fs::rename(&partial_path, &path).map_err(save_error)?;
@@ -303,8 +303,7 @@ impl From<MirrorFetchError> for VaggaError {
     fn from(e: MirrorFetchError) -> VaggaError {
         match e {
             MirrorFetchError::NotFound(url) => VaggaError::new(format!(
-                "{url} does not exist on the mirror; check the mirror URL, or try again after the \
-                 mirror has finished syncing"
+                "{url} does not exist on the mirror; check the mirror URL"
             )),
             MirrorFetchError::Failed(reason) => VaggaError::new(reason),
         }

@@ -149,7 +149,8 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), VaggaError> {
     })?;
     match status {
         ChildWaitStatus::Exited(0) => Ok(()),
-        _ => Err(fail(format!("cannot remove {dir:?}; see the error above"))),
+        _ => Err(fail(format!("the leftover directory {dir:?} could not be removed (see the error above); \
+         remove it with `sudo rm -r`"))),
     }
 }
 

@@ -192,7 +192,8 @@ impl ContainerBuildCoordinator<'_> {
             };
             return Err(fail(format!(
                 "cannot compute the version of container {name:?} (a hash of its build inputs) even after \
-                 building it, because an input file is missing or out of date{reason}"
+                 building it; create or update the input file that is missing or out of date (/work is the \
+                 project directory){reason}"
             )));
         }
         let is_outdated = dependencies

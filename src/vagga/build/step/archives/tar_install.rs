@@ -40,7 +40,7 @@ impl BuildStep for TarInstallStep {
         let (dir, summary) = unpack::fetch_and_unpack(b, source, |b, source| {
             let name = source.file_name().ok_or_else(|| {
                 VaggaError::new(format!(
-                    "{}: the URL does not end in a file name; use the direct URL of the archive",
+                    "the URL {} does not end in a file name; use the direct URL of the archive",
                     self.url
                 ))
             })?;
@@ -82,11 +82,13 @@ impl TarInstallStep {
         match (top.next(), top.next()) {
             (Some(only), None) => Ok(only.clone()),
             (None, _) => Err(VaggaError::new(format!(
-                "{}: the tar archive is empty or has only hidden files at its top level; check the URL",
+                "the tar archive is empty or has only hidden files at its top level; check that {} is the \
+                 right archive",
                 self.url
             ))),
             _ => Err(VaggaError::new(format!(
-                "{}: the archive has multiple top-level directories",
+                "the archive has multiple top-level directories or files (download {} and list them with \
+                 `tar -tf`)",
                 self.url
             ))
             .with_hint(

@@ -124,7 +124,7 @@ impl FromImageStep {
         let remote = !address.starts_with(['.', '/']);
         if remote && self.sha256.is_none() {
             return Err(VaggaError::new(format!(
-                "{address}: an image archive downloaded from a URL requires a checksum"
+                "the image archive downloaded from {address} requires a checksum"
             ))
             .with_hint("add `sha256:` with the SHA-256 checksum of the archive"));
         }

@@ -162,8 +162,8 @@ fn detect_npm(b: &mut ImageBuilder, config: &NpmConfigStep) -> Result<DetectedNp
         .capture_output(&npm.command(&["prefix", "--global"]))
         .map_err(|e| {
             e.or_hint(
-                "check that `npm-exe` of !NpmConfig names an installed npm; if you set `install-node: \
-                 false`, install npm in an earlier step",
+                "if !NpmConfig has `install-node: false`, remove that key so that vagga installs npm; if \
+                 npm is installed elsewhere, set `npm-exe` in !NpmConfig to its absolute path",
             )
         })?;
     npm.prefix = PathBuf::from(String::from_utf8_lossy(&prefix).trim());

@@ -70,7 +70,7 @@ impl GitRepositoryLocation {
         } else {
             Some(url.to_owned())
         };
-        let invalid = |reason: &str| VaggaError::new(format!("{}: submodule {url:?} {reason}", self.url));
+        let invalid = |reason: &str| VaggaError::new(format!("submodule {url:?} of {} {reason}", self.url));
         let address = address.ok_or_else(|| {
             invalid("is not a valid relative URL; correct it in the repository's .gitmodules")
         })?;

@@ -169,8 +169,8 @@ fn resolve_commit(program: &GitCommandRunner, clone: &Path, name: &str) -> Resul
             };
             let url = program.url();
             Err(VaggaError::new(format!(
-                "{url}: there is no {description} in the repository; check the revision or branch in \
-                     this step"
+                "there is no {description} in the repository {url}; check the revision or branch in this \
+                 step"
             )))
         }
     }

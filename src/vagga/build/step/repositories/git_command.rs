@@ -110,7 +110,7 @@ impl<'a> GitCommandRunner<'a> {
     /// Returns the error for a failed Git command that has already printed the details to stderr.
     pub fn exit_failure(&self, command: &str, status: ExitStatus) -> VaggaError {
         VaggaError::new(format!(
-            "{}: git {command} failed ({status}); see git's output above",
+            "git {command} failed for {} ({status}); see git's output above",
             self.url()
         ))
     }

@@ -41,9 +41,9 @@ pub fn check(url: &str, address: &str, project: &VaggaProject) -> Result<(), Vag
     }
     let to_failure = |e: io::Error| {
         if is_escape_error(&e) || dir.is_relative() {
-            VaggaError::new(format!("{url}: the repository is outside the project")).with_hint(
-            "use ./NAME for a directory in the project, or add the directory to `external-volumes` in your \
-             settings and use /volumes/NAME",
+            VaggaError::new(format!("the repository {url} is outside the project")).with_hint(
+            "move it into the project and use a URL such as ./vendor/lib, or add `external-volumes: { lib: \
+             /path/to/repository }` to ~/.vagga.yaml and use the URL /volumes/lib",
         )
         } else {
             VaggaError::new(format!(
@@ -128,8 +128,8 @@ fn check_object_dirs(root: &ConfinedRootDir, objects: &Path) -> io::Result<()> {
                 // Git removes the quotes, so it would read another path than the one that is checked here.
                 Some(b'"') => {
                     return Err(io::Error::other(
-                        "quoted paths in git's objects/info/alternates file are not supported (a copy made \
-                         with `git clone --no-local` does not have that file)",
+                        "quoted paths in git's objects/info/alternates file are not supported; replace the \
+                         repository with a copy made by `git clone --no-local`",
                     ))
                 }
                 Some(_) => pending.push(dir.join(OsStr::from_bytes(line))),

@@ -72,8 +72,8 @@ fn check_out_recursively(
         };
         if depth == 0 {
             return Err(VaggaError::new(format!(
-                "{url}: submodules are nested too deeply; check .gitmodules for a submodule that \
-                 includes its own parent"
+                "submodules are nested too deeply at {url}; check .gitmodules for a submodule that includes \
+                 its own parent"
             )));
         }
         let source = request.source.submodule(url, &b.project.root)?;
