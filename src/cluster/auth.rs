@@ -160,8 +160,9 @@ fn verify_signature<'a>(
     let authorization = request.headers.get("authorization");
     let header = authorization.and_then(|value| value.strip_prefix(AUTH_SCHEME));
     let token = header.or(request.headers.get(LOGIN_HEADER)).ok_or(
-        "this request requires the cluster key; pass --cluster-key FILE on the command line, or run `cantal \
-         login` or `verwalter login` to get a login URL for a browser",
+        "this request requires the cluster key; on the command line, pass --cluster-key FILE. In a \
+         browser, open the URL printed by `cantal login` (for cantal's web UI) or `verwalter login` (for \
+         verwalter's)",
     )?;
     let (validity, mac) = token.split_once('.').unwrap_or_default();
     let parts = SignedRequestParts {
@@ -194,7 +195,9 @@ fn check_expiry(expiry: &str, now: ClockReading) -> Result<(), &'static str> {
         Ok(())
     } else {
         Err(
-            "the login or request has expired; log in again, and check that the clocks of the client and the node are synchronized",
+            "the login or request has expired. In a browser, open a new URL from `cantal login` or \
+             `verwalter login`. On the command line, synchronize the clocks of this host and the node, \
+             then try again",
         )
     }
 }

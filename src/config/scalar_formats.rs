@@ -63,7 +63,8 @@ pub fn id_range(text: &str) -> Result<(u32, u32), &'static str> {
     let number = |text: &str| {
         text.trim()
             .parse::<u32>()
-            .map_err(|_| "expected an ID or port number N, or a range N-M")
+            .map_err(|_| "expected a numeric ID or port, such as 1000, or a range, such as 1000-1999; for \
+             a user or group name, write the numeric ID that `id` prints")
     };
     let (start, last) = match text.split_once('-') {
         Some((start, last)) => (number(start)?, number(last)?),

@@ -326,7 +326,8 @@ impl<'a> GraphqlQueryPlanner<'a> {
             .any(|other| (other.name, &other.arguments) != (field.name, &field.arguments))
         {
             return Err(error_at(format!(
-                "the fields named \"{key}\" conflict; give one of them an alias"
+                "\"{key}\" is selected twice, with different fields or arguments; give one of them an \
+                 alias, as in `myAlias: myField`"
             )));
         }
         let selected = |arguments, type_name, subfields| SelectedGraphqlField {

@@ -65,10 +65,10 @@ impl HttpResponseParser {
     pub fn handle_eof(&mut self) -> Result<ReceivedHttpResponse, &'static str> {
         match &self.response {
             Some((_, body)) if body.is_complete_at_eof() => self.finish().ok_or("no response was received"),
-            Some(_) => Err("the response is truncated: the connection was closed early; try again"),
+            Some(_) => Err("the response is truncated (the server may have stopped or restarted while \
+             sending it)"),
             None => Err(
-                "the connection was closed without a response; check that the server is still \
-                 running, and try again",
+                "the connection was closed without a response (the server may have stopped or restarted)",
             ),
         }
     }
@@ -97,12 +97,13 @@ impl HttpResponseParser {
             }
             Ok(_) => {
                 return Err(
-                    "the response headers are too large (the limit is 16 KiB); check that the address and \
-                 port are correct",
+                    "the response headers are too large (over 16 KiB; another program may be listening on \
+                     this port)",
                 )
             }
             Err(_) => return Err(
-                "the server did not send a valid HTTP response; check that the address and port are correct",
+                "the server did not send a valid HTTP response (another program may be listening on this \
+                 port)",
             ),
         };
         let (status, version) = (
@@ -116,7 +117,8 @@ impl HttpResponseParser {
             200..=599 => {}
             _ => {
                 return Err(
-                    "the response has an invalid status code; check that the address and port are correct",
+                    "the response has an invalid status code (another program may be listening on this \
+                     port)",
                 )
             }
         }

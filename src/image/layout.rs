@@ -432,7 +432,7 @@ fn parse_attribute_line(
             return Err("an image may only contain the extended attributes user.* and security.capability");
         }
         if xattrs.last().is_some_and(|(last, _)| *last >= name) || xattrs.len() >= MAX_XATTRS_PER_FILE {
-            return Err("extended attributes must be unique, sorted, and at most 100 per file");
+            return Err("the file has more than 100 extended attributes, or their list is corrupt");
         }
         xattrs.push((name, value));
     }

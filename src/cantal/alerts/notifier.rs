@@ -73,7 +73,8 @@ impl AlertNotifier {
                     if now.duration_since(*started) >= COMMAND_TIMEOUT {
                         warn(
                             rule,
-                            format!("timed out after {} s and was killed", COMMAND_TIMEOUT.as_secs()),
+                            format!("timed out after {} s and was killed; make the `run` command in \
+                             alerts.yaml finish sooner", COMMAND_TIMEOUT.as_secs()),
                         );
                         let _ = killpg(Pid::from_raw(child.id() as i32), Signal::SIGKILL);
                         *started = now;
@@ -164,7 +165,8 @@ mod tests {
         let warnings = run_to_completion(&mut commands, MonotonicTime::ZERO + COMMAND_TIMEOUT);
         assert_eq!(
             warnings[0],
-            "the notification command for alert full timed out after 300 s and was killed"
+            "the notification command for alert full timed out after 300 s and was killed; make the `run` \
+             command in alerts.yaml finish sooner"
         );
         assert_eq!(
             std::fs::read_to_string(dir.0.join("told"))

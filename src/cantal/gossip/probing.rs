@@ -43,8 +43,8 @@ impl GossipStateMachine {
         }
         if !self.pending_addresses.add(address, false, now.monotonic) {
             return Err(
-                "cannot add another node while so many previously added addresses have not \
-                responded; check that cantal agents are running at those addresses, then try again"
+                "cannot add another node: 1000 previously added addresses have not responded yet, which is \
+                 the limit; wait until they respond or time out, then try again"
                     .into(),
             );
         }

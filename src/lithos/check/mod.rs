@@ -120,7 +120,7 @@ impl ConfigCheckReport {
         }
         let (now, version) = (UtcDateTime::now(), env!("CARGO_PKG_VERSION"));
         print_stderr(&format!(
-            " WARN {now}: lithos_check: {} error(s), checked by lithos {version}\n",
+            " WARN {now}: lithos_check: the check failed with {} error(s), listed above (lithos {version})\n",
             self.errors
         ));
         1

@@ -167,7 +167,8 @@ fn inspect_volume_source(
     let root = ConfinedRootDir::open(dir).map_err(|e| {
         to_problem(
             dir,
-            "create this directory, or correct the path in the sandbox file",
+            "create this directory, or correct the path in the sandbox file (for a volume, under \
+             writable-paths or readonly-paths)",
             &e,
         )
     })?;
@@ -221,8 +222,8 @@ fn check_program(view: &SimulatedRootfs<'_>, path: &Path) -> Result<(), Containe
         )))?;
     }
     Err(ContainerSetupProblem::Error(format!(
-        "{}: too many scripts in a row name another script as their interpreter; point the #! line at a \
-         binary such as /bin/sh",
+        "{}: the chain of #! interpreters is too long or forms a loop; change the #! line of this script \
+         to a binary such as /bin/sh",
         path.display()
     )))
 }

@@ -262,5 +262,5 @@ fn print_path(path: &Path) -> Result<(), String> {
 }
 
 fn print_line(text: &str) -> Result<(), String> {
-    print(text).map_err(|e| format!("cannot write to stdout: {e}"))
+    print(text).map_err(|e| format!("cannot print the results for this image directory to stdout: {e}"))
 }

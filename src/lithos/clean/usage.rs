@@ -122,8 +122,8 @@ fn find_containers(
     let last_good_entries = last_good::read(runtime).map_err(|e| {
         format!(
             "cannot determine which images are in use: cannot read the configuration that lithos saved in \
-             {runtime:?}: {e}; run `lithos clean` as root, or rewrite a damaged file with `systemctl reload \
-             lithos`"
+             {runtime:?}: {e}; if permission is denied, run `lithos clean` as root; otherwise run \
+              `systemctl reload lithos` to save it again"
         )
     })?;
     all.extend(last_good_entries.iter().filter_map(|(key, entry)| {
@@ -310,7 +310,7 @@ fn add_list(image_dir: &mut ImageDirKeepList, list: &Path) {
         } else {
             print_stderr(&format!(
                 "{list:?}: ignoring {name:?}: image-dir-levels is {}, so an image name must have that many \
-                 path components; correct the name in this file\n",
+                 path components (shop/web.v7 has 2); correct the name in this file\n",
                 image_dir.levels
             ))
         }

@@ -84,8 +84,9 @@ fn listed_command(file: &Path, name: &str) -> Result<(ContainerInstanceConfig, V
              choose such a process from this file, or add one"
         )),
         None => Err(format!(
-            "{file}: process {name} not found; to run /config/{name}.yaml from the deployed image, add \
-             --image {CURRENT_IMAGE}"
+            "{file}: process {name} not found; check the name. If the command is defined only in the \
+             deployed image (as /config/{name}.yaml), run `lithos cmd` with --image {CURRENT_IMAGE} before \
+             the sandbox name"
         )),
     }
 }
@@ -187,7 +188,8 @@ impl OneOffCommand {
         self.clean_up();
         let result = result.map_err(|e| {
             format!(
-                "cannot run {}: {e}; check the process and open file limits (`ulimit -a`)",
+                "cannot run the command's container {}: {e}; check the process and open file limits \
+                 (`ulimit -a`)",
                 self.name
             )
         });
@@ -204,7 +206,8 @@ impl OneOffCommand {
             ),
             OneOffCommandResult::Unknown => Err(
                 "the command has no exit code: its container was killed, or could not be started; \
-                     see the sandbox's log-file (by default /var/log/lithos/SANDBOX.log)"
+                     see the sandbox's log on the host (by default in /var/log/lithos, named after the \
+                      sandbox)"
                     .into(),
             ),
         }

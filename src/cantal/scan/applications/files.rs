@@ -89,8 +89,8 @@ impl ApplicationMetricFiles {
         let text = String::from_utf8_lossy(&text);
         let parsed = meta::parse_truncating(&text).map_err(|e| {
             invalid_data(format!(
-                "invalid .meta file: {e}; its metrics are not collected, so check the metrics library of \
-             the application"
+                "invalid .meta file: {e}; its metrics are not collected. Restart the application to \
+                 rewrite the file; if the error persists, report it as a bug in its cantal client library"
             ))
         })?;
         let (mut fields, is_truncated) = (parsed.0, parsed.1 || is_long);

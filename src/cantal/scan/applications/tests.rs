@@ -163,8 +163,9 @@ fn shared_file_is_read_once_and_problem_is_logged_once() {
     let reason = read(&one).unwrap_err().to_string();
     assert_eq!(
         reason,
-        "invalid .meta file: line 2: invalid field length; its metrics are not collected, so check the \
-         metrics library of the application"
+        "invalid .meta file: line 2: invalid field length; its metrics are not collected. Restart the \
+         application to rewrite the file; if the error persists, report it as a bug in its cantal client \
+         library"
     );
     let mut shop = application(&one);
     let line = shop.report_problem(&process(), Some(reason.clone())).unwrap();
