@@ -59,7 +59,7 @@ nothing_left() { [ ! -e "$L/run/state/app" ] && [ -z "$(find "$L/run/knots" -typ
     container sh <<< $'kind: Command\nexecutable: /bin/sh\nvolumes: {/data: !Persistent /nowhere}'
     run cmd sh < /dev/null
     [ "$status" -eq 1 ]
-    [ "$output" = 'Fatal error: volumes./data: "/nowhere" is not mapped by the sandbox; add it to `writable-paths` in the sandbox file' ]
+    [ "$output" = 'Fatal error: volumes./data: "/nowhere" is not mapped by the sandbox; add it to `writable-paths` in the sandbox file, with the host directory as its value, for example {"/nowhere": /srv/data}' ]
     nothing_left
 }
 

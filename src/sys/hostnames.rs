@@ -30,7 +30,7 @@ pub fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
             ips if !ips.is_empty() => Ok(ips.into_iter().map(|ip| (ip, port).into()).collect()),
             _ => failed.and(Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                "the name does not resolve to any address; check its spelling, DNS and /etc/hosts",
+                "the name does not resolve to any address in DNS or /etc/hosts",
             ))),
         },
     }

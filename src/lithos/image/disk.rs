@@ -36,7 +36,10 @@ pub fn file_system_type(file: &File) -> Option<&'static str> {
 ///
 /// An error is a single line that does not include the path.
 pub fn mount(file: &File) -> Result<OwnedFd, String> {
-    let kind = file_system_type(file).ok_or("is neither a directory nor a squashfs or erofs file")?;
+    let kind = file_system_type(file).ok_or(
+        "is neither a directory nor a squashfs or erofs file; if it is an archive, unpack it into a \
+         directory, otherwise copy the image again",
+    )?;
     let fail = |e: io::Error| match e.kind() {
         io::ErrorKind::PermissionDenied => format!("only root can mount this {kind} image: {e}"),
         _ => format!("{kind}: {e}"),

@@ -66,7 +66,11 @@ pub fn mount_missing(all: &[KernelMountSpec], log_lines: &mut Vec<String>) {
             Ok(true) => {}
             Ok(false) => log_lines.push(match mount(spec) {
                 Ok(()) => format!("mounted {} on {}", spec.fs_type, spec.path),
-                Err(e) => format!("cannot mount {} on {}: {e}", spec.fs_type, spec.path),
+                Err(e) => format!(
+                    "cannot mount {0} on {1}: {e}; check that the kernel supports {0} (see /proc/filesystems) \
+                     and that lithos is allowed to mount file systems",
+                    spec.fs_type, spec.path
+                ),
             }),
             Err(e) => log_lines.push(format!("{}: {e}", spec.path)),
         }

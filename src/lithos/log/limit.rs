@@ -184,7 +184,8 @@ impl RenamedOversizedLog {
             Some(Ok(0)) => "the disk is nearly full; delete that file if you do not need it".to_string(),
             Some(Ok(lost)) => format!("the disk was full, so its last {lost} bytes were dropped"),
             Some(Err(e)) => format!(
-                "cannot truncate the renamed file: {e}; the disk is nearly full, so free some disk space"
+                "the disk is nearly full and that file cannot be truncated: {e}; delete it if you do not \
+                 need it"
             ),
         };
         Some(format!(

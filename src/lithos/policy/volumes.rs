@@ -52,7 +52,10 @@ pub fn host_path(
         _ => "`readonly-paths` or `writable-paths`",
     };
     found.ok_or_else(|| {
-        format!("{virtual_path:?} is not mapped by the sandbox; add it to {keys} in the sandbox file")
+        format!(
+            "{virtual_path:?} is not mapped by the sandbox; add it to {keys} in the sandbox file, with the \
+             host directory as its value, for example {{{virtual_path:?}: /srv/data}}"
+        )
     })
 }
 

@@ -50,7 +50,10 @@ pub fn main() -> i32 {
 
 fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
     let [name, new] = parsed.positionals.as_slice() else {
-        return Err("a sandbox name and a processes file are required".into());
+        return Err(
+            "a sandbox name and a processes file are required, for example: lithos switch shop processes.yaml"
+                .into(),
+        );
     };
     let timeout = match parsed.last(LithosSwitchFlag::Timeout).map(str::parse) {
         Some(Err(_)) => return Ok(TOOL.usage_error("--timeout must be a number of seconds")),
@@ -127,8 +130,8 @@ fn warn_about_edited_files(sandbox: &str, master: &Path) {
     for entry in sandbox_entries.collect::<BTreeSet<_>>() {
         print_stderr(&format!(
             "lithos_switch: warning: {entry} was not restarted: its container file was edited in place, in \
-             the existing image; to apply the edit, restart the containers or deploy the image under a new \
-             name\n"
+             the existing image; to apply the edit, deploy the image under a new name, or restart each \
+             container by sending SIGTERM to its lithos_knot process\n"
         ));
     }
 }

@@ -88,7 +88,10 @@ impl SandboxConfigRolloutWaiter {
             let active_config = match last_good::read(&self.runtime) {
                 Ok(active_config) if self.is_active(&active_config) => active_config,
                 Ok(_) => {
-                    return report_not_ready("the supervisor has since loaded a different configuration")
+                    return report_not_ready(
+                        "the supervisor has since loaded a different configuration, probably from another \
+                         deployment; check the containers with lithos ps",
+                    )
                 }
                 Err(e) => {
                     return report_not_ready(&format!(

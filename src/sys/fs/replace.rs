@@ -84,7 +84,8 @@ fn create_and_rename(
     }
     Err(io::Error::new(
         io::ErrorKind::AlreadyExists,
-        "cannot find an unused temporary name; remove the leftover .tmp.* files from the directory",
+        "cannot find an unused temporary name; remove the leftover .tmp.* files next to the file being \
+         written",
     ))
 }
 

@@ -438,8 +438,8 @@ impl<'a> ArchiveEntryWriter<'a> {
         match self.options.package {
             Some(_) => Err(ArchiveError::entry(
                 path,
-                &"device nodes and named pipes in packages are not supported; leave this package out of the \
-                  base system",
+                &"device nodes and named pipes in packages are not supported; use another release, or \
+                  start from a registry image, for example `!FromImage ubuntu:24.04`",
             )),
             None => Ok(()),
         }
@@ -475,7 +475,13 @@ impl<'a> ArchiveEntryWriter<'a> {
                 }
             };
             create_link().map_err(|e| {
-                ArchiveError::entry(&path, &format!("cannot create a hard link to {target:?}: {e}"))
+                ArchiveError::entry(
+                    &path,
+                    &format!(
+                        "cannot create a hard link to {target:?}: {e}; check with `tar -tvf` that the archive \
+                         contains that file"
+                    ),
+                )
             })?;
         }
         for (path, mtime) in self.dir_times.iter().rev() {

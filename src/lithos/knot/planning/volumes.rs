@@ -175,7 +175,7 @@ fn to_relative(path: &Path) -> Result<PathBuf, String> {
         match part {
             Component::Normal(name) => out.push(name),
             Component::RootDir | Component::CurDir => {}
-            _ => return Err(format!("{} must not contain `..`", path.display())),
+            _ => return Err(format!("`path` {} must not contain `..`", path.display())),
         }
     }
     Ok(out)

@@ -177,8 +177,12 @@ fn find_program(process: &ContainerProcessSpec) -> PathBuf {
 
 fn enter_workdir(process: &ContainerProcessSpec) -> Result<(), ServiceStartFailure> {
     let workdir = &process.workdir;
-    nix::unistd::chdir(workdir)
-        .map_err(|e| step(format!("cannot change to workdir {}", workdir.display()))(e.into()))
+    nix::unistd::chdir(workdir).map_err(|e| {
+        step(format!(
+            "cannot change to workdir {} inside the container (check `workdir` in the container file)",
+            workdir.display()
+        ))(e.into())
+    })
 }
 
 /// Opens the file that the `stdout-stderr-file` setting names, if it is set. The service's output then goes

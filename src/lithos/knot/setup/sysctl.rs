@@ -41,7 +41,11 @@ impl ContainerHostnameAndSysctls {
     pub fn apply(&self) -> io::Result<()> {
         if let Some(name) = &self.host_name {
             nix::unistd::sethostname(name).map_err(|e| {
-                io::Error::other(format!("cannot set host-name {name}: {}", io::Error::from(e)))
+                io::Error::other(format!(
+                    "cannot set host-name {name}: {}; check that `host-name` in the container file is at most \
+                     64 bytes long",
+                    io::Error::from(e)
+                ))
             })?;
         }
         if self.sysctls.is_empty() {

@@ -188,7 +188,8 @@ impl ContainerCleaner {
                 )),
                 Err(e) => warnings.push(format!(
                     "cannot remove the state directory of {name}: {e}; the container is not running, \
-                     so you can delete the directory by hand"
+                     so you can delete the directory by hand: {:?}",
+                    self.state.join(&name)
                 )),
             }
         }

@@ -163,7 +163,7 @@ pub fn find_blocker(
             // The other container's directories and IP address are unknown. An older lithos version started
             // it, and its configuration has not been read since.
             Err(()) if sandbox(other) == sandbox(key) => {
-                "the same sandbox and may share a directory or address".into()
+                "the same sandbox and the running container's volumes and IP address are unknown".into()
             }
             Err(()) => return None,
         };
