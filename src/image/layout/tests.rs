@@ -112,7 +112,7 @@ fn rejects_invalid_description_with_line_number() {
         (
             " -\n",
             " - 757365722e78=00 757365722e78=00\n",
-            "line 2: extended attributes must be unique",
+            "line 2: the file has more than 100 extended attributes",
         ),
         (
             " -\n",
