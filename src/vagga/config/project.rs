@@ -50,7 +50,8 @@ impl VaggaProject {
             > MAX_FILE_BYTES
         {
             Err(VaggaError::new(format!(
-                "{path:?} is too large; the limit is 256 MiB"
+                "the project file {path:?} is too large; the limit is 256 MiB, so check that vagga.yaml \
+                 names the right file"
             )))
         } else {
             Ok(bytes)

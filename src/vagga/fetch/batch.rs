@@ -169,7 +169,8 @@ fn fetch_one(
         let _ = fs::remove_file(&part);
         return Err(FileFetchError::Other(format!(
             "checksum mismatch: expected {expected} but got {actual} ({}); the download is corrupt or the \
-             file on the server has changed",
+             file on the server has changed. Run the command again, and use another mirror if the error \
+             repeats",
             file.url
         )));
     }

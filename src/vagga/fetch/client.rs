@@ -192,7 +192,7 @@ impl DownloadClient {
             file.set_len(0).map_err(cache_write_error)?;
             return Err(DownloadAttemptError::Transient(
                 "the file on the server is shorter than what was already downloaded, so the partial \
-                 download was discarded"
+                 download was discarded; a retry downloads the whole file"
                     .into(),
             ));
         }
@@ -203,7 +203,9 @@ impl DownloadClient {
             let Some(range) = range.filter(|range| range.start == offset || range.start == 0) else {
                 file.set_len(0).map_err(cache_write_error)?;
                 return Err(DownloadAttemptError::Transient(
-                    "the server sent a part of the file that was not requested".into(),
+                    "the server sent a part of the file that was not requested, so the partial download \
+                     was discarded; a retry downloads the whole file"
+                        .into(),
                 ));
             };
             (offset, file_size) = (range.start, range.file_size);

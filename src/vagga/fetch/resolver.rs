@@ -33,7 +33,7 @@ impl Resolver for CachingDnsResolver {
         let server = server.and_then(|(scheme, authority)| DefaultResolver::host_and_port(scheme, authority));
         let server = server.ok_or_else(|| {
             Error::BadUri(format!(
-                "{uri} has no host name; expected a URL such as https://HOST/PATH"
+                "{uri} has an unsupported scheme or no host name; expected a URL such as https://HOST/PATH"
             ))
         })?;
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);

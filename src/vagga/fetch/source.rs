@@ -207,7 +207,8 @@ fn is_usable(path: &Path, expected: Option<&str>) -> bool {
 fn verify(path: &Path, expected: Option<&str>, name: &str) -> Result<(), FileFetchError> {
     if !path.is_file() {
         return Err(FileFetchError::Other(format!(
-            "cannot read {name:?}: no such file (looked for {})",
+            "cannot read {name:?}: no such file (looked for {}); create the file or correct its path in \
+             vagga.yaml, where ./ means the project directory",
             path.display()
         )));
     }

@@ -24,8 +24,9 @@ pub fn start_with_locked_mounts(
         match mount::start_locked(&maps.uid, &maps.gid, plan) {
             Err(ExecPlanError::Clone(e)) => {
                 log::info!(
-                    "cannot protect the container's mounts from being changed by the command: {e}; the \
-                     command runs without permission to mount file systems"
+                    "the command runs without permission to mount file systems because vagga cannot lock \
+                     the container's existing mounts: {e}; no action is needed unless the command mounts \
+                     file systems"
                 );
                 start_without_mounting()
             }
@@ -51,8 +52,9 @@ pub fn lock_mounts(maps: &ContainerIdMaps, may_mount: bool) -> io::Result<()> {
         match mount::lock(&maps.uid, &maps.gid, &maps.method) {
             Ok(()) => return Ok(()),
             Err(e) => log::info!(
-                "cannot protect the container's mounts from being changed by the command: {e}; the command \
-                 runs without permission to mount file systems"
+                "the command runs without permission to mount file systems because vagga cannot lock the \
+                 container's existing mounts: {e}; no action is needed unless the command mounts file \
+                 systems"
             ),
         }
     }

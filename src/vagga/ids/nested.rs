@@ -31,9 +31,9 @@ pub fn translate_to_namespace(
     let lines: Option<Vec<_>> = map.split_by(&inverse).0.iter().map(translate).collect();
     lines.map(UserNamespaceIdMap).ok_or_else(|| {
         io::Error::other(format!(
-            "the container needs user or group IDs that your user may not use: {} (each range is container \
-             ID, host ID, count); check `uids` and `gids` in vagga.yaml against your ranges in /etc/subuid \
-             and /etc/subgid",
+            "the container needs user or group IDs that your user may not use; list fewer IDs in `uids` \
+             and `gids` in vagga.yaml, or extend your ranges in /etc/subuid and /etc/subgid. Requested \
+             ranges (first container ID, first host ID, count): {}",
             map.to_string().trim_end().replace('\n', ", ")
         ))
     })

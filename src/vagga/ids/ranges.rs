@@ -19,7 +19,11 @@ pub(super) fn caller_ranges(
     let path = kind.file();
     let content = match file {
         SubordinateIdFile::Missing => return Ok(Vec::new()),
-        SubordinateIdFile::Unreadable(e) => return Err(fail(format!("cannot read {path}: {e}"))),
+        SubordinateIdFile::Unreadable(e) => {
+            return Err(fail(format!(
+                "cannot read {path}: {e}; check that it is a readable file (as root: `chmod 644 {path}`)"
+            )))
+        }
         SubordinateIdFile::Content(content) => content,
     };
     let uid_text = caller.uid.to_string();

@@ -41,15 +41,15 @@ impl PackedImageManifest {
     /// Parses a serialized manifest. Errors are one-line messages.
     pub fn parse(text: &[u8]) -> Result<PackedImageManifest, String> {
         let text = std::str::from_utf8(text).map_err(|_| {
-            "the signed manifest is not valid UTF-8; the image's publisher must run `vagga _push_image` \
-             again and sign the file $manifest_path without editing it"
+            "the signed manifest is not valid UTF-8; ask the image's publisher to run `vagga _push_image` \
+             again with a push-image-script that signs the generated manifest without editing it"
         })?;
         let mut lines = text.lines().map(str::trim_end);
         if lines.next() != Some(HEADER) {
             return Err(format!(
-                "the signed file is not a vagga image manifest (it does not begin with {HEADER:?}); the \
-                 image's publisher must run `vagga _push_image` again and sign the file $manifest_path \
-                 without editing it"
+                "the signed file is not a vagga image manifest (it does not begin with {HEADER:?}); ask \
+                 the image's publisher to run `vagga _push_image` again with a push-image-script that \
+                 signs the generated manifest without editing it"
             ));
         }
         let mut field = |name: &str| {
@@ -58,8 +58,9 @@ impl PackedImageManifest {
                 .and_then(|line| line.strip_prefix(name)?.strip_prefix(": "));
             value.map(String::from).ok_or_else(|| {
                 format!(
-                    "the signed manifest has no {name:?} field; the image's publisher must run `vagga \
-                     _push_image` again and sign the file $manifest_path without editing it"
+                    "the signed manifest has no {name:?} field; ask the image's publisher to run `vagga \
+                     _push_image` again with a push-image-script that signs the generated manifest without \
+                     editing it"
                 )
             })
         };
@@ -68,8 +69,9 @@ impl PackedImageManifest {
             short_hash: field("version")?,
             sha256: field("sha256")?,
             size: field("size")?.parse().map_err(|_| {
-                "the signed manifest has an invalid size; the image's publisher must run `vagga _push_image` \
-                 again and sign the file $manifest_path without editing it"
+                "the signed manifest has an invalid size; ask the image's publisher to run `vagga \
+                 _push_image` again with a push-image-script that signs the generated manifest without \
+                 editing it"
             })?,
         })
     }

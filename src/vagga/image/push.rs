@@ -101,8 +101,8 @@ fn run(
         Ok(())
     } else {
         Err(fail(format!(
-            "_push_image: push-image-script failed: {status}; see its output above, and check the script in \
-             your settings"
+            "_push_image: push-image-script failed: {status}; see its output above, and check \
+             `push-image-script` in your settings file (usually ~/.vagga.yaml)"
         )))
     }
 }

@@ -142,15 +142,16 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
                 "container {name:?} has no file index: {path:?} is missing"
             ))
             .with_hint(
-                "run `vagga _hardlink` to create the index, or enable the index-all-images setting to \
-                     create it on every build",
+                "run `vagga _hardlink` to create the index, or add `index-all-images: true` to \
+                 ~/.vagga.yaml to create it on every build",
             ))
         }
         Err(reason) => {
             return Err(fail(format!(
                 "cannot read the index (list of file checksums) {path:?}: {reason}; {}",
                 if against.is_some() {
-                    format!("check the --against path: it must be a copy of .vagga/{name}/../index.ds1")
+                    format!("pass --against the index.ds1 file of another build, or a copy of that file \
+                        (the index of this build is {image_index:?})")
                 } else {
                     format!("replace the damaged image with `vagga _build --force {name}`")
                 }

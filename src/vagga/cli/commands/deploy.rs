@@ -129,7 +129,8 @@ fn run(
         (ChildWaitStatus::Exited(code), ()) => Ok(code),
         (status, ()) => Err(VaggaError::new(format!(
             "_deploy: the rollout may still be running, but `verwalter deploy` was killed ({status:?}); \
-             check `verwalter status --node ADDRESS` before you deploy again"
+             before you deploy again, check `verwalter status --node ADDRESS`, where ADDRESS is the host \
+             name or IP address of a cluster node"
         ))),
     }
 }
@@ -166,8 +167,9 @@ fn warn_about_jobs(jobs: &[String], sandbox: &str) {
     for job in jobs {
         log::warn!(
             "{job}: this job is not run automatically. After the deployment, run the following command as \
-             root on one node that runs {sandbox}. If the release was rolled back, replace `current` with \
-             the image name printed below. Command: lithos cmd --image current {sandbox} {job}"
+             root on one node that runs {sandbox}. `current` means the image that runs on that node. To \
+             use the new image after a rollback, replace `current` with the name at the start of the \
+             `uploading` line below. Command: lithos cmd --image current {sandbox} {job}"
         );
     }
 }

@@ -46,8 +46,8 @@ fn run(
     let namespaces = match parsed.last(PID.key) {
         Some(pid) => process_namespaces(pid).map_err(|e| {
             let text = format!(
-                "cannot use the network namespace of process {pid}: {e}; check that the process is running \
-                 and belongs to you"
+                "cannot use the network namespace of process {pid}: {e}; pass --pid the numeric ID of a \
+                 running process that belongs to you"
             );
             VaggaError::new(text)
         })?,

@@ -64,7 +64,8 @@ pub fn translate(project: &ConfinedRootDir) -> Result<GeneratedVaggaConfig, Stri
     let is_program = |entry: &&GeneratedYamlMappingEntry| !draft.prerequisites.contains(&entry.key);
     let Some(first) = draft.commands.iter().find(is_program) else {
         return Err(format!(
-            "cannot detect the project's language; expected one of these files: {}",
+            "cannot detect the project's language; write vagga.yaml by hand, or run `vagga _init` in a \
+             directory that contains one of these files: {}",
             MARKER_FILES.join(", ")
         ));
     };
