@@ -312,8 +312,8 @@ impl DeployAcceptanceRules {
         };
         if application == CONFIGURATION {
             return Err(format!(
-                "key {} can deploy only applications, so pass an administrator's key with --key; only an \
-                 owner key may deploy the configuration",
+                "key {} is a deploy key; pass --key with a key listed under `owners` in accept.yaml, because \
+                 only an owner key may deploy the configuration",
                 signer.name
             ));
         }

@@ -63,8 +63,9 @@ pub fn authenticate<'a>(
     };
     let signer = rules.find_signer(fingerprint).ok_or_else(|| {
         format!(
-            "key {fingerprint} is not authorized on this node; an owner must add it to keys/ and deploy the \
-            configuration"
+            "key {fingerprint} is not authorized on this node; an owner must add it to the cluster \
+             configuration directory as keys/NAME.yaml (with `key: PUBLIC_KEY` and `applications: [APP]`) \
+             and run `verwalter deploy --configuration DIR`"
         )
     })?;
     let until_secs: u64 = until.parse().map_err(|_| {
@@ -89,7 +90,8 @@ pub fn authenticate<'a>(
         .filter(|end| end.to_seconds() <= now.as_secs() as i64)
     {
         return Err(format!(
-            "key {} expired at {end}; use another key, or ask an owner to change `until` in keys/",
+            "key {0} expired at {end}; use another key, or ask an administrator to change `until` in \
+             keys/{0}.yaml in the cluster configuration directory and deploy that directory",
             signer.name
         ));
     }

@@ -85,7 +85,8 @@ fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), 
         .is_some_and(|path| !path.as_str().is_some_and(is_plain_path))
     {
         return Err(format!(
-            "{name}/config must be a path without spaces, commas, colons or .."
+            "the `config` setting of process {name} must be a path such as /config/web.yaml; use only \
+             letters, digits and ._/@+=~- and no `..` component"
         ));
     }
     let is_own_image = |image: &str| is_image_name(image) && application_of(image) == Some(application);
@@ -94,7 +95,8 @@ fn check_process(application: &str, name: &str, settings: &Value) -> Result<(), 
         .is_some_and(|image| !image.as_str().is_some_and(is_own_image))
     {
         return Err(format!(
-            "{name}/image must name a deployed image of {application}"
+            "{name}/image must name a deployed image of {application}; omit this setting to run the \
+             uploaded image"
         ));
     }
     Ok(())

@@ -156,7 +156,7 @@ impl SandboxImageSettings {
             format!("sandbox {application} runs only signed images; sign the image with --sign-key")
         })?;
         let signature = ImageSignature::parse(signature.as_bytes())
-            .map_err(|e| format!("the .sig file of the image {e}"))?;
+            .map_err(|e| format!("the .sig file of the image {e}, or deploy with --sign-key FILE"))?;
         let key = |path: &PathBuf| {
             openssh::parse_public_key(&String::from_utf8_lossy(&read_limited(path).ok()?)).ok()
         };

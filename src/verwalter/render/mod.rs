@@ -145,8 +145,9 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
         // fatal. The only consequence is that the daemon cannot detect later changes to those files.
         report::print(session.written_files).unwrap_or_else(|e| {
             print_stderr(&format!(
-                "warning: the role was applied, but its list of written files cannot be printed: {e}; run \
-                 `verwalter render ROLE` so that verwalter can detect later changes to those files\n"
+                "warning: the role was applied, but its list of written files cannot be sent to the \
+                 verwalter daemon: {e}; the daemon will not notice changes to those files until it applies \
+                 the role again\n"
             ))
         });
     }

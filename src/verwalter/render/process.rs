@@ -49,7 +49,8 @@ impl RenderCommandRunner {
         if Instant::now() >= self.deadline {
             return Err(format!(
                 "{name}: not started because the commands of the role reached their timeout of \
-                     {:?}; raise it with --time-limit",
+                     {:?}; speed up the earlier commands, or pass a larger --time-limit SECONDS to the \
+                     verwalter daemon (or to `verwalter render`, if you ran it by hand)",
                 self.timeout
             ));
         }

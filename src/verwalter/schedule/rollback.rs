@@ -35,8 +35,8 @@ pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) 
             }
             (Err(error), _) | (_, Err(error)) => {
                 log::warn!(
-                    "role {role:?} may return to its newer version after this rollback, so watch it with \
-                     `verwalter roles` ({error})"
+                    "{error}; the rollback continues, but check with `verwalter roles` that {role:?} does \
+                     not return to its newer version"
                 )
             }
             _ => {}

@@ -135,8 +135,8 @@ impl RoleRolloutProgress {
     fn decode(role: &str, value: &Value) -> Result<Self, String> {
         Self::deserialize(value).map_err(|error| {
             format!(
-                "cannot read the rollout state of role {role:?}: {error}; fix the scheduler code in \
-                 scheduler/v1, which returned an invalid `{KEY}.{role}` field in the schedule"
+                "cannot read the rollout state of role {role:?}: {error}; fix the code in scheduler/v1 that \
+                 sets `{KEY}.{role}` in the schedule"
             )
         })
     }

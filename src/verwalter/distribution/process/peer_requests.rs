@@ -125,8 +125,7 @@ pub(super) fn handle_response(
             503 => ImagePeerRequestResult::Busy,
             _ => {
                 log::warn!(
-                    "cannot fetch deployment data from node {} (retrying automatically); that node \
-                     responded: {}",
+                    "cannot fetch deployment data from node {} (retrying automatically): {}",
                     request.peer_name(),
                     api_client::error_message(&response)
                 );
@@ -238,7 +237,8 @@ fn store_release(
     if let Some(existing) = versions.get(&release.name()) {
         if existing.precedence_key() <= release.precedence_key() {
             return Err(format!(
-                "the manifest received for release {} differs from the announced one",
+                "the manifest received for release {} differs from the announced one; this node keeps its \
+                 existing copy, so no action is needed unless this repeats",
                 release.name()
             ));
         }

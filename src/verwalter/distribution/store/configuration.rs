@@ -178,7 +178,8 @@ fn install(
         // The received configuration was modified on disk. Delete it, so that it is downloaded again.
         let _ = crate::sys::fs::remove_tree(&from);
         return Err(format!(
-            "{} was modified on disk after it was received; it is discarded and fetched again",
+            "{} was modified on disk after it was received; verwalter discards it and fetches it again, so \
+             no action is needed unless this repeats",
             from.display()
         ));
     }

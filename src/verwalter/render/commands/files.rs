@@ -33,7 +33,8 @@ fn write_replacement(path: &Path, dest: &Path, bytes: &[u8], mode: u32) -> Resul
     replace_owned(path, bytes, mode, owner).map_err(|e| {
         let hint = match e.raw_os_error() {
             Some(libc::ENOENT) => {
-                "; the directory does not exist, so create it first with !Cmd [mkdir, -p, …]"
+                "; the directory does not exist, so create it with an earlier entry under `commands`, such \
+                 as `- !Cmd [mkdir, -p, /path/to/directory]`"
             }
             Some(libc::EBUSY) => {
                 "; the file is a mount point and cannot be replaced, so mount its directory instead"
@@ -109,8 +110,9 @@ pub fn write_sections(
         let path = dest.substitute(name);
         let path = path.ok_or_else(|| {
             format!(
-                "section name {name:?} cannot be used as a file name; change it in the template to match the \
-                 part of `dest` in parentheses (no empty name, and no slash or leading dot for *)"
+                "section name {name:?} cannot be used as a file name; rename the section in the template: \
+                 the name replaces the parenthesized part of `dest` and must match it; (*) matches any \
+                 non-empty name without a slash or a leading dot"
             )
         })?;
         if path.is_dir() {

@@ -130,7 +130,8 @@ fn check_move(role: &str, button: &Value, state: &Value) -> Result<(), String> {
     let hosts: Vec<&str> = counts.flat_map(Map::keys).map(String::as_str).collect();
     if hosts.is_empty() {
         return Err(format!(
-            "daemon=NAME must name a daemon of {role} that has a persistent volume"
+            "daemon=NAME must name a daemon of {role} that has a persistent volume; pass its key under \
+             `daemons` in the role, as in `verwalter action {role} move daemon=db from=NODE`"
         ));
     }
     if !hosts.iter().any(|host| button["from"] == *host) {

@@ -115,8 +115,8 @@ impl LoadedWasmModule {
         let export = self.instance.get_typed_func(&self.store, name);
         export.map_err(|e| {
             format!(
-                "the module does not export a function `{name}` of the expected type: {e}; check the \
-             exports of the WebAssembly module"
+                "the module does not export a function `{name}` of the expected type: {e}; the required \
+                 types are alloc(i32) -> i32, dealloc(i32), and (i32, i32) -> i32 for any other function"
             )
         })
     }
