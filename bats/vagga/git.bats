@@ -244,6 +244,6 @@ YAML
     repository "$BATS_TEST_TMPDIR/novel"
     echo "$BATS_TEST_TMPDIR/novel/.git/objects" > .git/objects/info/alternates
     run vagga objects
-    contains "$output" 'newer than the project'
+    contains "$output" 'vagga does not trust that file'
     lacks "$output" pack$'\n'
 }

@@ -65,8 +65,10 @@ impl AuthChallengeIssuer {
             return Err("the signed request has expired or was meant for another node; send it again");
         }
         if !self.used.insert(number) {
-            return Err("the signed request was already used and cannot be replayed; run the command again \
-             to send a newly signed request");
+            return Err(
+                "the signed request was already used and cannot be replayed; run the command again \
+             to send a newly signed request",
+            );
         }
         if self.used.len() > MAX_USED_CHALLENGES {
             self.expired_up_to = self.used.pop_first().unwrap_or_default();

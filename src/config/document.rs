@@ -101,8 +101,12 @@ impl YamlDocument {
     ) -> Result<Option<ValidatedConfigValue>, &'static str> {
         let map = match &self.tree {
             Some(Ast::Map(_, _, map)) if self.problems.list.is_empty() => map,
-            _ => return Err("cannot read this setting because the file is not a valid YAML mapping (`key: \
-             value` entries)"),
+            _ => {
+                return Err(
+                    "cannot read this setting because the file is not a valid YAML mapping (`key: \
+             value` entries)",
+                )
+            }
         };
         let found = map.get(name).or_else(|| map.get(&name.replace('_', "-")));
         found

@@ -61,10 +61,10 @@ pub fn is_network(text: &str) -> bool {
 /// Parses `N` or the inclusive range `N-M` into a half-open range.
 pub fn id_range(text: &str) -> Result<(u32, u32), &'static str> {
     let number = |text: &str| {
-        text.trim()
-            .parse::<u32>()
-            .map_err(|_| "expected a numeric ID or port, such as 1000, or a range, such as 1000-1999; for \
-             a user or group name, write the numeric ID that `id` prints")
+        text.trim().parse::<u32>().map_err(|_| {
+            "expected a numeric ID or port, such as 1000, or a range, such as 1000-1999; for \
+             a user or group name, write the numeric ID that `id` prints"
+        })
     };
     let (start, last) = match text.split_once('-') {
         Some((start, last)) => (number(start)?, number(last)?),

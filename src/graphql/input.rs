@@ -61,8 +61,10 @@ pub fn coerce<'a>(
         (Type::NamedType(name), value) => match schema.find(name) {
             Some(TypeDefinition::InputObject(expected_type)) => match value {
                 Json::Object(provided) => coerce_inputs(schema, &expected_type.fields, provided, subject),
-                value => Err(format!("{subject} has the invalid value {value}: expected {name}, an object \
-                 written as {{field: value}}")),
+                value => Err(format!(
+                    "{subject} has the invalid value {value}: expected {name}, an object \
+                 written as {{field: value}}"
+                )),
             },
             Some(TypeDefinition::Enum(expected_type))
                 if expected_type.values.iter().any(|item| value == item.name) =>
@@ -70,7 +72,9 @@ pub fn coerce<'a>(
                 Ok(value)
             }
             Some(TypeDefinition::Scalar(_)) if is_scalar(name, &value) => Ok(value),
-            _ => Err(format!("{subject} has the invalid value {value}: expected {name}")),
+            _ => Err(format!(
+                "{subject} has the invalid value {value}: expected {name}"
+            )),
         },
     }
 }

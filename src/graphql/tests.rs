@@ -138,7 +138,10 @@ fn substitutes_and_validates_variables() {
     assert_eq!(beta["data"], json!({"peers": [{"name": "beta", "errors": 1}]}));
     for (variables, expected) in [
         (json!({}), "variable \"$no\" is missing: expected Boolean!"),
-        (json!({"no": 5}), "variable \"$no\" has the invalid value 5: expected Boolean"),
+        (
+            json!({"no": 5}),
+            "variable \"$no\" has the invalid value 5: expected Boolean",
+        ),
         (
             json!({"no": true, "f": {}}),
             "\"prefix\" of variable \"$f\" is missing: expected String!",

@@ -65,11 +65,13 @@ impl HttpResponseParser {
     pub fn handle_eof(&mut self) -> Result<ReceivedHttpResponse, &'static str> {
         match &self.response {
             Some((_, body)) if body.is_complete_at_eof() => self.finish().ok_or("no response was received"),
-            Some(_) => Err("the response is truncated (the server may have stopped or restarted while \
-             sending it)"),
-            None => Err(
-                "the connection was closed without a response (the server may have stopped or restarted)",
+            Some(_) => Err(
+                "the response is truncated (the server may have stopped or restarted while \
+             sending it)",
             ),
+            None => {
+                Err("the connection was closed without a response (the server may have stopped or restarted)")
+            }
         }
     }
 

@@ -204,8 +204,8 @@ fn encrypt_with_ephemeral_key(
     let recipient = key.montgomery();
     let nonce = nonce(&sender, &recipient);
     let boxed = SalsaBox::new(&recipient, &ephemeral).encrypt(&nonce, plain.as_bytes());
-    let boxed = boxed
-        .map_err(|_| io::Error::other("cannot encrypt the secret; this is a bug, please report it"))?;
+    let boxed =
+        boxed.map_err(|_| io::Error::other("cannot encrypt the secret; this is a bug, please report it"))?;
     let payload = [sender.as_bytes(), boxed.as_slice()].concat();
     let hashes = [
         hash(key.ed25519()),

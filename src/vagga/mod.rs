@@ -46,8 +46,10 @@ mod yaml;
 /// Entry point of the `vagga` executable; returns the process exit code.
 pub fn main() -> i32 {
     if let Err(e) = crate::sys::startup::init_process() {
-        crate::report!("vagga: cannot open /dev/null: {e}; check that /dev is mounted and that /dev/null \
-            is a device with mode 666");
+        crate::report!(
+            "vagga: cannot open /dev/null: {e}; check that /dev is mounted and that /dev/null \
+            is a device with mode 666"
+        );
         return failure::exit::LAUNCHER.into();
     }
     cli::dispatch::main().into()

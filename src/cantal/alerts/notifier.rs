@@ -73,8 +73,11 @@ impl AlertNotifier {
                     if now.duration_since(*started) >= COMMAND_TIMEOUT {
                         warn(
                             rule,
-                            format!("timed out after {} s and was killed; make the `run` command in \
-                             alerts.yaml finish sooner", COMMAND_TIMEOUT.as_secs()),
+                            format!(
+                                "timed out after {} s and was killed; make the `run` command in \
+                             alerts.yaml finish sooner",
+                                COMMAND_TIMEOUT.as_secs()
+                            ),
                         );
                         let _ = killpg(Pid::from_raw(child.id() as i32), Signal::SIGKILL);
                         *started = now;

@@ -145,8 +145,11 @@ fn check_key(parsed: &ParsedArgs<LithosCryptFlag>) -> Result<i32, String> {
     if encrypted.matches_key(&key) {
         Ok(0)
     } else {
-        Err("the secret was encrypted for a different key; check --key-file, or encrypt the secret again \
-         with `lithos crypt encrypt` and the same --key-file".to_string())
+        Err(
+            "the secret was encrypted for a different key; check --key-file, or encrypt the secret again \
+         with `lithos crypt encrypt` and the same --key-file"
+                .to_string(),
+        )
     }
 }
 

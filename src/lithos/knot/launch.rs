@@ -373,7 +373,8 @@ impl ContainerLauncher {
             )
         })?;
         for directory in &self.spec.directories {
-            state::create_volume_dir(directory).map_err(|e| format!("cannot prepare a volume on the host ({directory}): {e}"))?;
+            state::create_volume_dir(directory)
+                .map_err(|e| format!("cannot prepare a volume on the host ({directory}): {e}"))?;
         }
         let mut files = Vec::new();
         for file in &self.spec.files {

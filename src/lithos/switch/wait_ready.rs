@@ -85,21 +85,20 @@ impl SandboxConfigRolloutWaiter {
         let deadline = Instant::now().checked_add(self.timeout);
         loop {
             let findings = self.find_containers();
-            let active_config = match last_good::read(&self.runtime) {
-                Ok(active_config) if self.is_active(&active_config) => active_config,
-                Ok(_) => {
-                    return report_not_ready(
+            let active_config =
+                match last_good::read(&self.runtime) {
+                    Ok(active_config) if self.is_active(&active_config) => active_config,
+                    Ok(_) => return report_not_ready(
                         "the supervisor has since loaded a different configuration, probably from another \
                          deployment; check the containers with lithos ps",
-                    )
-                }
-                Err(e) => {
-                    return report_not_ready(&format!(
-                        "the supervisor's active configuration cannot be read: {e}; check the \
+                    ),
+                    Err(e) => {
+                        return report_not_ready(&format!(
+                            "the supervisor's active configuration cannot be read: {e}; check the \
                          containers with lithos ps"
-                    ))
-                }
-            };
+                        ))
+                    }
+                };
             let missing = match self.progress(&findings, &active_config, since) {
                 SandboxConfigRolloutProgress::Done => return 0,
                 SandboxConfigRolloutProgress::Failed(reason) => return report_not_ready(&reason),

@@ -114,10 +114,13 @@ impl ContainerBuildJob<'_> {
         umask(Mode::from_bits_truncate(0o022));
         let with_context =
             |context: &str, e: VaggaError| e.with_context(format!("container {:?}: {context}", self.name));
-        let mut timings = self
-            .prepare()
-            .map_err(|e| with_context("cannot prepare the build directory (check its owner, its permissions \
-             and the free disk space)", e))?;
+        let mut timings = self.prepare().map_err(|e| {
+            with_context(
+                "cannot prepare the build directory (check its owner, its permissions \
+             and the free disk space)",
+                e,
+            )
+        })?;
         let mut b =
             ImageBuilder::start(self).map_err(|e| with_context("cannot set up the root file system", e))?;
         timings.mark("Prepare");

@@ -150,10 +150,14 @@ pub fn after_build(
 pub fn hardlink(project: &VaggaProject, storage: &ProjectStorage, global: bool) -> Result<u8, VaggaError> {
     let storage_dir = project.settings.storage_dir.as_deref();
     if global && storage_dir.is_none() {
-        return Err(VaggaError::new("_hardlink: --global requires the storage-dir setting")
-            .with_exit(exit::SETUP)
-            .with_hint("add a line such as `storage-dir: /srv/vagga` to ~/.vagga.yaml; without it, each \
-                project stores its images in its own .vagga directory and cannot share files"));
+        return Err(
+            VaggaError::new("_hardlink: --global requires the storage-dir setting")
+                .with_exit(exit::SETUP)
+                .with_hint(
+                    "add a line such as `storage-dir: /srv/vagga` to ~/.vagga.yaml; without it, each \
+                project stores its images in its own .vagga directory and cannot share files",
+                ),
+        );
     }
     let found = all_images(storage, storage_dir.filter(|_| global)).map_err(|e| {
         VaggaError::new(format!(

@@ -150,8 +150,10 @@ pub fn verify(storage: &ProjectStorage, name: &str, against: Option<&Path>) -> R
             return Err(fail(format!(
                 "cannot read the index (list of file checksums) {path:?}: {reason}; {}",
                 if against.is_some() {
-                    format!("pass --against the index.ds1 file of another build, or a copy of that file \
-                        (the index of this build is {image_index:?})")
+                    format!(
+                        "pass --against the index.ds1 file of another build, or a copy of that file \
+                        (the index of this build is {image_index:?})"
+                    )
                 } else {
                     format!("replace the damaged image with `vagga _build --force {name}`")
                 }

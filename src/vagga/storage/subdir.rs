@@ -89,7 +89,8 @@ pub fn init(project: &VaggaProject, name: &str, allow_multiple: bool) -> Result<
     let Some(storage) = &project.settings.storage_dir else {
         return Err(usage_error(
             "the storage-dir setting is missing; add it to ~/.vagga.yaml, for example `storage-dir: \
-             /srv/vagga`".into(),
+             /srv/vagga`"
+                .into(),
         ));
     };
     if name.contains('/') || name.starts_with('.') || name.is_empty() {
@@ -192,9 +193,11 @@ fn create_project_dir(project: &VaggaProject, storage: &Path) -> Result<PathBuf,
         "no free directory name in {storage:?}: {name:?} already exists, and so do the names with the \
          suffixes -1 to -{MAX_SUFFIX}"
     ))
-    .with_hint("remove the directories of deleted projects, or set `storage-subdir-from-env-var: \
+    .with_hint(
+        "remove the directories of deleted projects, or set `storage-subdir-from-env-var: \
         MY_PROJECT` in ~/.vagga.yaml and put an unused directory name in the environment variable \
-        MY_PROJECT"))
+        MY_PROJECT",
+    ))
 }
 
 fn missing_storage_dir_error(storage: &Path) -> VaggaError {

@@ -432,8 +432,12 @@ impl<'a> VersionHashInputEncoder<'a> {
     pub fn project_file(&mut self, description: &str, path: &Path) -> Result<(), VersionHashError> {
         self.open(path)
             .and_then(|mut file| self.contents(&mut file))
-            .map_err(|error| VersionHashError::failed(format!("cannot read {description} {path:?}: {error}; \
-                the path is relative to the project directory")))
+            .map_err(|error| {
+                VersionHashError::failed(format!(
+                    "cannot read {description} {path:?}: {error}; \
+                the path is relative to the project directory"
+                ))
+            })
     }
 
     /// Reads a small text file of the project, such as a requirements file. A missing file is a fatal error.

@@ -146,8 +146,12 @@ pub fn resolve_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
         text.trim_matches(['[', ']']),
         DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET,
     ));
-    hostnames::resolve(host, port).map_err(|e| format!("cannot resolve the node address {text}: {e}; check \
-        the spelling, or use the node's IP address"))
+    hostnames::resolve(host, port).map_err(|e| {
+        format!(
+            "cannot resolve the node address {text}: {e}; check \
+        the spelling, or use the node's IP address"
+        )
+    })
 }
 
 /// Fetches the deployed images and each node's transfer progress, optionally for one application only.

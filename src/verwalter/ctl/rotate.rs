@@ -33,9 +33,12 @@ pub fn run(
     let local = shell_safe_node(&client.get("/v1/status")?)?;
     let peers = client.get("/v1/peers")?;
     let (lost, others) = partition_peers(peers.as_array().map_or(&[], Vec::as_slice), lost)?;
-    let file = std::path::absolute(key_file(parsed))
-        .map_err(|e| format!("cannot resolve the path of the cluster key: {e}; pass an absolute path to \
-            --cluster-key"))?;
+    let file = std::path::absolute(key_file(parsed)).map_err(|e| {
+        format!(
+            "cannot resolve the path of the cluster key: {e}; pass an absolute path to \
+            --cluster-key"
+        )
+    })?;
     let is_plain_path = file.to_str().is_some_and(|path| is_shell_safe(path, "/-_.+@"));
     if !is_plain_path {
         return Err(format!(

@@ -163,9 +163,11 @@ impl DebianPackageIndex {
         let start = self.text.len();
         self.text.push_str(text);
         let to_offset = |n: usize| {
-            u32::try_from(n)
-                .map_err(|_| "the package indexes together exceed 4 GiB of text, so the mirror is probably \
-                 broken".to_string())
+            u32::try_from(n).map_err(|_| {
+                "the package indexes together exceed 4 GiB of text, so the mirror is probably \
+                 broken"
+                    .to_string()
+            })
         };
         Ok(to_offset(start)?..to_offset(self.text.len())?)
     }

@@ -376,7 +376,10 @@ fn set_mode(
         }
     })
     .map_err(|e: FilteredDirWalkError| {
-        VaggaError::new(format!("cannot set permissions of {:?} in the image: {}; remove `--chmod` to keep \
-         the permissions of the source files", e.path, e.error))
+        VaggaError::new(format!(
+            "cannot set permissions of {:?} in the image: {}; remove `--chmod` to keep \
+         the permissions of the source files",
+            e.path, e.error
+        ))
     })
 }

@@ -149,8 +149,10 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), VaggaError> {
     })?;
     match status {
         ChildWaitStatus::Exited(0) => Ok(()),
-        _ => Err(fail(format!("the leftover directory {dir:?} could not be removed (see the error above); \
-         remove it with `sudo rm -r`"))),
+        _ => Err(fail(format!(
+            "the leftover directory {dir:?} could not be removed (see the error above); \
+         remove it with `sudo rm -r`"
+        ))),
     }
 }
 

@@ -49,8 +49,10 @@ pub fn start(
                 File::from(pid_writer),
             );
             if let Err(e) = &result {
-                crate::report!("vagga: cannot start the container in its network namespace: {e}; run `vagga \
-                    _doctor` to check this host");
+                crate::report!(
+                    "vagga: cannot start the container in its network namespace: {e}; run `vagga \
+                    _doctor` to check this host"
+                );
             }
             process::exit_now(if result.is_ok() { 0 } else { exit::LAUNCHER.into() })
         }

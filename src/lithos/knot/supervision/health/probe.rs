@@ -174,7 +174,8 @@ fn service_address(
     match is_foreign(address) {
         Some(false) => Ok(address),
         Some(true) => Err(ProbeOutcome::Failed(
-            "a program outside the container listens on this port (find it with `ss -ltnp` on the host)".into(),
+            "a program outside the container listens on this port (find it with `ss -ltnp` on the host)"
+                .into(),
         )),
         None => Err(ProbeOutcome::CannotRun(
             "timed out finding the process that listens on this port; check for an overloaded host".into(),

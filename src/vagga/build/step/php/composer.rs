@@ -118,8 +118,8 @@ fn find_composer(b: &ImageBuilder) -> Result<DetectedComposerTool, VaggaError> {
     let path = b.environ.get("PATH").cloned().unwrap_or_default();
     let script = guest::find_program(&b.root, Path::new("composer"), &path).map_err(|e| {
         e.with_hint(
-            "if the base system has no composer package, add this step earlier: `!Download { url: \
-             \"https://getcomposer.org/composer.phar\", path: /usr/local/bin/composer, mode: 0o755 }`",
+            "if the base system has no composer package, use !Download to put composer.phar at \
+             /usr/local/bin/composer",
         )
     })?;
     Ok(DetectedComposerTool {
