@@ -176,17 +176,12 @@ fn take_three_fds(
 
 fn helper_exited() -> VaggaError {
     helper_failure("the helper process exited unexpectedly")
+        .with_hint("run `vagga _doctor` to check this host's network support")
 }
 
 /// Describes a failure of the helper process that configures the network.
 fn helper_failure(reason: &str) -> VaggaError {
-    let failure = VaggaError::new(format!("cannot create the network for the services: {reason}"));
-    // The error for a missing kernel feature already includes this advice.
-    if reason.contains("vagga _doctor") {
-        failure
-    } else {
-        failure.with_hint("run `vagga _doctor` to check this host's network support")
-    }
+    VaggaError::new(format!("cannot create the network for the services: {reason}"))
 }
 
 fn setup_failure(e: io::Error) -> VaggaError {
