@@ -20,7 +20,7 @@ pub struct ClockReading {
 
 impl ClockReading {
     /// Converts a monotonic timestamp to Unix time, using the clock offset of this reading.
-    pub fn to_wall_time(&self, timestamp: MonotonicTime) -> UnixTime {
+    pub fn to_wall_time(self, timestamp: MonotonicTime) -> UnixTime {
         if timestamp <= self.monotonic {
             self.wall - self.monotonic.duration_since(timestamp)
         } else {

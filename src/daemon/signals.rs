@@ -2,7 +2,7 @@
 //! handler sets a flag and makes a file descriptor readable.
 //!
 //! Programs whose forked children keep running without `exec`, such as vagga and lithos, use
-//! [`crate::sys::poll::SignalPipe`] instead.
+//! [`crate::sys::poll::SignalReceiver`] instead.
 
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};

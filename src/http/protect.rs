@@ -7,7 +7,7 @@ use super::{HttpRequest, HttpResponse};
 
 /// Rejects cross-site requests with a 403 response. Call this before handling any request.
 ///
-/// `names` lists the [host names](crate::sys::names::host_aliases) of this host. IP addresses and
+/// `names` lists the [host names](crate::sys::hostnames::host_aliases) of this host. IP addresses and
 /// `localhost` are always allowed.
 ///
 /// * The `Host` header must name this host. Any other name that resolves to this host indicates DNS

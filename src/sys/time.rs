@@ -40,7 +40,6 @@ macro_rules! time_point {
 
         impl $name {
             pub const ZERO: $name = $name(0);
-            pub const MAX: $name = $name(u64::MAX);
 
             pub const fn from_millis(millis: u64) -> $name {
                 $name(millis)
@@ -92,6 +91,8 @@ time_point! {
 }
 
 impl MonotonicTime {
+    pub const MAX: MonotonicTime = MonotonicTime(u64::MAX);
+
     pub fn now() -> MonotonicTime {
         MonotonicTime(super::monotonic::millis())
     }
@@ -130,7 +131,7 @@ mod tests {
         assert_eq!(time.duration_since(time + two_seconds), Duration::ZERO);
         assert_eq!(time - two_seconds, MonotonicTime::ZERO);
         assert_eq!(time + Duration::MAX, MonotonicTime::MAX);
-        assert_eq!(UnixTime::from_secs(u64::MAX), UnixTime::MAX);
+        assert_eq!(UnixTime::from_secs(u64::MAX), UnixTime::from_millis(u64::MAX));
     }
 
     #[test]

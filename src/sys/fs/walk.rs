@@ -18,7 +18,7 @@ pub enum DirWalkEvent {
     /// A directory, reported before its contents.
     EnterDir,
     /// An entry that is not a directory.
-    NonDir,
+    Leaf,
     /// A directory, reported again after its contents.
     LeaveDir,
 }
@@ -139,7 +139,7 @@ fn enter(
             continue;
         }
         visit(&DirWalkEntry {
-            event: DirWalkEvent::NonDir,
+            event: DirWalkEvent::Leaf,
             dir: fd.as_fd(),
             name: &entry.name,
             path: &path.join(&entry.name),
@@ -177,7 +177,7 @@ mod tests {
             assert!(at::stat(v.dir, v.name)?.same_file(&v.stat));
             let marker = match v.event {
                 DirWalkEvent::EnterDir => '+',
-                DirWalkEvent::NonDir => ' ',
+                DirWalkEvent::Leaf => ' ',
                 DirWalkEvent::LeaveDir => '-',
             };
             seen.push(format!("{marker}{}", v.path.display()));

@@ -92,12 +92,12 @@ pub fn change_times(root: &ConfinedRootDir, new_time: MtimeRewriteFn<'_>) -> io:
     walk(root, &mut |visit| {
         let mut time = match visit.event {
             DirWalkEvent::EnterDir => None,
-            DirWalkEvent::NonDir => new_time(visit, visit.stat.mtime)?,
+            DirWalkEvent::Leaf => new_time(visit, visit.stat.mtime)?,
             // Read the directory's modification time again, because it may have changed while the directory's
             // contents were processed.
             DirWalkEvent::LeaveDir => new_time(visit, at::stat(visit.dir, visit.name)?.mtime)?,
         };
-        if visit.event == DirWalkEvent::NonDir {
+        if visit.event == DirWalkEvent::Leaf {
             match (visit.path.extension().map(OsStr::as_bytes), time) {
                 (Some(b"py"), Some(time)) => {
                     sources.insert(visit.path.to_path_buf(), (visit.stat.mtime.sec, time.sec));

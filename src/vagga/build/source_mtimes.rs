@@ -91,7 +91,7 @@ fn touch_sources(
                     .path
                     .extension()
                     .is_some_and(|extension| extension == "py" || extension == "pyc");
-                if visit.event == DirWalkEvent::NonDir && visit.stat.kind() == FileKind::File && !python {
+                if visit.event == DirWalkEvent::Leaf && visit.stat.kind() == FileKind::File && !python {
                     old.push((top.join(visit.path), visit.stat.mtime));
                 }
                 Ok(())

@@ -158,7 +158,7 @@ impl ImageHardLinker {
 
 fn visit<'a>(location: &'a ParentDirAndName<'_>, path: &'a Path, stat: FileStatMetadata) -> DirWalkEntry<'a> {
     DirWalkEntry {
-        event: DirWalkEvent::NonDir,
+        event: DirWalkEvent::Leaf,
         dir: location.dir(),
         name: location.name,
         path,

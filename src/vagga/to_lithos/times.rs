@@ -21,7 +21,7 @@ use crate::vagga::build::step::files::copy::FIXED_TIME;
 pub fn set_content_based_times(root: &ConfinedRootDir, epoch: i64) -> io::Result<()> {
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
     reproducibility::change_times(root, &|visit, time| {
-        let is_file = visit.event == DirWalkEvent::NonDir && visit.stat.kind() == FileKind::File;
+        let is_file = visit.event == DirWalkEvent::Leaf && visit.stat.kind() == FileKind::File;
         if is_file && (time == FIXED_TIME || time == build_time) {
             content_based_time(visit, epoch).map(Some)
         } else {

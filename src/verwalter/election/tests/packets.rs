@@ -52,7 +52,7 @@ fn packets() -> Vec<ElectionPacket> {
         },
     ];
     let stamp = ScheduleIdentityStamp {
-        timestamp: UnixTime::MAX,
+        timestamp: UnixTime::from_millis(u64::MAX),
         hash: "0f".repeat(20),
         origin: id(0x33),
     };
