@@ -174,7 +174,7 @@ YAML
     echo 'executable: /bin/true' | container web
     echo '{}' | processes
     run -1 "${cmd[@]}" app migrate
-    contains "$output" 'add --image current'
+    contains "$output" 'run `lithos cmd` with --image current before the sandbox name'
     run -1 "${cmd[@]}" --image current app migrate
     contains "$output" 'lists no processes'
     run -0 "${cmd[@]}" --image img.v1 app migrate < /dev/null

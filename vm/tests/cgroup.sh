@@ -22,9 +22,15 @@ leaves_nothing() {
     equal "$(find /sys/fs/cgroup -mindepth 1 -type d)" ""
 }
 
+real_cgroups() {
+    for name in creates_populates counts_oom_kill clones_sibling reused_cgroup; do
+        units "sys::cgroup::tests::real::$name" || return 1
+    done
+}
+
 it "the machine has version 2 with every controller" has_every_controller
 it "texts of /proc, limits as values, fabricated trees" units sys::cgroup::
-it "groups are limited, filled, killed and removed" units sys::cgroup::tests::real::a_real_
-it "a tree in a delegated unit" units sys::cgroup::tests::real::a_tree_
+it "groups are limited, filled, killed and removed" real_cgroups
+it "a tree in a delegated unit" units sys::cgroup::tests::real::slice_stays_inside_delegated_unit
 it "nothing is left" leaves_nothing
 finish
