@@ -112,16 +112,7 @@ fn close_between(from: i32, to: i32) -> io::Result<()> {
     if from >= to {
         return Ok(());
     }
-    // SAFETY: `close_all_but` requires its caller to stop using the values that own these descriptors.
-    let r = unsafe {
-        libc::syscall(
-            libc::SYS_close_range,
-            from as libc::c_uint,
-            (to - 1) as libc::c_uint,
-            0,
-        )
-    };
-    if r == -1 {
+    if super::process::close_range(from, to - 1).is_err() {
         for fd in from..to {
             // SAFETY: the caller no longer uses these descriptors. `EBADF` for an unused number is harmless.
             unsafe { libc::close(fd) };

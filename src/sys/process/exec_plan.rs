@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicI32, Ordering};
 
 use super::dispositions::reset_handlers_and;
 use super::vfork::{vfork, vfork_into_namespaces};
-use super::{check_errno, descriptor_limit, exit_now, open_descriptors, set_ids, set_process_group};
+use super::{
+    check_errno, close_range, descriptor_limit, exit_now, open_descriptors, set_ids, set_process_group,
+};
 use super::{wait, ChildProcess, ChildWaitOptions, PreparedExecveArgs};
 use crate::sys::descriptors::dup_at_least;
 use crate::sys::namespace::UserNamespaceIdMap;
@@ -274,13 +276,6 @@ impl<'a> PreparedExecPlan<'a> {
         }
         Ok(())
     }
-}
-
-/// Closes the descriptors from `first` to `last` inclusive.
-fn close_range(first: i32, last: i32) -> io::Result<()> {
-    let (first, last) = (first as libc::c_uint, last as libc::c_uint);
-    // SAFETY: integer arguments only. Open descriptors are closed only in a child that is about to exec.
-    check_errno(unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } as i32)
 }
 
 #[cfg(test)]

@@ -186,12 +186,18 @@ pub fn dup_to(fd: BorrowedFd<'_>, target: i32) -> io::Result<()> {
     check_errno(unsafe { libc::dup2(fd, target) })
 }
 
+/// Closes the descriptors from `first` to `last` inclusive with close_range(2), which needs Linux 5.9. The
+/// caller must not use the values that own these descriptors afterwards. Does not allocate.
+pub(super) fn close_range(first: i32, last: i32) -> io::Result<()> {
+    let (first, last) = (first as libc::c_uint, last as libc::c_uint);
+    // SAFETY: integer arguments only. The caller no longer uses the descriptors.
+    check_errno(unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } as i32)
+}
+
 /// Closes all descriptors numbered `first` or higher. Uses close_range(2), falling back to the entries of
 /// `/proc/self/fd` and then to every number below the descriptor limit.
 pub fn close_from(first: i32) -> io::Result<()> {
-    // SAFETY: this is only called before exec, so descriptors owned by Rust values are not used afterwards.
-    let r = unsafe { libc::syscall(libc::SYS_close_range, first as libc::c_uint, libc::c_uint::MAX, 0) };
-    if r == 0 {
+    if close_range(first, i32::MAX).is_ok() {
         return Ok(());
     }
     for fd in open_descriptors().unwrap_or_else(|_| (first..descriptor_limit()).collect()) {
