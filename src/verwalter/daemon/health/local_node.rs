@@ -112,7 +112,9 @@ impl VerwalterDaemon {
         // not applied yet has its own alert, and lithos before 0.10 does not report instances.
         let is_comparable =
             self.active_schedule.is_settled() && self.instances.old_lithos_warning().is_none();
-        let has_sandbox = |role: &str| LithosDirectories::of_this_host().sandbox_file(role).exists();
+        // Most calls need no sandbox file, so master.yaml is read only on demand.
+        let directories = std::cell::LazyCell::new(LithosDirectories::of_this_host);
+        let has_sandbox = |role: &str| directories.sandbox_file(role).exists();
         let missing = schedule
             .filter(|_| is_comparable && !self.options.dry_run)
             .map(|schedule| {
