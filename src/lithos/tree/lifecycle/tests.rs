@@ -71,11 +71,8 @@ pub(super) fn action_strings(actions: &[ContainerSupervisorAction]) -> Vec<Strin
         ContainerSupervisorAction::Start(instance) => format!("start {} {}", instance.name, instance.json),
         ContainerSupervisorAction::Stop(name) => format!("stop {name}"),
         ContainerSupervisorAction::Kill(name) => format!("kill {name}"),
-        ContainerSupervisorAction::Clean {
-            name,
-            permanently: for_good,
-        } => {
-            format!("clean {name}{}", if *for_good { " for good" } else { "" })
+        ContainerSupervisorAction::Clean { name, permanently } => {
+            format!("clean {name}{}", if *permanently { " for good" } else { "" })
         }
         ContainerSupervisorAction::Wait {
             instance,

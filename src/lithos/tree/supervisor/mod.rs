@@ -360,10 +360,9 @@ impl NodeContainerSupervisor {
                         self.lifecycle.record_stop_request(&name, left, now);
                     }
                 }
-                ContainerSupervisorAction::Clean {
-                    name,
-                    permanently: for_good,
-                } => self.containers.clean(&name, for_good, &self.journal),
+                ContainerSupervisorAction::Clean { name, permanently } => {
+                    self.containers.clean(&name, permanently, &self.journal)
+                }
                 ContainerSupervisorAction::Finish => self.finished = true,
             }
         }
