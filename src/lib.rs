@@ -11,6 +11,7 @@
 //! * [`sys`]: kernel interfaces
 //! * [`config`]: YAML parsing with resource limits
 //! * `lithos_config`: the lithos settings that verwalter also reads
+//! * `application`: the description of a release, which vagga writes and verwalter reads
 //! * `cli`: command-line parsing
 //! * `metrics`: metrics files
 //! * [`container`]: declarative root file systems and their setup
@@ -42,6 +43,8 @@ use layers::*;
 
 #[path = ""]
 mod layers {
+    #[cfg(any(feature = "vagga", feature = "verwalter"))]
+    pub mod application;
     #[cfg(feature = "cantal")]
     pub mod cantal;
     #[cfg(any(feature = "vagga", feature = "lithos", feature = "cluster"))]

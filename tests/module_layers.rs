@@ -26,10 +26,11 @@ const VAGGA_STEP_TYPES_FILE: &str = "src/vagga/config/steps.rs";
 
 /// The library modules that the tools (vagga, lithos, cantal and verwalter) share, from the lowest level to
 /// the highest. Each module may import only the modules listed before it. Test code is exempt.
-const SHARED_LAYERS: [&str; 12] = [
+const SHARED_LAYERS: [&str; 13] = [
     "sys",
     "config",
     "lithos_config",
+    "application",
     "cli",
     "metrics",
     "container",

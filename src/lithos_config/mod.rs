@@ -4,6 +4,7 @@
 //! lithos builds its complete schemas from the defaults and types in this module. The readers in this module
 //! validate only the keys that they return, so verwalter accepts the files of a newer lithos.
 
+pub mod application;
 pub mod ids;
 pub mod images;
 pub mod master;

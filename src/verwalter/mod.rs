@@ -1,6 +1,8 @@
 //! verwalter, the cluster scheduler. It elects a leader, runs the operator's scheduler on the leader, and
 //! applies the resulting schedule on every node.
 
+mod app;
+pub mod applications;
 pub mod apply;
 mod ctl;
 mod daemon;
@@ -14,6 +16,7 @@ pub mod instances;
 pub mod logs;
 mod multicall;
 mod plan;
+mod provision;
 mod remote;
 pub mod render;
 pub mod roles;
@@ -34,6 +37,10 @@ pub fn reference() -> Vec<(&'static str, String)> {
     vec![
         ("verwalter", tables(&daemon::flags::TOOL)),
         ("verwalter_ctl", tables(&ctl::flags::TOOL)),
+        ("verwalter_setup", tables(&provision::setup::TOOL)),
+        ("verwalter_new", tables(&provision::new::TOOL)),
+        ("verwalter_prepare", tables(&provision::prepare::TOOL)),
+        ("verwalter_app", tables(&app::TOOL)),
         ("verwalter_plan", tables(&plan::flags::TOOL)),
         ("verwalter_simulate", tables(&simulate::flags::TOOL)),
         ("verwalter_render", tables(&render::flags::TOOL)),

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::{ctl, daemon, plan, render, scheduler, simulate};
+use super::{app, ctl, daemon, plan, provision, render, scheduler, simulate};
 use crate::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
 use crate::cli::{CliOption, CliProgramSpec, OptionValueKind};
 
@@ -12,6 +12,30 @@ const NAME: &str = "verwalter";
 /// The programs that the `verwalter` executable can run as subcommands. In addition to these, every command
 /// of `verwalter_ctl` is a subcommand.
 const SUBCOMMANDS: &[MulticallSubcommand] = &[
+    MulticallSubcommand {
+        name: "setup",
+        about: "Turn servers into a cluster over SSH, or add and upgrade nodes",
+        tool: || provision::setup::TOOL.untyped(),
+        main: provision::setup::main,
+    },
+    MulticallSubcommand {
+        name: "new",
+        about: "Create an application",
+        tool: || provision::new::TOOL.untyped(),
+        main: provision::new::main,
+    },
+    MulticallSubcommand {
+        name: "app",
+        about: "Show, restart or roll back an application, read its logs, or run a command in it",
+        tool: || app::TOOL.untyped(),
+        main: app::main,
+    },
+    MulticallSubcommand {
+        name: "prepare",
+        about: "Prepare this node for applications, as setup does over SSH",
+        tool: || provision::prepare::TOOL.untyped(),
+        main: provision::prepare::main,
+    },
     MulticallSubcommand {
         name: "plan",
         about: "Show what a scheduler would change, without applying it",

@@ -15,6 +15,7 @@ use super::{
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::schema::{YamlMappingKeyConstraint, ABSOLUTE};
 use crate::config::{ConfigKeyDefault, ConfigPathConstraint, ConfigValueSchema};
+use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::lithos_config::images::{
     DEFAULT_IMAGE_DIR, DEFAULT_IMAGE_DIR_LEVELS, IMAGE_DIR_LEVELS, IMAGE_KEYS,
 };
@@ -88,6 +89,10 @@ keys! {
         secrets_private_key: Option<PathBuf>,
         /// Namespaces whose secrets may be decrypted. If empty, only secrets without a namespace are allowed.
         secrets_namespaces: Vec<String>,
+        /// Allows the processes file to set environment variables with `environ` and `secret-environ`.
+        allow_environ: bool,
+        /// Lets verwalter's built-in scheduler run the sandbox's application. lithos ignores this key.
+        application: Option<SandboxApplicationConfig>,
         /// System call filter. Use `off` for programs that need system calls that the default filter blocks.
         seccomp: SeccompMode,
         /// Maximum memory per container, in bytes.

@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 
 use super::manifest::is_image_name;
 use super::volumes::StatefulContainerConfigPaths;
+use crate::verwalter::applications::input::ApplicationSettings;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -204,6 +205,9 @@ pub struct DeployedReleaseCatalog {
     /// volume.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub persistent: StatefulContainerConfigPaths,
+    /// The settings of each sandbox that has the key `application`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub applications: BTreeMap<String, ApplicationSettings>,
 }
 
 /// Metadata of one deployed release.

@@ -1,0 +1,174 @@
+//! The release variable `processes`, which describes everything that an application runs.
+
+use std::collections::BTreeMap;
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::job_schedule;
+
+/// The name of the release variable that holds [`ReleaseProcesses`].
+pub const PROCESSES_VARIABLE: &str = "processes";
+/// A process name becomes a host name, which is limited to 63 bytes, and gets an instance number there.
+const MAX_PROCESS_NAME_BYTES: usize = 48;
+/// Each process needs addresses from a node's /24 network.
+const MAX_PROCESSES: usize = 100;
+
+/// The processes of a release by name.
+pub type ReleaseProcesses = BTreeMap<String, ReleaseProcess>;
+
+/// When a process runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ReleaseProcessKind {
+    /// Runs all the time.
+    #[default]
+    Service,
+    /// Runs once before each rollout, like a migration.
+    Job,
+    /// Runs on request, and also at the times of its `schedule`.
+    Command,
+}
+
+/// One service, job or command of a release.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ReleaseProcess {
+    pub kind: ReleaseProcessKind,
+    /// The name of one of the release's images. The container file is `/config/PROCESS.yaml` in that image.
+    pub image: String,
+    /// The number of instances of a service in the whole cluster.
+    pub instances: u32,
+    /// The TCP port to which the requests for a domain go.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// Whether the service receives the requests for a domain that names no service.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_web: bool,
+    /// Whether the process has a persistent volume, and therefore runs only on the application's data node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_volume: bool,
+    /// Whether two instances of the service must never run at the same time.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub once: bool,
+    /// The services that must be ready, and the jobs that must have succeeded, before the process starts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
+    /// The times at which a command runs; see [`job_schedule`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
+    /// The memory limit of one instance in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<u64>,
+    /// Environment variables that replace those of the container file. They are not part of the image, so
+    /// that a change restarts only the processes that have the variable.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub environ: BTreeMap<String, String>,
+    /// Like `environ`, with encrypted values.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, String>,
+    /// A new value restarts the service. A release without one leaves the service running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart: Option<String>,
+}
+
+/// Returns whether `name` is safe as a process name in paths, hosts files and command lines.
+pub fn is_process_name(name: &str) -> bool {
+    let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    name.len() <= MAX_PROCESS_NAME_BYTES
+        && name.bytes().next().is_some_and(is_alphanumeric)
+        && name
+            .bytes()
+            .all(|byte| is_alphanumeric(byte) || b"_-".contains(&byte))
+}
+
+/// Checks the rules that do not depend on the cluster. The caller checks `image` and the instance limit.
+pub fn validate(processes: &ReleaseProcesses) -> Result<(), String> {
+    if processes.len() > MAX_PROCESSES {
+        return Err(format!(
+            "the release has {} services, jobs and commands, but the limit is {MAX_PROCESSES}; split the application",
+            processes.len()
+        ));
+    }
+    for (name, process) in processes {
+        validate_process(name, process, processes)
+            .map_err(|problem| format!("process {name:?}: {problem}"))?;
+    }
+    Ok(())
+}
+
+fn validate_process(name: &str, process: &ReleaseProcess, all: &ReleaseProcesses) -> Result<(), String> {
+    if !is_process_name(name) {
+        return Err(format!(
+            "invalid name; use at most {MAX_PROCESS_NAME_BYTES} lowercase letters, digits, \"-\" and \"_\", \
+             starting with a letter or digit"
+        ));
+    }
+    if let Some(unknown) = process.after.iter().find(|other| !all.contains_key(*other)) {
+        return Err(format!(
+            "`after` names {unknown:?}, which is not in the release; remove it from `after`"
+        ));
+    }
+    if process.once && process.instances > 1 {
+        return Err("a service in `once` cannot have several instances; set `instances` to 1".into());
+    }
+    if process.port == Some(0) {
+        return Err("invalid port 0; use a port from 1 to 65535".into());
+    }
+    for (variable, value) in process.environ.iter().chain(&process.secrets) {
+        if variable.is_empty() || variable.contains(['=', '\0']) || value.contains('\0') {
+            return Err(format!(
+                "invalid environment variable {variable:?}; a name must not be empty or contain \"=\", and \
+                 neither a name nor a value can contain a NUL byte"
+            ));
+        }
+    }
+    process.schedule.as_deref().map_or(Ok(()), job_schedule::validate)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn problem(processes: serde_json::Value) -> Option<String> {
+        validate(&serde_json::from_value(processes).unwrap()).err()
+    }
+
+    #[test]
+    fn names_cannot_carry_syntax() {
+        for name in [
+            "",
+            "-web",
+            "Web",
+            "a b",
+            "a/b",
+            "a.b",
+            "a\nb",
+            "$(id)",
+            &"a".repeat(49),
+        ] {
+            assert!(
+                problem(json!({name: {}})).unwrap().contains("invalid name"),
+                "{name}"
+            );
+        }
+        assert_eq!(problem(json!({"web-2_a": {"environ": {"A": "\"{$x}\n"}}})), None);
+    }
+
+    #[test]
+    fn inconsistent_processes_are_refused() {
+        for (process, expected) in [
+            (json!({"after": ["db"]}), "not in the release"),
+            (json!({"once": true, "instances": 2}), "several instances"),
+            (json!({"port": 0}), "invalid port"),
+            (json!({"secrets": {"A=B": "v2:"}}), "invalid environment variable"),
+            (json!({"schedule": "daily"}), "invalid schedule"),
+        ] {
+            assert!(
+                problem(json!({"web": process})).unwrap().contains(expected),
+                "{expected}"
+            );
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! The sandbox key `application`, which hands a sandbox over to verwalter's built-in scheduler.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::read_key;
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::{ConfigValueSchema, YamlDocument};
+
+const INSTANCE_LIMIT: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 1000 };
+
+keys! {
+    /// The settings of an application that only the cluster's owner can choose.
+    pub struct SandboxApplicationConfig {
+        /// Maps each domain to the service that receives its requests. An empty name selects the release's only web service.
+        domains: BTreeMap<String, String>,
+        /// Node that stores the application's volumes and runs the services that use them.
+        data: Option<String>,
+        /// Maximum number of instances of all services together.
+        max_instances: u32 as INSTANCE_LIMIT = 20,
+    }
+}
+
+impl SandboxApplicationConfig {
+    /// Returns the key `application` of the sandbox file at `path`, or `None` if the file does not have it.
+    pub fn read(document: &YamlDocument, path: &Path) -> Result<Option<SandboxApplicationConfig>, String> {
+        read_key(document, path, "application", &SandboxApplicationConfig::KIND)
+    }
+}

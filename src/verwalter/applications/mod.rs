@@ -1,0 +1,6 @@
+//! Applications that the built-in scheduler runs: the data that it exchanges with the nodes, and the code that
+//! applies its schedule on a node.
+
+pub mod input;
+pub mod status;
+pub mod variables;

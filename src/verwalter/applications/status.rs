@@ -1,0 +1,61 @@
+//! The status of each application, which the built-in scheduler publishes in the schedule.
+//!
+//! Lua encodes an empty table as an array, so the scheduler omits empty maps.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize as _;
+use serde_derive::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// The schedule key that maps application names to [`ApplicationStatus`].
+pub const KEY: &str = "application_status";
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationStatus {
+    /// The release whose jobs are running or waiting, before its rollout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preparing: Option<String>,
+    /// The latest run of each release job and scheduled command.
+    pub jobs: BTreeMap<String, ApplicationJobStatus>,
+    /// The outcome of each known release whose rollout has ended.
+    pub results: BTreeMap<String, ApplicationReleaseResult>,
+    /// The problems that need the operator, each with its next step.
+    pub problems: Vec<String>,
+}
+
+/// Times are milliseconds since the epoch.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationJobStatus {
+    /// The release to which the run belongs.
+    pub version: String,
+    /// Empty before the first run.
+    pub node: String,
+    /// `waiting`, `running`, `done`, `failed`, `interrupted`, or `skipped` for a job that had no reason to run.
+    pub state: String,
+    pub exit_code: Option<i32>,
+    pub since: Option<u64>,
+    /// Set only for a scheduled command.
+    pub next_run_at: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationReleaseResult {
+    /// `deployed`, `rolled back`, `job failed` or `superseded`.
+    pub result: String,
+    pub reason: Option<String>,
+}
+
+impl ApplicationStatus {
+    /// Reads the status of `application` from the data of a schedule.
+    pub fn for_application(schedule: &Map<String, Value>, application: &str) -> Option<ApplicationStatus> {
+        let value = schedule.get(KEY)?.get(application)?;
+        if value.as_array().is_some_and(Vec::is_empty) {
+            return Some(ApplicationStatus::default());
+        }
+        ApplicationStatus::deserialize(value).ok()
+    }
+}
