@@ -2,5 +2,6 @@
 //! applies its schedule on a node.
 
 pub mod input;
+pub mod programs;
 pub mod status;
 pub mod variables;

@@ -1,0 +1,49 @@
+//! The external programs that a node needs for applications, and the packages that contain them.
+
+use std::env;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+/// Searched after `PATH`, which often lacks the `sbin` directories in an ssh session.
+const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// A program with its Debian and Ubuntu package.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PackagedProgram {
+    pub name: &'static str,
+    pub package: &'static str,
+}
+
+pub const IP: PackagedProgram = PackagedProgram::new("ip", "iproute2");
+pub const NFT: PackagedProgram = PackagedProgram::new("nft", "nftables");
+/// Needed in a cluster of several nodes.
+pub const WG: PackagedProgram = PackagedProgram::new("wg", "wireguard-tools");
+/// Needed in a cluster of several nodes if the kernel lacks WireGuard.
+pub const WIREGUARD_GO: PackagedProgram = PackagedProgram::new("wireguard-go", "wireguard-go");
+/// Needed if an application has a domain.
+pub const CADDY: PackagedProgram = PackagedProgram::new("caddy", "caddy");
+pub const SSHD: PackagedProgram = PackagedProgram::new("sshd", "openssh-server");
+pub const SUDO: PackagedProgram = PackagedProgram::new("sudo", "sudo");
+
+impl PackagedProgram {
+    const fn new(name: &'static str, package: &'static str) -> PackagedProgram {
+        PackagedProgram { name, package }
+    }
+
+    /// Returns the program's path. The error names the package to install.
+    pub fn find(&self) -> Result<PathBuf, String> {
+        let PackagedProgram { name, package } = self;
+        let path = env::var_os("PATH").unwrap_or_default();
+        let dirs = env::split_paths(&path).chain(env::split_paths(SYSTEM_PATH));
+        let is_executable = |file: &PathBuf| {
+            file.metadata()
+                .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
+        };
+        dirs.filter(|dir| dir.is_absolute())
+            .map(|dir| dir.join(name))
+            .find(is_executable)
+            .ok_or_else(|| {
+                format!("cannot find the program {name}; install the package {package}, or run `verwalter prepare`")
+            })
+    }
+}
