@@ -56,6 +56,7 @@ pub struct CliProgramSpec<K: 'static> {
     /// The subcommands, if any.
     pub commands: &'static [CliSubcommandSpec<K>],
     /// Whether option parsing stops at the first positional argument.
+    /// With subcommands, this applies to those that take all remaining arguments.
     pub stop_at_first_positional: bool,
     /// Names of the option that prints the version.
     pub version_names: &'static [&'static str],
@@ -255,7 +256,12 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
             about: command.about,
             flags: command.flags,
             positionals: command.positionals,
-            stop_at_first_positional: false,
+            // The remaining arguments may be another program's command line, with options of its own.
+            stop_at_first_positional: self.stop_at_first_positional
+                && command
+                    .positionals
+                    .iter()
+                    .any(|p| p.arity == PositionalArgArity::Rest),
             keep_double_dash: false,
         };
         let mut parsed = self.handle_outcome(grammar.parse(rest))?;

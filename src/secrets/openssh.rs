@@ -87,7 +87,6 @@ pub fn fingerprint(key: &Ed25519PublicKey) -> String {
 }
 
 /// Formats `key` as the line of a `.pub` file, without a comment.
-#[cfg(test)]
 pub fn public_key_line(key: &Ed25519PublicKey) -> String {
     format!("{KEY_TYPE} {}", base64::encode(&encode_public_blob(key)))
 }

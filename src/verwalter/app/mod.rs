@@ -1,9 +1,102 @@
-//! The command line of `verwalter app`.
+//! `verwalter app`, which operates a deployed application with only its deploy key.
+//!
+//! The state of an application comes from the distribution port of each node. Logs and commands use OpenSSH,
+//! because that port is not encrypted.
 
-use crate::cli::CliProgramSpec;
+mod cluster;
+mod flags;
 
-pub const TOOL: CliProgramSpec<()> = CliProgramSpec::new("verwalter app", "manages a deployed application");
+use std::io::{self, Read};
 
+use zeroize::Zeroizing;
+
+use self::cluster::ApplicationTarget;
+use self::flags::VerwalterAppOption;
+pub use self::flags::TOOL;
+use super::ctl::resolve_addresses;
+use super::distribution::application_report::SECRETS_PUBLIC_KEY_FILE;
+use super::distribution::manifest::is_application_name;
+use crate::cli::output::{print, stdout_error};
+use crate::cli::ParsedArgs;
+use crate::secrets::{self, openssh};
+
+/// A release, which holds all secrets of an application, is limited to 64 KiB.
+const MAX_SECRET_BYTES: usize = 32 << 10;
+
+/// Runs `verwalter app` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.fatal(&"not implemented yet")
+    TOOL.run(|parsed| match parsed.positional(0) {
+        _ => run_on_workstation(&parsed),
+    })
+}
+
+fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, String> {
+    let application = parsed.positional(1);
+    if !is_application_name(application) {
+        return Ok(TOOL.usage_error(&format!(
+            "invalid application name {application:?}; use lowercase letters, digits, `_`, `.` and `-`"
+        )));
+    }
+    let (Some(key), true) = (
+        parsed.last(VerwalterAppOption::Key),
+        parsed.has(VerwalterAppOption::To),
+    ) else {
+        return Ok(TOOL.usage_error("--to ADDRESS and --key FILE are required"));
+    };
+    let target = ApplicationTarget {
+        application: application.into(),
+        addresses: resolve_nodes(&parsed.values(VerwalterAppOption::To))?,
+        key_file: key.into(),
+    };
+    match parsed.positional(0) {
+        "encrypt" => encrypt(&target),
+        other => Err(format!("{other} is not available yet")),
+    }
+}
+
+/// Resolves the values of `--to`, and keeps the host name of each address. Fails only if none can be resolved.
+fn resolve_nodes(nodes: &[String]) -> Result<Vec<(std::net::SocketAddr, String)>, String> {
+    let (mut resolved, mut error) = (Vec::new(), None);
+    for node in nodes {
+        let addresses = resolve_addresses(node).map_err(|e| error = Some(e));
+        for address in addresses.unwrap_or_default() {
+            let host = node.strip_suffix(&format!(":{}", address.port())).unwrap_or(node);
+            resolved.push((address, host.trim_matches(['[', ']']).into()));
+        }
+    }
+    error.filter(|_| resolved.is_empty()).map_or(Ok(resolved), Err)
+}
+
+fn encrypt(target: &ApplicationTarget) -> Result<i32, String> {
+    let view = target.query()?;
+    let key = view
+        .reports
+        .values()
+        .find_map(|report| report.secrets_key.as_ref());
+    let key = key.ok_or_else(|| {
+        format!("no node has the secrets key {SECRETS_PUBLIC_KEY_FILE}; run `verwalter setup` to create it")
+    })?;
+    let key = openssh::parse_public_key(key)
+        .map_err(|e| format!("cannot use {SECRETS_PUBLIC_KEY_FILE} of the nodes: {e}"))?;
+    let mut input = Zeroizing::new(String::new());
+    let read = io::stdin()
+        .take(MAX_SECRET_BYTES as u64 + 1)
+        .read_to_string(&mut input);
+    if read.is_err() || input.len() > MAX_SECRET_BYTES || input.contains('\0') {
+        return Err(
+            "cannot read the secret from standard input: it must be UTF-8 text of at most 32 KiB \
+                    without NUL bytes; encode binary data with base64"
+                .into(),
+        );
+    }
+    let secret = secrets::encrypt(
+        &key,
+        &target.application,
+        input.strip_suffix('\n').unwrap_or(&input),
+    );
+    print_text(&(secret.map_err(|e| format!("cannot encrypt the secret: {e}"))? + "\n"))
+}
+
+fn print_text(text: &str) -> Result<i32, String> {
+    print(text).map(|()| 0).map_err(stdout_error)
 }

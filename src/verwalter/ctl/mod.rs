@@ -11,6 +11,8 @@ mod rotate;
 mod setup;
 mod show;
 
+pub(super) use self::deploy::resolve_addresses;
+
 use std::net::SocketAddr;
 
 use serde_json::{json, Map, Value};

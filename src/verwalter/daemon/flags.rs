@@ -10,6 +10,7 @@ use crate::http::page::parse_path_prefix;
 use crate::sys::hostnames;
 use crate::verwalter::election::MAX_NAME_BYTES;
 use crate::verwalter::facts::MAX_ZONE_BYTES;
+use crate::verwalter::instances::lithos::DEFAULT_METRICS_PREFIX;
 
 /// Identifies a command-line flag of the `verwalter` daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -243,7 +244,7 @@ impl VerwalterDaemonOptions {
             all_names,
             proxy_path: proxy_path.map_err(|e| usage(format!("--proxy-path {e}")))?,
             cantal,
-            lithos: path(VerwalterDaemonFlag::Lithos, "/run/lithos/metrics"),
+            lithos: path(VerwalterDaemonFlag::Lithos, DEFAULT_METRICS_PREFIX),
             time_limit: last(VerwalterDaemonFlag::TimeLimit)
                 .map(parse_time_limit)
                 .transpose()

@@ -261,6 +261,11 @@ impl DeployAcceptanceRules {
         }
     }
 
+    /// Returns all owner keys and deploy keys, including the expired ones.
+    pub fn signers(&self) -> impl Iterator<Item = &AuthorizedSigner> {
+        self.keys.values()
+    }
+
     /// Looks up an authorized key by its fingerprint.
     pub fn find_signer(&self, fingerprint: &str) -> Option<&AuthorizedSigner> {
         self.keys.get(fingerprint)

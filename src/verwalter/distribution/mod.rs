@@ -16,6 +16,7 @@
 //! heartbeats.
 
 pub mod accept;
+pub mod application_report;
 pub mod auth;
 pub mod block_ranges;
 pub mod client;

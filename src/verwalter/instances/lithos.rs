@@ -21,6 +21,9 @@ use crate::metrics::values::MetricValue;
 use crate::sys::proc::running_name;
 use crate::sys::time::{MonotonicTime, UnixTime};
 
+/// The default path of the metric files of lithos, without their extensions.
+pub const DEFAULT_METRICS_PREFIX: &str = "/run/lithos/metrics";
+
 /// Time for which the last reported instance states stay valid after lithos stops reporting. The time is long
 /// enough for lithos to rewrite its metric files or to restart.
 const STALE_STATE_GRACE_PERIOD: Duration = Duration::from_millis(1500);
@@ -79,6 +82,11 @@ impl LithosInstanceStatusReader {
             }
         }
         services
+    }
+
+    /// Returns whether lithos was running and its files were readable at the last poll.
+    pub fn is_reporting(&self) -> bool {
+        self.stale_since.is_none()
     }
 
     /// Returns true if the running lithos is too old to report instance states.

@@ -12,6 +12,7 @@ mod omitted;
 mod outcome;
 mod payload;
 mod progress;
+pub mod report;
 mod upload;
 mod verification;
 
@@ -140,7 +141,8 @@ impl DeployOptions {
     }
 }
 
-fn read_key(path: &std::path::Path) -> Result<Ed25519PrivateKey, String> {
+/// Reads the private key that signs requests.
+pub fn read_key(path: &std::path::Path) -> Result<Ed25519PrivateKey, String> {
     if path.extension().is_some_and(|end| end == "pub") {
         return Err(format!(
             "{} is a public key; pass the private key, which is the file without .pub",

@@ -53,7 +53,7 @@ fn push_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str, value: T) {
 /// Authenticates `request` and checks that the key that signed it may deploy `application`.
 ///
 /// Reloads the deployment rules first, so that the revocation of a key takes effect immediately.
-fn authorize_request(
+pub(super) fn authorize_request(
     process: &mut ImageDistributionProcess,
     application: &str,
     request: &HttpRequest,

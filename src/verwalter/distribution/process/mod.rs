@@ -8,6 +8,7 @@
 //! | `configuration` | the status of a configuration deployment on all nodes |
 //! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
 
+mod application_report;
 mod configuration;
 mod deploy_api;
 mod peer_requests;

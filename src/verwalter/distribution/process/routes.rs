@@ -8,6 +8,7 @@
 //! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | deploy | accepts a chunk of an image index |
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
+//! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
 //! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
 //! | `GET /v1/version/APPLICATION/VERSION` | cluster | returns a release manifest, with a MAC |
 //! | `GET /v1/welcome` | cluster | returns the settings for a joining node, with a MAC |
@@ -55,6 +56,9 @@ pub(super) fn handle_request(
         }
         (HttpMethod::Get, ["v1", "follow", application, version]) => {
             deploy_api::handle_rollout_status(process, [application, version], request, now)
+        }
+        (HttpMethod::Get, ["v1", "application", application]) => {
+            super::application_report::handle_request(process, application, request, now)
         }
         (_, parts) => {
             // Reload the cluster keys, because the peer may sign with a key that was just added.

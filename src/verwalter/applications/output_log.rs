@@ -1,0 +1,173 @@
+//! Reads an application's output log, which lithos writes with `output-format: prefix`.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::time::UnixTime;
+
+/// One line of an output log.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationLogLine {
+    /// Zero if the line has no timestamp.
+    pub time: UnixTime,
+    /// The container's name without the application: `web.0` or `cmd.manage.4711`. Empty if it is unknown.
+    pub instance: String,
+    /// Whether lithos wrote the line, for example to record a start or an exit.
+    pub is_marker: bool,
+    pub text: String,
+}
+
+impl ApplicationLogLine {
+    /// Parses a line without its newline. A line in another format becomes text without a time or instance.
+    pub fn parse(line: &str, application: &str) -> ApplicationLogLine {
+        Self::parse_prefixed(line, application).unwrap_or_else(|| ApplicationLogLine {
+            text: line.into(),
+            ..ApplicationLogLine::default()
+        })
+    }
+
+    fn parse_prefixed(line: &str, application: &str) -> Option<ApplicationLogLine> {
+        let (prefix, text) = line.split_once(": ")?;
+        let (time, writer) = prefix.split_once(' ').unwrap_or((prefix, ""));
+        let time = UnixTime::from_secs(UtcDateTime::parse(time)?.to_seconds().try_into().ok()?);
+        let is_marker = writer.is_empty();
+        let text = match is_marker {
+            true => text.strip_prefix("----- ")?.strip_suffix(" -----")?,
+            false => text,
+        };
+        // A marker names its container in its text.
+        let mut words = if is_marker { text } else { writer }.split([' ', '"']);
+        let instance = words.find_map(|word| word.strip_prefix(application)?.strip_prefix('/'));
+        Some(ApplicationLogLine {
+            time,
+            instance: instance.unwrap_or_default().into(),
+            is_marker,
+            text: text.into(),
+        })
+    }
+
+    /// Returns the name of the service, job or command that the line belongs to.
+    pub fn process(&self) -> &str {
+        let (entry, _number) = self.instance.rsplit_once('.').unwrap_or_default();
+        entry.strip_prefix("cmd.").unwrap_or(entry)
+    }
+}
+
+/// Returns the path of the output log of `application` on this node.
+pub fn path(application: &str) -> PathBuf {
+    Path::new(DEFAULT_STDIO_LOG_DIR).join(format!("{application}.log"))
+}
+
+/// Returns the path of a rotated copy of `log`.
+pub fn rotated_path(log: &Path, suffix: &str) -> PathBuf {
+    log.with_extension(format!("log.{suffix}"))
+}
+
+/// Reads at most `max_bytes` from the end of `log`, continuing backwards into its rotated copies. Also returns
+/// the log, positioned after the bytes that were read, or `None` if it does not exist.
+pub fn read_end(log: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, Option<File>)> {
+    let mut bytes = Vec::new();
+    let mut prepend = |path: &Path| {
+        let mut file = match File::open(path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        let size = file.metadata()?.len();
+        let count = size.min(max_bytes - bytes.len() as u64);
+        file.seek(SeekFrom::Start(size - count))?;
+        let mut older = Vec::new();
+        (&file).take(count).read_to_end(&mut older)?;
+        older.append(&mut bytes);
+        bytes = older;
+        io::Result::Ok(Some(file))
+    };
+    let current = prepend(log)?;
+    let mut number = 1;
+    while prepend(&rotated_path(log, &number.to_string()))?.is_some() {
+        number += 1;
+    }
+    // Without rotation settings, lithos uses these names. `first` precedes the log only until `previous` exists.
+    if number == 1 && prepend(&rotated_path(log, "previous"))?.is_none() {
+        prepend(&rotated_path(log, "first"))?;
+    }
+    if bytes.len() as u64 == max_bytes {
+        let partial_line = bytes.iter().position(|byte| *byte == b'\n');
+        bytes.drain(..partial_line.map_or(0, |end| end + 1));
+    }
+    Ok((bytes, current))
+}
+
+/// Returns the last `max_lines` lines that the latest run of `process` wrote to `log`.
+pub fn latest_run(log: &str, application: &str, process: &str, max_lines: usize) -> Vec<String> {
+    let lines = log
+        .lines()
+        .rev()
+        .map(|line| ApplicationLogLine::parse(line, application));
+    let mut output: Vec<String> = lines
+        .filter(|line| line.process() == process)
+        .take_while(|line| !(line.is_marker && line.text.starts_with("Starting ")))
+        .filter(|line| !line.is_marker || line.text.starts_with("Cannot start "))
+        .take(max_lines)
+        .map(|line| line.text)
+        .collect();
+    // A run that failed during its setup has no start marker, so older lines belong to the run before it.
+    if let Some(failure) = output.first().filter(|line| line.starts_with("Cannot start ")) {
+        return vec![failure.clone()];
+    }
+    output.reverse();
+    output
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIME: &str = "2031-04-05T06:07:08Z";
+
+    #[test]
+    fn lines_name_their_process() {
+        for (rest, process, text) in [
+            (" shop/web.0: a: b", "web", "a: b"),
+            (" shop/web.12 stderr: ", "web", ""),
+            (" shop/cmd.manage.4711: shop/db.0: x", "manage", "shop/db.0: x"),
+            (
+                ": ----- Process \"shop/db.0\" exited -----",
+                "db",
+                "Process \"shop/db.0\" exited",
+            ),
+        ] {
+            let line = ApplicationLogLine::parse(&format!("{TIME}{rest}"), "shop");
+            assert_eq!((line.process(), &*line.text), (process, text));
+            assert!(line.time > UnixTime::ZERO);
+        }
+        assert_eq!(ApplicationLogLine::parse("error: x", "shop").text, "error: x");
+    }
+
+    #[test]
+    fn job_output_is_that_of_the_latest_run() {
+        let start = ": ----- Starting \"shop/migrate.0\": \"/bin/migrate\" -----";
+        let lines = [
+            start,
+            " shop/migrate.0: old",
+            start,
+            " shop/migrate.0: one",
+            " shop/web.0: GET /",
+            " shop/migrate.0 stderr: two",
+            ": ----- Process \"shop/migrate.0\" exited with code 1 -----",
+        ];
+        let log = lines.map(|line| format!("{TIME}{line}\n")).concat();
+        assert_eq!(latest_run(&log, "shop", "migrate", 9), ["one", "two"]);
+        assert_eq!(latest_run(&log, "shop", "migrate", 1), ["two"]);
+        let log = format!("{log}{TIME}: ----- Cannot start \"shop/migrate.0\": no image -----\n");
+        assert_eq!(
+            latest_run(&log, "shop", "migrate", 9),
+            ["Cannot start \"shop/migrate.0\": no image"]
+        );
+    }
+}

@@ -1,0 +1,59 @@
+//! Fetches the report on an application from a node.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::cluster::api_client::{parse_json_response, DaemonApiClient, DaemonResponseResult};
+use crate::http::{HttpMethod, OutgoingHttpRequest};
+use crate::secrets::Ed25519PrivateKey;
+use crate::sys::time::UnixTime;
+use crate::verwalter::distribution::application_report::ApplicationReport;
+use crate::verwalter::distribution::auth;
+
+/// Time without data after which a node counts as unreachable.
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Fetches the report on `application` from the distribution port at `address`.
+pub fn fetch_report(
+    address: SocketAddr,
+    key: &Ed25519PrivateKey,
+    application: &str,
+) -> Result<ApplicationReport, String> {
+    let mut client = DaemonApiClient::new(None, REPORT_TIMEOUT)?;
+    decode_report(
+        address,
+        client.send_and_wait(report_request(address, key, application)),
+    )
+}
+
+/// Builds the signed request for a report.
+pub fn report_request(
+    address: SocketAddr,
+    key: &Ed25519PrivateKey,
+    application: &str,
+) -> OutgoingHttpRequest {
+    let path = format!("/v1/application/{application}");
+    let authorization = auth::sign_request(key, "GET", &path, &[], UnixTime::now());
+    OutgoingHttpRequest::new(HttpMethod::Get, address, &path)
+        .header("Authorization", &authorization.unwrap_or_default())
+        .idle_timeout(REPORT_TIMEOUT)
+}
+
+/// Decodes the response to [`report_request`].
+pub fn decode_report(
+    address: SocketAddr,
+    response: DaemonResponseResult,
+) -> Result<ApplicationReport, String> {
+    let response =
+        response.map_err(|e| format!("{e}; check that the node is up and that verwalter runs there"))?;
+    // An older node treats an unknown route as a request from a peer, and asks for the cluster key.
+    let scheme = response.headers.get("www-authenticate");
+    if response.status == 401 && scheme != Some(auth::AUTH_SCHEME.trim_end()) {
+        return Err(format!(
+            "{address} runs a verwalter that does not support applications; upgrade it with `verwalter setup`"
+        ));
+    }
+    serde_json::from_value(parse_json_response(response)?).map_err(|e| {
+        format!("{address}: unexpected response: {e}; use the same verwalter version as the nodes")
+    })
+}

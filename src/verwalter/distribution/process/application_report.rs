@@ -1,0 +1,177 @@
+//! Builds the report on one application for `verwalter app`.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use serde::Deserialize as _;
+use serde_json::{Map, Value};
+
+use super::routes::DistributionApiRejection;
+use super::{deploy_api, reports, ImageDistributionProcess};
+use crate::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
+use crate::cluster::ClockReading;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::output_log;
+use crate::verwalter::applications::status::ApplicationStatus;
+use crate::verwalter::distribution::application_report::{
+    ApplicationReport, ApplicationReportNode, ApplicationReportProcess, ApplicationReportRelease,
+    SECRETS_PUBLIC_KEY_FILE,
+};
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+use crate::verwalter::instances::lithos::{LithosInstanceStatusReader, DEFAULT_METRICS_PREFIX};
+
+/// Number of bytes at the end of the output log that are searched for the output of jobs.
+const JOB_OUTPUT_SEARCH_BYTES: u64 = 512 << 10;
+const MAX_JOB_OUTPUT_LINES: usize = 50;
+
+pub(super) fn handle_request(
+    process: &mut ImageDistributionProcess,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    deploy_api::authorize_request(process, application, request, now)?;
+    let node = &process.settings.hostname;
+    if !SandboxImageSettings::names()
+        .iter()
+        .any(|name| name == application)
+    {
+        return Err((
+            404,
+            format!("{node} has no application {application}; create it with `verwalter new {application}`"),
+        ));
+    }
+    let schedule = fs::read(&process.settings.schedule).unwrap_or_default();
+    let schedule: Value = serde_json::from_slice(&schedule).unwrap_or_default();
+    let data = &schedule["data"];
+    let status = ApplicationStatus::for_application(data.as_object().unwrap_or(&Map::new()), application)
+        .unwrap_or_default();
+    let deployments = process.last_report.as_ref().map(|report| &report.deployments);
+    let settings = deployments.and_then(|catalog| catalog.applications.get(application));
+    let mut lithos = LithosInstanceStatusReader::new(DEFAULT_METRICS_PREFIX.into());
+    let mut instances = lithos.poll(|_| true, now);
+    let releases = process.store.releases.for_application(application).into_iter();
+    let mut report = ApplicationReport {
+        node: node.clone(),
+        nodes: nodes(process),
+        no_leader_reason: process.inputs.no_leader_reason.clone(),
+        // The files of a lithos that has exited show states that may be long out of date.
+        instances: instances
+            .remove(application)
+            .filter(|_| lithos.is_reporting())
+            .unwrap_or_default(),
+        rollout: process.inputs.rollouts.get(application).cloned(),
+        wait_reason: data["upgrades"][application]["waits"].as_str().map(String::from),
+        domains: settings
+            .map(|settings| settings.domains.clone())
+            .unwrap_or_default(),
+        data_node: settings.and_then(|settings| settings.data.clone()),
+        releases: releases
+            .map(|release| describe_release(process, release, &status))
+            .collect(),
+        secrets_key: fs::read_to_string(SECRETS_PUBLIC_KEY_FILE).ok(),
+        status,
+        ..ApplicationReport::default()
+    };
+    let rollout = report
+        .rollout
+        .iter()
+        .flat_map(|rollout| [&rollout.from, &rollout.to]);
+    for version in report.status.preparing.iter().chain(rollout) {
+        if let Some(release) = process.store.releases.get(&format!("{application}/{version}")) {
+            report.processes.extend(describe_processes(release, data));
+        }
+    }
+    report.job_output = job_output(&report, application);
+    Ok(HttpResponse::json(&report))
+}
+
+fn nodes(process: &ImageDistributionProcess) -> BTreeMap<String, ApplicationReportNode> {
+    let node = |address, is_reachable| ApplicationReportNode {
+        address,
+        is_reachable,
+    };
+    let peers = process.inputs.peers.iter().map(|(name, address)| {
+        let is_reachable = !process.inputs.unreachable_nodes.contains(name);
+        (name.clone(), node(Some(*address), is_reachable))
+    });
+    peers
+        .chain([(process.settings.hostname.clone(), node(None, true))])
+        .collect()
+}
+
+fn describe_release(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+    status: &ApplicationStatus,
+) -> ApplicationReportRelease {
+    let manifest = &release.manifest;
+    let text = |name: &str| manifest.variables.get(name)?.as_str().map(String::from);
+    let outcome = status.results.get(&manifest.version);
+    ApplicationReportRelease {
+        version: manifest.version.clone(),
+        commit: text("commit"),
+        dirty: manifest.variables.get("dirty") == Some(&Value::Bool(true)),
+        author: text("author"),
+        key: reports::signer_name(&process.rules, release).into(),
+        time: UnixTime::from_secs(manifest.signed_at_secs),
+        result: outcome.map(|outcome| outcome.result.clone()),
+        reason: outcome.and_then(|outcome| outcome.reason.clone()),
+        rollback_of: text("rollback_of"),
+        restart_of: text("restart_of"),
+    }
+}
+
+/// Returns the processes of `release`, each with its placement in the data of a schedule.
+fn describe_processes(
+    release: &SignedReleaseManifest,
+    schedule: &Value,
+) -> BTreeMap<String, ApplicationReportProcess> {
+    let processes = release.manifest.variables.get(PROCESSES_VARIABLE);
+    let processes = processes.and_then(|value| ReleaseProcesses::deserialize(value).ok());
+    let placement = |name: &str| {
+        let nodes = schedule["nodes"].as_object().into_iter().flatten();
+        let counts = nodes.filter_map(|(node, variables)| {
+            let entry = variables["roles"][&release.manifest.application]["entries"].get(name)?;
+            Some((node.clone(), entry["instances"].as_u64().unwrap_or(1) as u32))
+        });
+        counts.filter(|(_, count)| *count > 0).collect()
+    };
+    let described = processes.into_iter().flatten().map(|(name, process)| {
+        let description = ApplicationReportProcess {
+            kind: process.kind,
+            instances: process.instances,
+            has_volume: process.has_volume,
+            schedule: process.schedule,
+            placement: placement(&name),
+        };
+        (name, description)
+    });
+    described.collect()
+}
+
+fn job_output(report: &ApplicationReport, application: &str) -> BTreeMap<String, Vec<String>> {
+    // A job of a failed release may be missing from `processes`.
+    let is_release_job = |name: &str| {
+        report
+            .processes
+            .get(name)
+            .is_none_or(|job| job.kind == ReleaseProcessKind::Job)
+    };
+    let jobs = report.status.jobs.iter();
+    let jobs: Vec<_> = jobs
+        .filter(|(name, job)| job.node == report.node && is_release_job(name))
+        .collect();
+    if jobs.is_empty() {
+        return BTreeMap::new();
+    }
+    let (log, _) =
+        output_log::read_end(&output_log::path(application), JOB_OUTPUT_SEARCH_BYTES).unwrap_or_default();
+    let log = String::from_utf8_lossy(&log);
+    let output = |name: &str| output_log::latest_run(&log, application, name, MAX_JOB_OUTPUT_LINES);
+    jobs.into_iter()
+        .map(|(name, _)| (name.clone(), output(name)))
+        .collect()
+}
