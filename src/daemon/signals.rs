@@ -64,19 +64,20 @@ impl SignalPipe {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::{poll, process};
+    use crate::sys::poll;
+    use nix::sys::signal::{raise, Signal};
 
     #[test]
     fn reports_each_pending_signal_once() {
         let signals = SignalPipe::new(&[libc::SIGUSR1, libc::SIGWINCH]).unwrap();
         assert!(signals.drain().is_empty());
-        let me = std::process::id() as i32;
+        // `raise` runs the handler before it returns. After `kill`, the harness's main thread could run it later.
         for _ in 0..3 {
-            process::kill(me, libc::SIGWINCH).unwrap();
+            raise(Signal::SIGWINCH).unwrap();
         }
         poll::wait(&[signals.fd()], None).unwrap();
         assert_eq!(signals.drain(), [libc::SIGWINCH]);
-        process::kill(me, libc::SIGUSR1).unwrap();
+        raise(Signal::SIGUSR1).unwrap();
         poll::wait(&[signals.fd()], None).unwrap();
         assert_eq!(signals.drain(), [libc::SIGUSR1]);
     }
