@@ -68,6 +68,8 @@ keys! {
         tcp_ports: BTreeMap<String, TcpPortConfig>,
         /// Volumes to mount, by mount point.
         volumes: BTreeMap<PathBuf, LithosVolumeConfig>,
+        /// Makes the root file system writable. Changes are kept in the state directory and are lost when the container exits. The sandbox must set `allow-exec-volumes`.
+        writable_root: bool,
         /// How `/etc/resolv.conf` is generated.
         #[serde(deserialize_with = "or_defaults")]
         resolv_conf: ResolvConfOptions = ConfigKeyDefault::Map,

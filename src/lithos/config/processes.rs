@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::LithosConfigFileKind;
+use super::{LithosConfigFileKind, POSITIVE_LIMIT};
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::ConfigValueSchema;
 
 /// Schema for a number of instances.
 const COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100_000 };
+const DRAIN_SECONDS: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 3600 };
 
 keys! {
     /// Whether an entry is a supervised daemon, a one-off command for `lithos cmd`, or a job that runs once.
@@ -40,6 +41,14 @@ keys! {
         max_unavailable: u32 as COUNT = 0,
         /// Secret namespaces allowed in addition to the sandbox's `secrets-namespaces`.
         extra_secrets_namespaces: Vec<String>,
+        /// Environment variables that replace those of the container file. The sandbox must set `allow-environ`.
+        environ: BTreeMap<String, String>,
+        /// Like `environ`, with encrypted secrets as values.
+        secret_environ: BTreeMap<String, String>,
+        /// Hard memory limit, in bytes. It can only lower the limits of the container file and the sandbox.
+        memory_limit: Option<u64> as POSITIVE_LIMIT,
+        /// Seconds for which a stopping daemon keeps running before it gets the stop signal, so that a load balancer can remove it.
+        drain_timeout: Option<u32> as DRAIN_SECONDS,
         /// Has no effect.
         standby: Option<bool>,
     }

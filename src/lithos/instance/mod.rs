@@ -44,6 +44,16 @@ pub struct ContainerInstanceConfig {
     /// The `revision` of the entry. It has no effect other than changing the JSON form.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// Environment variables that replace those of the container file.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub environ: BTreeMap<String, String>,
+    /// Like `environ`, with encrypted values.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_environ: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_limit: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_timeout_secs: Option<u32>,
     /// Whether the instance is a daemon, a one-off command or a job.
     pub kind: ConfiguredProcessKind,
 }
@@ -67,6 +77,10 @@ impl ContainerInstanceConfig {
                 .or(fallback_address)
                 .copied(),
             revision: entry.revision.clone(),
+            environ: entry.environ.clone(),
+            secret_environ: entry.secret_environ.clone(),
+            memory_limit: entry.memory_limit,
+            drain_timeout_secs: entry.drain_timeout,
             kind: entry.kind,
         }
     }
@@ -82,6 +96,10 @@ impl ContainerInstanceConfig {
             extra_secrets_namespaces: Vec::new(),
             ip_address: None,
             revision: None,
+            environ: BTreeMap::new(),
+            secret_environ: BTreeMap::new(),
+            memory_limit: None,
+            drain_timeout_secs: None,
             kind: ConfiguredProcessKind::Command,
         }
     }
@@ -92,12 +110,20 @@ impl ContainerInstanceConfig {
         serde_json::to_string(self).unwrap_or_default()
     }
 
-    /// Returns `json` without the template variables, which may contain passwords, so that any user may see
-    /// it. Returns `None` if there is nothing to redact.
+    /// Returns `json` without the template variables and environment variables, which may contain passwords,
+    /// so that any user may see it. Returns `None` if there is nothing to redact.
     pub fn redact_variables(json: &str) -> Option<String> {
         let mut instance = ContainerInstanceConfig::parse(json).ok()?;
-        let hidden = std::mem::take(&mut instance.variables);
-        (!hidden.is_empty()).then(|| instance.to_json())
+        let hidden = [
+            &mut instance.variables,
+            &mut instance.environ,
+            &mut instance.secret_environ,
+        ]
+        .map(std::mem::take);
+        hidden
+            .iter()
+            .any(|values| !values.is_empty())
+            .then(|| instance.to_json())
     }
 
     /// Returns whether `json` describes a job.

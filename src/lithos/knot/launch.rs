@@ -32,6 +32,7 @@ use crate::lithos::knot::setup::init_setup::ContainerInitSetup;
 use crate::lithos::knot::setup::rlimits;
 use crate::lithos::knot::setup::secret_files;
 use crate::lithos::knot::setup::state;
+use crate::lithos::knot::setup::writable_root;
 use crate::lithos::knot::supervision::command_output;
 use crate::lithos::knot::supervision::init::ContainerInitProcess;
 use crate::lithos::knot::supervision::logger::ContainerLogger;
@@ -330,11 +331,20 @@ impl ContainerLauncher {
             base: self.spec.root.base.clone(),
             ops: std::mem::take(&mut self.spec.root.ops),
         }));
-        let base = self
-            .loaded
-            .image
-            .detach()
-            .map_err(|e| format!("{}: {e}", plan.base))?;
+        let base = if self.loaded.container.writable_root {
+            let state_dir = self.loaded.master.state_dir().join(&self.spec.name);
+            writable_root::mount(&self.loaded.image.root, &state_dir).map_err(|e| {
+                format!(
+                    "writable-root: cannot mount an overlay over the image: {e}; use a directory image on a \
+                     kernel with overlayfs, or use `!Tmpfs` volumes instead"
+                )
+            })?
+        } else {
+            self.loaded
+                .image
+                .detach()
+                .map_err(|e| format!("{}: {e}", plan.base))?
+        };
         let root = plan.prepare(base).map_err(|e| e.to_string())?;
         if self.loaded.is_supervised_by_tree(channel) && self.sockets.iter().all(|(_, number)| *number != 0) {
             let null = root.null_device();

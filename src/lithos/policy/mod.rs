@@ -5,6 +5,7 @@
 //! not run even if `lithos_check` was skipped. This module performs no I/O.
 
 mod addresses;
+mod environ;
 mod health;
 mod ids;
 mod image;
@@ -78,6 +79,11 @@ pub fn check(
     violations.extend(process::check(container, instance));
     violations.extend(health::check(container));
     violations.extend(secrets::check(sandbox, container));
+    violations.extend(environ::check(sandbox, instance));
+    if container.writable_root && !sandbox.allow_exec_volumes {
+        let text = "needs `allow-exec-volumes: true` in the sandbox, because the container can then run files that it has written";
+        violations.push(SandboxPolicyViolation::new("writable-root", text));
+    }
     violations.extend(variables::check_values(sandbox, container, instance));
     violations.extend(volumes::check(sandbox, container));
     violations.extend(limits::check(sandbox, container));
@@ -90,7 +96,8 @@ pub fn check(
         config: &instance.config,
     };
     match SubstitutedContainerConfig::resolve(container, &variables) {
-        Ok(effective) => {
+        Ok(mut effective) => {
+            effective.environ.extend(instance.environ.clone());
             violations.extend(ports::check(sandbox, container, &effective));
             violations.extend(health::check_port(&effective));
             violations.extend(health::check_http_ports(sandbox, &effective));

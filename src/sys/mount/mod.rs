@@ -305,6 +305,19 @@ pub fn overlay_volatile(
     overlay_with(root, path, lower, upper, work, ",userxattr,volatile")
 }
 
+/// Creates a detached overlayfs mount like [`overlay`]. The caller must be root on the host.
+pub fn detached_overlay(
+    lower: BorrowedFd<'_>,
+    upper: BorrowedFd<'_>,
+    work: BorrowedFd<'_>,
+) -> io::Result<OwnedFd> {
+    detached_filesystem(
+        "overlay",
+        MountFlags::empty(),
+        &overlay_layer_options(&[lower], upper, work),
+    )
+}
+
 fn overlay_with(
     root: &ConfinedRootDir,
     path: impl AsRef<Path>,
@@ -313,6 +326,12 @@ fn overlay_with(
     work: BorrowedFd<'_>,
     extra_options: &str,
 ) -> io::Result<()> {
+    let mut options = overlay_layer_options(lower, upper, work);
+    options.push(extra_options);
+    filesystem("overlay", root, path, MountFlags::empty(), &options)
+}
+
+fn overlay_layer_options(lower: &[BorrowedFd<'_>], upper: BorrowedFd<'_>, work: BorrowedFd<'_>) -> OsString {
     // Pass `/proc/self/fd` paths, because the real paths may contain the separators `,` and `:` or exceed the
     // one-page limit on options.
     let mut options = OsString::from("lowerdir=");
@@ -326,8 +345,7 @@ fn overlay_with(
     options.push(at::proc_fd_path(upper));
     options.push(",workdir=");
     options.push(at::proc_fd_path(work));
-    options.push(extra_options);
-    filesystem("overlay", root, path, MountFlags::empty(), &options)
+    options
 }
 
 /// Sets the propagation of all visible mounts to private, so that mount events are not shared with other

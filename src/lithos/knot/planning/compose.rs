@@ -108,7 +108,7 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
                     dir: s.sandbox.image_dir.clone(),
                     path: s.image.into(),
                 },
-                write: false,
+                write: s.container.writable_root,
             },
             ops,
         },
@@ -322,6 +322,7 @@ fn supervision(
             )
         })?,
         kill_timeout: Duration::from_millis(container.kill_timeout),
+        drain_timeout: Duration::ZERO,
         restart_in_place: container.restart_process_only,
         restart_timeout: Duration::from_millis(container.restart_timeout),
         normal_exit_codes: container.normal_exit_codes.iter().copied().collect(),

@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use nix::fcntl::OFlag;
 
@@ -65,8 +66,14 @@ pub fn load(master_path: &Path, name: &str, json: &str) -> Result<LoadedContaine
     // Validate the image name before opening it, so that it cannot point outside `image-dir`.
     policy::ensure_no_violations(policy::check_image(&sandbox, &instance))?;
     let image = image::open(&master, &sandbox, &instance.image, ImageVerificationMode::Full)?;
-    let (container, container_fingerprint) =
+    let (mut container, container_fingerprint) =
         image::read_container_with_fingerprint(&image.root, &instance.config)?;
+    if let Some(limit) = instance.memory_limit {
+        container.memory_limit = container
+            .memory_limit
+            .min(limit)
+            .min(sandbox.max_memory.unwrap_or(limit));
+    }
     Ok(LoadedContainerConfig {
         name,
         master,
@@ -109,6 +116,8 @@ impl LoadedContainerConfig {
             spec.supervision.health = None;
             // Nothing waits for their readiness either, and its probes would run next to the program.
             spec.supervision.ready = None;
+        } else if let Some(seconds) = self.instance.drain_timeout_secs {
+            spec.supervision.drain_timeout = Duration::from_secs(seconds.into());
         }
         Ok(spec)
     }

@@ -214,6 +214,8 @@ pub struct ProcessSupervisionSpec {
     pub stop_signal: i32,
     /// Grace period between the stop signal and SIGKILL.
     pub kill_timeout: Duration,
+    /// Delay between a stop request and the stop signal.
+    pub drain_timeout: Duration,
     /// Whether a failed process is restarted in the same container.
     pub restart_in_place: bool,
     /// Minimum interval between two starts of the process in the same container.
@@ -237,7 +239,7 @@ impl ProcessSupervisionSpec {
     /// kill timeout.
     pub fn initial_runtime_state(&self) -> RunningContainerStatusRecord {
         RunningContainerStatusRecord {
-            kill_timeout: self.kill_timeout,
+            kill_timeout: self.drain_timeout + self.kill_timeout,
             ready: None,
             stops_until: None,
             logs: None,

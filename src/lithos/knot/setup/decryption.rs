@@ -29,7 +29,12 @@ pub struct DecryptedContainerSecrets {
 ///
 /// An error is a single line that never contains any part of a secret.
 pub fn decrypt_all(loaded: &LoadedContainerConfig) -> Result<DecryptedContainerSecrets, String> {
-    let encrypted = encrypted_environ(loaded)?;
+    let mut encrypted = encrypted_environ(loaded)?;
+    // The entry's variables, encrypted or not, replace the secrets of the container file.
+    encrypted.retain(|name, _| !loaded.instance.environ.contains_key(name));
+    for (name, value) in &loaded.instance.secret_environ {
+        encrypted.insert(name.clone(), vec![value.clone()]);
+    }
     let files = &loaded.container.secret_files;
     if encrypted.is_empty() && files.is_empty() {
         return Ok(DecryptedContainerSecrets::default());

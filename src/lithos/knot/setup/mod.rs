@@ -12,3 +12,4 @@ pub mod secret_files;
 pub mod service;
 pub mod state;
 pub mod sysctl;
+pub mod writable_root;

@@ -4,6 +4,7 @@
 //! | State | Stop request | Liveness failure | Process exit | Deadline |
 //! |---|---|---|---|---|
 //! | `Running` | send stop signal, start timer | send stop signal, start timer | exit, or wait for an in-place restart | – |
+//! | `Draining` (after a stop request, with `drain-timeout`) | ignored | – | exit with code 0 | send stop signal, start timer |
 //! | `Stopping` | ignored | – | exit with code 0 | kill, exit with code 3 |
 //! | `Unhealthy` | enter `Stopping` with the remaining time | – | like `Running`, but always a failure | kill |
 //! | `AwaitingRestart` | exit with code 0 | – | – | restart |
@@ -47,6 +48,8 @@ pub enum MainProcessAction {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum MainProcessLifecyclePhase {
     Running,
+    /// A stop was requested, and the process keeps serving until it gets the stop signal at this time.
+    Draining(Instant),
     /// A stop was requested. The process is killed at this deadline.
     Stopping(Instant),
     /// The process is being stopped after a liveness failure. Holds the kill deadline, or `None` once SIGKILL
@@ -95,6 +98,7 @@ impl MainProcessStateMachine {
         match self.state {
             MainProcessLifecyclePhase::Running => None,
             MainProcessLifecyclePhase::Stopping(at)
+            | MainProcessLifecyclePhase::Draining(at)
             | MainProcessLifecyclePhase::Interrupted(at)
             | MainProcessLifecyclePhase::AwaitingRestart(at) => Some(at),
             MainProcessLifecyclePhase::Unhealthy(at) => at,
@@ -124,12 +128,16 @@ impl MainProcessStateMachine {
     pub fn stop(&mut self, now: Instant) -> Vec<MainProcessAction> {
         self.is_last_run = true;
         match self.state {
-            MainProcessLifecyclePhase::Running => {
-                self.stop_requested_at = now;
-                self.state = MainProcessLifecyclePhase::Stopping(now + self.config.kill_timeout);
-                vec![MainProcessAction::Signal(self.config.stop_signal)]
+            MainProcessLifecyclePhase::Running if self.config.drain_timeout.is_zero() => {
+                self.send_stop_signal(now)
             }
-            MainProcessLifecyclePhase::Stopping(_) | MainProcessLifecyclePhase::Interrupted(_) => Vec::new(),
+            MainProcessLifecyclePhase::Running => {
+                self.state = MainProcessLifecyclePhase::Draining(now + self.config.drain_timeout);
+                Vec::new()
+            }
+            MainProcessLifecyclePhase::Draining(_)
+            | MainProcessLifecyclePhase::Stopping(_)
+            | MainProcessLifecyclePhase::Interrupted(_) => Vec::new(),
             MainProcessLifecyclePhase::Unhealthy(at) => {
                 self.state =
                     MainProcessLifecyclePhase::Stopping(at.unwrap_or(now + self.config.kill_timeout));
@@ -137,6 +145,12 @@ impl MainProcessStateMachine {
             }
             MainProcessLifecyclePhase::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
         }
+    }
+
+    fn send_stop_signal(&mut self, now: Instant) -> Vec<MainProcessAction> {
+        self.stop_requested_at = now;
+        self.state = MainProcessLifecyclePhase::Stopping(now + self.config.kill_timeout);
+        vec![MainProcessAction::Signal(self.config.stop_signal)]
     }
 
     /// Handles a failed liveness check.
@@ -204,7 +218,10 @@ impl MainProcessStateMachine {
     /// Handles the exit of the main process. `oom` is `true` if the OOM killer killed any process in the
     /// container.
     pub fn on_exit(&mut self, status: ChildWaitStatus, oom: bool, now: Instant) -> Vec<MainProcessAction> {
-        let stop = matches!(self.state, MainProcessLifecyclePhase::Stopping(_));
+        let stop = matches!(
+            self.state,
+            MainProcessLifecyclePhase::Draining(_) | MainProcessLifecyclePhase::Stopping(_)
+        );
         let unhealthy = matches!(self.state, MainProcessLifecyclePhase::Unhealthy(_));
         let mut outcome = ContainerExitStatus {
             code: None,
@@ -237,6 +254,7 @@ impl MainProcessStateMachine {
     /// Returns the actions that are due if the current deadline has passed.
     pub fn deadline_passed(&mut self, now: Instant) -> Vec<MainProcessAction> {
         match self.state {
+            MainProcessLifecyclePhase::Draining(at) if now >= at => self.send_stop_signal(now),
             MainProcessLifecyclePhase::Stopping(at) if now >= at => {
                 let uptime = now.saturating_duration_since(self.started);
                 let after = self.config.kill_timeout;
@@ -288,6 +306,29 @@ mod tests {
             MainProcessAction::Exit(code) => Some(*code),
             _ => None,
         })
+    }
+
+    #[test]
+    fn drain_timeout_delays_the_stop_signal_and_the_kill() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let spec = ProcessSupervisionSpec {
+            drain_timeout: 3 * second,
+            ..default_spec()
+        };
+        assert_eq!(spec.initial_runtime_state().kill_timeout, 5 * second);
+        let mut main = MainProcessStateMachine::new(spec, true, start);
+        assert_eq!(main.stop(start), []);
+        assert_eq!(main.stop(start + second), []);
+        assert_eq!(main.deadline(), Some(start + 3 * second));
+        assert_eq!(
+            exit_code(&main.clone().on_exit(ChildWaitStatus::Exited(1), false, start)),
+            Some(0)
+        );
+        assert_eq!(
+            main.deadline_passed(start + 3 * second),
+            [MainProcessAction::Signal(libc::SIGTERM)]
+        );
+        assert_eq!(main.deadline(), Some(start + 5 * second));
     }
 
     #[test]
