@@ -11,7 +11,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use crate::sys::connect;
-use crate::sys::poll::FdPollCondition;
+use crate::sys::poll::{wait_with_conditions, FdPollCondition};
 
 /// A request of this size always fits into the send buffer of a new socket.
 const MAX_PATH_BYTES: usize = 1024;
@@ -56,6 +56,18 @@ impl FromStr for HttpCheckTarget {
 impl HttpCheckTarget {
     pub fn path(&self) -> &str {
         &self.path
+    }
+
+    /// Runs the check against `address` and waits for the result.
+    pub fn check(&self, address: SocketAddr, timeout: Duration) -> Result<(), HttpCheckError> {
+        let mut request = HttpCheckRequest::begin(address, self, Instant::now() + timeout)?;
+        loop {
+            wait_with_conditions(&[], [request.poll_condition()], Some(request.deadline()))
+                .map_err(HttpCheckError::Io)?;
+            if let Some(result) = request.poll(Instant::now()) {
+                return result;
+            }
+        }
     }
 }
 
@@ -187,7 +199,6 @@ fn parse_status(response: &[u8]) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::poll::wait_with_conditions;
     use std::net::{Shutdown, TcpListener};
 
     #[test]

@@ -4,7 +4,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use super::command::{ServiceCommandConfig, ServiceGroupConfig, ServiceReadinessCheck, ServiceRestartPolicy};
+use super::command::{
+    ContainerCommandConfig, Pid1Mode, ServiceCommandConfig, ServiceGroupConfig, ServiceReadinessCheck,
+    ServiceRestartPolicy,
+};
+use crate::daemon::http_check::HttpCheckTarget;
 
 /// A configuration error that prevents a service group from running.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +38,9 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
         if let Some(text) = info.ready.as_deref().and_then(validate_readiness_check) {
             add_error("ready", text);
         }
+        if let Some(text) = validate_liveness_check(info) {
+            add_error("health", text);
+        }
         if info.job && info.ready.is_some() {
             let text =
                 "`ready` cannot be combined with `job`, because a job is ready only when it exits with \
@@ -58,11 +65,39 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
 }
 
 fn validate_readiness_check(ready: &ServiceReadinessCheck) -> Option<String> {
-    let is_set = [ready.tcp.is_some(), ready.file.is_some(), ready.command.is_some()];
+    let is_set = [
+        ready.tcp.is_some(),
+        ready.http.is_some(),
+        ready.file.is_some(),
+        ready.command.is_some(),
+    ];
     if is_set.iter().filter(|g| **g).count() != 1 {
-        return Some("set exactly one of `tcp`, `file` and `command`".into());
+        return Some("set exactly one of `tcp`, `http`, `file` and `command`".into());
     }
-    let tcp = ready.tcp.as_ref()?;
+    validate_check_target(ready.tcp.as_deref(), ready.http.as_deref())
+}
+
+fn validate_liveness_check(info: &ContainerCommandConfig) -> Option<String> {
+    let health = info.health.as_ref()?;
+    let is_set = [
+        health.tcp.is_some(),
+        health.http.is_some(),
+        health.command.is_some(),
+    ];
+    if is_set.iter().filter(|is_set| **is_set).count() != 1 {
+        return Some("set exactly one of `tcp`, `http` and `command`".into());
+    }
+    if info.job || info.pid1mode == Pid1Mode::exec {
+        return Some("`health` cannot be combined with `job` or `pid1mode: exec`; remove one of them".into());
+    }
+    validate_check_target(health.tcp.as_deref(), health.http.as_deref())
+}
+
+fn validate_check_target(tcp: Option<&str>, http: Option<&str>) -> Option<String> {
+    if let Some(Err(reason)) = http.map(str::parse::<HttpCheckTarget>) {
+        return Some(format!("`http`: {reason}"));
+    }
+    let tcp = tcp?;
     tcp_addresses(tcp, None)
         .is_none()
         .then(|| format!("`tcp` must be a port or an address such as 127.0.0.1:80, not {tcp:?}"))

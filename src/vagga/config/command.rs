@@ -12,6 +12,7 @@ use crate::config::keys::{keys, split, HasConfigSchema};
 use crate::config::schema::{
     ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema, YamlTagSchema, ABSOLUTE,
 };
+use crate::daemon::http_check::HttpCheckTarget;
 
 keys! {
     /// A command. The tag selects its kind.
@@ -200,9 +201,13 @@ keys! {
         /// Services that must be ready before this one starts.
         #[serde(default)]
         after: Vec<String>,
-        /// Readiness check: one of `tcp`, `file` and `command`. Without a check, the service is ready as soon as it
+        /// Readiness check: one of `tcp`, `http`, `file` and `command`. Without a check, the service is ready as soon as it
         /// starts.
         ready: Option<Box<ServiceReadinessCheck>>,
+        /// Liveness check: one of `tcp`, `http` and `command`. It runs once the service is ready, and the service is
+        /// killed if the check keeps failing.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        health: Option<Box<ServiceLivenessCheck>>,
         /// Marks a one-off job, such as a migration. Services that depend on it start after it exits with code 0,
         /// and the group keeps running.
         #[serde(default)]
@@ -233,13 +238,17 @@ const TIMEOUT: ConfigValueSchema = ConfigValueSchema::Duration {
     min: 1,
     max: 86_400_000,
 };
+const FAILURES: ConfigValueSchema = ConfigValueSchema::Number { min: 1, max: 1000 };
 const INTERVAL: ConfigValueSchema = ConfigValueSchema::Duration { min: 10, max: 60_000 };
 
 keys! {
-    /// Readiness check of a service. Set exactly one of `tcp`, `file` and `command`.
+    /// Readiness check of a service. Set exactly one of `tcp`, `http`, `file` and `command`.
     pub struct ServiceReadinessCheck {
         /// Port or `ADDRESS:PORT` that must accept TCP connections.
         tcp: Option<String>,
+        /// `PORT` or `PORT/PATH` that must respond to an HTTP GET request with a status from 200 to 399.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        http: Option<String>,
         /// Path that must exist in the service's container.
         file: Option<PathBuf> as ABSOLUTE,
         /// Command that must exit with code 0 in the service's container.
@@ -250,6 +259,43 @@ keys! {
         /// Maximum interval between two checks.
         #[serde(with = "duration_as_millis")]
         interval: Duration as INTERVAL = 250,
+    }
+}
+
+keys! {
+    /// Liveness check of a service. Set exactly one of `tcp`, `http` and `command`.
+    pub struct ServiceLivenessCheck {
+        /// Port or `ADDRESS:PORT` that must accept TCP connections.
+        tcp: Option<String>,
+        /// `PORT` or `PORT/PATH` that must respond to an HTTP GET request with a status from 200 to 399.
+        http: Option<String>,
+        /// Command that must exit with code 0 in the service's container.
+        command: Option<CommandScriptOrArgv>,
+        /// Interval between two checks.
+        #[serde(with = "duration_as_millis")]
+        interval: Duration as TIMEOUT = 10_000,
+        /// Timeout of one check.
+        #[serde(with = "duration_as_millis")]
+        timeout: Duration as TIMEOUT = 5000,
+        /// Number of consecutive failed checks after which the service is killed.
+        failures: u32 as FAILURES = 3,
+    }
+}
+
+impl ServiceReadinessCheck {
+    /// Returns the port or `ADDRESS:PORT` to which a `tcp` or `http` check connects.
+    pub fn endpoint(&self) -> Option<String> {
+        let http_port = || {
+            Some(
+                self.http
+                    .as_ref()?
+                    .parse::<HttpCheckTarget>()
+                    .ok()?
+                    .port
+                    .to_string(),
+            )
+        };
+        self.tcp.clone().or_else(http_port)
     }
 }
 

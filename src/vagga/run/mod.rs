@@ -221,6 +221,7 @@ fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> Container
         network: None,
         after: Vec::new(),
         ready: None,
+        health: None,
         job: false,
         restart: ServiceRestartPolicy::never,
     }

@@ -94,7 +94,7 @@ impl ServiceGroupRecord {
     ) -> ServiceGroupRecord {
         let to_entry = |(child, info): &(&str, &ContainerCommandConfig)| {
             let uses_host_network = !isolated && info.network.is_none();
-            let port = info.ready.as_ref().and_then(|ready| ready.tcp.clone());
+            let port = info.ready.as_ref().and_then(|ready| ready.endpoint());
             let resources = ClaimedPortAndVolumes {
                 volumes: volumes::persistent_volume_names(&project.config, info),
                 port: port.filter(|_| uses_host_network),

@@ -35,7 +35,7 @@ use crate::vagga::run::setup::storage_path::ConfinedStoragePath;
 use crate::vagga::run::setup::storage_task::StorageSetupTask;
 use crate::vagga::run::setup::transient::TransientRootfs;
 use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
-use crate::vagga::run::supervision::prober::ReadinessProbe;
+use crate::vagga::run::supervision::prober::ServiceProbes;
 
 /// Environment variable and path for the metrics that a command publishes to cantal, the monitoring agent.
 /// All containers can use the same path, because each has a private `/dev/shm` that is discarded on exit.
@@ -93,7 +93,7 @@ pub struct VaggaProcessSpec {
     /// Whether the process gets a network namespace with only a loopback interface.
     pub isolate_network: bool,
     /// The readiness check of the command.
-    pub probe: Option<ReadinessProbe>,
+    pub probe: Option<ServiceProbes>,
     /// Behavior of the container's init process.
     pub pid1: Pid1Mode,
     /// Time that the container's remaining processes get to exit after the command has exited, before they
@@ -201,11 +201,7 @@ impl InvocationWideSettings<'_> {
                 .map(socket::listen)
                 .transpose()?,
             isolate_network: self.globals.isolate_network || info.common.isolate_network,
-            probe: info
-                .ready
-                .as_ref()
-                .map(|ready| ReadinessProbe::new(ready, info, &container.default_shell))
-                .transpose()?,
+            probe: ServiceProbes::new(info, &container.default_shell)?,
             pid1: info.pid1mode,
             grace: DEFAULT_GRACE_PERIOD,
             forbid_mounts: is_host_root || has_nested_vagga,

@@ -271,7 +271,7 @@ fn configured_environment(process: &VaggaProcessSpec) -> Result<EnvironmentVaria
     Ok(process.environ.merge(variables))
 }
 
-/// Forks the process that runs the readiness check, if the command has one.
+/// Forks the process that runs the health checks, if the command has any.
 fn start_prober(
     process: &VaggaProcessSpec,
     environ: &EnvironmentVariableMap,
@@ -469,6 +469,11 @@ impl RunningContainerInit<'_> {
                     if pid == self.command =>
                 {
                     events.push(InitProcessEvent::Exited(status));
+                }
+                Ok(Some((pid, ChildWaitStatus::Exited(prober::EXIT_UNHEALTHY))))
+                    if self.prober.as_ref().is_some_and(|prober| prober.pid == pid) =>
+                {
+                    events.push(InitProcessEvent::KillRequested);
                 }
                 Ok(Some(_)) => {}
                 Ok(None) => return,

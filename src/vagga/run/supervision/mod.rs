@@ -13,6 +13,7 @@ pub mod group;
 pub mod init_channel;
 pub mod launcher;
 pub mod line_prefix;
+mod liveness;
 pub mod log;
 mod output;
 pub mod pid1;

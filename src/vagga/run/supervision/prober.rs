@@ -1,7 +1,8 @@
-//! Runs readiness checks inside a container.
+//! Runs health checks inside a container.
 //!
 //! The check runs in a separate process (the prober) in the command's namespaces. The prober retries the
-//! check until it passes, reports to the supervising vagga process and exits. The supervising process does
+//! check until it passes, reports to the supervising vagga process and goes on to the liveness check, if
+//! there is one. The supervising process does
 //! not poll in the meantime, and file checks use inotify where possible.
 //!
 //! Timeouts and the consequences of readiness are handled by [`super::group`].
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
+use crate::daemon::http_check::HttpCheckTarget;
 use crate::daemon::ready_notification::{self, listener_owner};
 use crate::sys::fs::{FileKind, FileStatMetadata};
 use crate::sys::listeners::ListenerOwnerCheckResult;
@@ -22,23 +24,31 @@ use crate::sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use crate::vagga::config::children::tcp_addresses;
-use crate::vagga::config::command::{ContainerCommandConfig, ServiceReadinessCheck};
+use crate::vagga::config::command::CommandScriptOrArgv;
+use crate::vagga::config::command::ContainerCommandConfig;
 use crate::vagga::failure::VaggaError;
 
 use super::file_wait;
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
+use super::liveness::{self, LivenessProbeSpec};
 use crate::vagga::program::ProgramInvocation;
 
+/// The exit code with which the prober asks the init process to kill the service.
+pub const EXIT_UNHEALTHY: u8 = 2;
 /// Delay before the first retry of a readiness check.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// Timeout of one TCP connection attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of one HTTP request. A development server may compile a page on its first request.
+const HTTP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The condition that a readiness check tests.
+/// The condition that a health check tests.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ReadinessProbeCondition {
+pub enum HealthProbeCondition {
     /// The container accepts TCP connections on one of these addresses.
     Tcp(Vec<SocketAddr>),
+    /// A server in the container responds to this request on one of these addresses.
+    Http(Vec<SocketAddr>, HttpCheckTarget),
     /// This path exists.
     File(PathBuf),
     /// This program exits with code 0.
@@ -48,67 +58,103 @@ pub enum ReadinessProbeCondition {
 /// A readiness check and its retry interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadinessProbe {
-    pub condition: ReadinessProbeCondition,
+    pub condition: HealthProbeCondition,
     /// Maximum delay between two attempts.
     pub interval: Duration,
 }
 
-impl ReadinessProbe {
-    /// Builds the readiness check of a service. `shell` is the container's `default-shell`.
+/// The health checks of a service, of which at least one is set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceProbes {
+    readiness: Option<ReadinessProbe>,
+    liveness: Option<LivenessProbeSpec>,
+}
+
+impl ServiceProbes {
+    /// Builds the checks of a service, if it has any. `shell` is the container's `default-shell`.
     ///
     /// Fails with exit code 121 for an invalid check, which configuration validation should already have
     /// rejected.
-    pub fn new(
-        ready: &ServiceReadinessCheck,
-        info: &ContainerCommandConfig,
-        shell: &[String],
-    ) -> Result<ReadinessProbe, VaggaError> {
+    pub fn new(info: &ContainerCommandConfig, shell: &[String]) -> Result<Option<ServiceProbes>, VaggaError> {
         let service_ip: Option<IpAddr> = info.network.as_ref().and_then(|n| n.ip.parse().ok());
-        let condition = match ready {
-            ServiceReadinessCheck { tcp: Some(tcp), .. } => {
-                tcp_addresses(tcp, service_ip).map(ReadinessProbeCondition::Tcp)
-            }
-            ServiceReadinessCheck { file: Some(file), .. } => {
-                Some(ReadinessProbeCondition::File(file.clone()))
-            }
-            ServiceReadinessCheck {
-                command: Some(run), ..
-            } => Some(ReadinessProbeCondition::Program(ProgramInvocation::new(
-                run,
-                shell,
-                &[],
-            ))),
-            _ => None,
+        let condition =
+            |tcp: &Option<String>, http: &Option<String>, command: &Option<CommandScriptOrArgv>| {
+                if let Some(tcp) = tcp {
+                    return tcp_addresses(tcp, service_ip).map(HealthProbeCondition::Tcp);
+                }
+                if let Some(http) = http {
+                    let target: HttpCheckTarget = http.parse().ok()?;
+                    let addresses = tcp_addresses(&target.port.to_string(), service_ip)?;
+                    return Some(HealthProbeCondition::Http(addresses, target));
+                }
+                Some(HealthProbeCondition::Program(ProgramInvocation::new(
+                    command.as_ref()?,
+                    shell,
+                    &[],
+                )))
+            };
+        let invalid =
+            |key: &str| VaggaError::new(format!("invalid `{key}` check; run `vagga _check` for details"));
+        let mut probes = ServiceProbes {
+            readiness: None,
+            liveness: None,
         };
-        Ok(ReadinessProbe {
-            condition: condition.ok_or_else(|| VaggaError::new("invalid `ready` check"))?,
-            interval: ready.interval,
-        })
+        if let Some(ready) = &info.ready {
+            let file = ready.file.clone().map(HealthProbeCondition::File);
+            let condition = condition(&ready.tcp, &ready.http, &ready.command).or(file);
+            probes.readiness = Some(ReadinessProbe {
+                condition: condition.ok_or_else(|| invalid("ready"))?,
+                interval: ready.interval,
+            });
+        }
+        if let Some(health) = &info.health {
+            probes.liveness = Some(LivenessProbeSpec {
+                condition: condition(&health.tcp, &health.http, &health.command)
+                    .ok_or_else(|| invalid("health"))?,
+                interval: health.interval,
+                timeout: health.timeout,
+                failures: health.failures,
+            });
+        }
+        Ok((probes.readiness.is_some() || probes.liveness.is_some()).then_some(probes))
     }
 }
 
-/// Forks the process that runs the readiness check, with its standard streams redirected to `/dev/null`. The
+/// Forks the process that runs the health checks, with its standard streams redirected to `/dev/null`. The
 /// `start` callback starts a check program with the same settings as the container's command.
 pub fn start(
-    probe: &ReadinessProbe,
+    probes: &ServiceProbes,
     channel: &InitProcessChannel,
     start: &dyn Fn(&ProgramInvocation) -> Result<i32, VaggaError>,
 ) -> io::Result<ChildProcess> {
     // If a socket already exists at the checked path, record it before the command starts. It must not be
     // mistaken for a socket that the command creates.
-    let stale_socket = match &probe.condition {
-        ReadinessProbeCondition::File(path) => socket_stat(path),
+    let stale_socket = match probes.readiness.as_ref().map(|probe| &probe.condition) {
+        Some(HealthProbeCondition::File(path)) => socket_stat(path),
         _ => None,
     };
     match process::fork(NamespaceFlags::empty())? {
         ForkParentOrChild::Parent(child) => Ok(child),
         ForkParentOrChild::Child => {
+            let stderr = probes
+                .liveness
+                .as_ref()
+                .and_then(|_| io::stderr().as_fd().try_clone_to_owned().ok());
             // If the container has no `/dev/null`, the output of the checks remains visible.
             let _ = silence_output();
             let result = process::set_parent_death_signal(libc::SIGKILL)
                 .and_then(|()| crate::sys::descriptors::set_non_dumpable())
-                .and_then(|()| probe_until_ready(probe, stale_socket, channel, start));
-            process::exit_now(if result.is_ok() { 0 } else { 1 })
+                .and_then(|()| match &probes.readiness {
+                    Some(probe) => probe_until_ready(probe, stale_socket, channel, start),
+                    None => Ok(()),
+                })
+                .and_then(|()| match &probes.liveness {
+                    Some(probe) => {
+                        liveness::wait_until_unhealthy(probe, stderr, start).map(|()| EXIT_UNHEALTHY)
+                    }
+                    None => Ok(0),
+                });
+            process::exit_now(result.map_or(1, i32::from))
         }
     }
 }
@@ -129,14 +175,12 @@ fn probe_until_ready(
     start: &dyn Fn(&ProgramInvocation) -> Result<i32, VaggaError>,
 ) -> io::Result<()> {
     let is_ready = || match &probe.condition {
-        ReadinessProbeCondition::File(path)
-            if stale_socket.is_some() && socket_stat(path) == stale_socket =>
-        {
+        HealthProbeCondition::File(path) if stale_socket.is_some() && socket_stat(path) == stale_socket => {
             Ok(false)
         }
         condition => check_condition(condition, start),
     };
-    if let ReadinessProbeCondition::File(path) = &probe.condition {
+    if let HealthProbeCondition::File(path) = &probe.condition {
         if file_wait::wait(path, &|| is_ready().unwrap_or(false))? {
             return channel.send_to_launcher(InitToLauncherMessage::Ready);
         }
@@ -155,13 +199,16 @@ fn probe_until_ready(
 }
 
 fn check_condition(
-    condition: &ReadinessProbeCondition,
+    condition: &HealthProbeCondition,
     start: &dyn Fn(&ProgramInvocation) -> Result<i32, VaggaError>,
 ) -> io::Result<bool> {
     Ok(match condition {
-        ReadinessProbeCondition::Tcp(addresses) => addresses.iter().any(is_listening),
-        ReadinessProbeCondition::File(path) => ready_notification::exists(path),
-        ReadinessProbeCondition::Program(program) => match start(program) {
+        HealthProbeCondition::Tcp(addresses) => addresses.iter().any(is_listening),
+        HealthProbeCondition::Http(addresses, target) => addresses
+            .iter()
+            .any(|address| is_listening(address) && target.check(*address, HTTP_TIMEOUT).is_ok()),
+        HealthProbeCondition::File(path) => ready_notification::exists(path),
+        HealthProbeCondition::Program(program) => match start(program) {
             Ok(pid) => {
                 let exit = process::wait(Some(pid), ChildWaitOptions::default())?;
                 matches!(exit, Some((_, ChildWaitStatus::Exited(0))))
@@ -183,8 +230,8 @@ fn socket_stat(path: &Path) -> Option<FileStatMetadata> {
 
 /// Returns whether another program on the host, such as another instance of the same server, is listening on
 /// the port of the readiness check.
-fn is_port_in_use(condition: &ReadinessProbeCondition) -> bool {
-    matches!(condition, ReadinessProbeCondition::Tcp(addresses) if addresses.iter().any(|a| listener_owner(a) == ListenerOwnerCheckResult::Other))
+fn is_port_in_use(condition: &HealthProbeCondition) -> bool {
+    matches!(condition, HealthProbeCondition::Tcp(addresses) | HealthProbeCondition::Http(addresses, _) if addresses.iter().any(|a| listener_owner(a) == ListenerOwnerCheckResult::Other))
 }
 
 /// Returns whether a process in the container is listening on `address`. Falls back to a connection attempt
@@ -214,13 +261,13 @@ mod tests {
     fn detects_open_ports_and_existing_files() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let tcp = ReadinessProbeCondition::Tcp(vec!["[::1]:1".parse().unwrap(), address]);
+        let tcp = HealthProbeCondition::Tcp(vec!["[::1]:1".parse().unwrap(), address]);
         assert!(check_condition(&tcp, &no_program).unwrap());
         drop(listener);
         assert!(!check_condition(&tcp, &no_program).unwrap());
         for (path, exists) in [("/proc/self/status", true), ("/no/such/file", false)] {
             assert_eq!(
-                check_condition(&ReadinessProbeCondition::File(path.into()), &no_program).unwrap(),
+                check_condition(&HealthProbeCondition::File(path.into()), &no_program).unwrap(),
                 exists
             );
         }
@@ -235,7 +282,7 @@ mod tests {
         assert!(stale_socket.is_some());
         let (ours, theirs) = InitProcessChannel::pair().unwrap();
         let probe = ReadinessProbe {
-            condition: ReadinessProbeCondition::File(path.clone()),
+            condition: HealthProbeCondition::File(path.clone()),
             interval: Duration::from_millis(10),
         };
         let server = thread::spawn(move || {
@@ -257,7 +304,7 @@ mod tests {
     fn reports_ready_when_condition_is_met() {
         let (ours, theirs) = InitProcessChannel::pair().unwrap();
         let probe = ReadinessProbe {
-            condition: ReadinessProbeCondition::File("/".into()),
+            condition: HealthProbeCondition::File("/".into()),
             interval: Duration::from_millis(250),
         };
         probe_until_ready(&probe, None, &theirs, &no_program).unwrap();

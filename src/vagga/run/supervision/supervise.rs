@@ -208,7 +208,7 @@ fn supervision_rules(
     ServiceSupervisionRules {
         after: info.after.iter().filter_map(index).collect(),
         readiness_timeout: info.ready.as_ref().map(|r| r.timeout),
-        port: info.ready.as_ref().and_then(|r| r.tcp.clone()),
+        port: info.ready.as_ref().and_then(|r| r.endpoint()),
         job: info.job,
         restart: info.restart,
     }
