@@ -1,9 +1,12 @@
 //! The `deploy` command, which uploads an image or configuration to the cluster, and the `images` command,
 //! which lists the images on each node.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 
 use super::flags::{VerwalterCtlOption, TOOL};
@@ -24,12 +27,40 @@ const DEFAULT_ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Lowest accepted value of `--rate`.
 const MIN_RATE_BYTES_PER_SEC: i64 = 10_000;
 
+/// The content of the file that `--release` names.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DeployReleaseFile {
+    /// The path of each image, by the key that the processes use for it.
+    images: BTreeMap<String, PathBuf>,
+    #[serde(default)]
+    variables: Map<String, Value>,
+}
+
+fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
+    let bytes = std::fs::read(path).map_err(|e| format!("cannot read the release file {path}: {e}"))?;
+    match serde_json::from_slice::<DeployReleaseFile>(&bytes) {
+        Ok(file) if file.images.is_empty() => {
+            Err(format!("{path}: `images` is empty; list at least one image"))
+        }
+        Ok(file) => Ok(file),
+        Err(e) => Err(format!(
+            "{path}: invalid release file: {e}; expected a JSON object with `images` and `variables`"
+        )),
+    }
+}
+
 /// Uploads an image or configuration, and returns the exit code.
-pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Result<i32, String> {
+pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Result<i32, String> {
     let mut deployment = match parse_deployment(parsed, path) {
         Ok(deployment) => deployment,
         Err(reason) => return Ok(TOOL.usage_error(&reason)),
     };
+    if let Some(path) = parsed.last(VerwalterCtlOption::Release) {
+        let mut file = read_release_file(path)?;
+        file.variables.append(&mut deployment.variables);
+        (deployment.release_images, deployment.variables) = (file.images, file.variables);
+    }
     let resolved: Vec<_> = parsed
         .values(VerwalterCtlOption::To)
         .iter()
@@ -49,8 +80,18 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Result<i32
 
 /// Builds the options of the `deploy` command from the command line. An error message describes incorrect
 /// usage.
-fn parse_deployment(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Result<DeployOptions, String> {
+fn parse_deployment(
+    parsed: &ParsedArgs<VerwalterCtlOption>,
+    path: Option<&str>,
+) -> Result<DeployOptions, String> {
     let required = |opt, name: &str| parsed.last(opt).ok_or(format!("{name} is required"));
+    match (path, parsed.has(VerwalterCtlOption::Release)) {
+        (None, false) => return Err("PATH or --release FILE is required".into()),
+        (_, true) if path.is_some() || parsed.has(VerwalterCtlOption::Configuration) => {
+            return Err("--release cannot be used with PATH or --configuration".into())
+        }
+        _ => {}
+    }
     let image_options = [
         VerwalterCtlOption::Application,
         VerwalterCtlOption::Version,
@@ -71,6 +112,9 @@ fn parse_deployment(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Resu
         }
         false if parsed.has(VerwalterCtlOption::Partial) => {
             return Err("--partial requires --configuration".into())
+        }
+        false if parsed.has(VerwalterCtlOption::Remove) => {
+            return Err("--remove requires --configuration".into())
         }
         false => required(
             VerwalterCtlOption::Application,
@@ -103,7 +147,9 @@ fn parse_deployment(parsed: &ParsedArgs<VerwalterCtlOption>, path: &str) -> Resu
         ))
     });
     Ok(DeployOptions {
-        path: path.into(),
+        path: path.unwrap_or_default().into(),
+        release_images: BTreeMap::new(),
+        removed_applications: parsed.values(VerwalterCtlOption::Remove).into_iter().collect(),
         application: application.into(),
         addresses: Vec::new(),
         key: required(VerwalterCtlOption::Key, "--key FILE")?.into(),

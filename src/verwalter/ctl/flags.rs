@@ -47,6 +47,10 @@ pub enum VerwalterCtlOption {
     Configuration,
     /// `--partial`
     Partial,
+    /// `--release`
+    Release,
+    /// `--remove`
+    Remove,
     /// `--owner`
     Owner,
     /// `--zone`
@@ -158,6 +162,18 @@ const PARTIAL: CliOption<VerwalterCtlOption> = CliOption::new(
     &["--partial"],
     "With --configuration, keep the existing deploy keys although PATH has no keys/ directory",
 );
+const RELEASE: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Release,
+    &["--release"],
+    "Deploy the images and variables that this JSON file lists as one release, instead of PATH",
+)
+.takes("FILE");
+const REMOVE: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Remove,
+    &["--remove"],
+    "With --configuration, stop and remove this application, whose sandbox file was deleted; may be repeated",
+)
+.takes("APPLICATION");
 const OWNER: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Owner,
     &["--owner"],
@@ -232,12 +248,12 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, CONFIGURATION, PARTIAL, DRY_RUN],
+            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, CONFIGURATION, PARTIAL, REMOVE, DRY_RUN],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",
                 completion: ShellCompletionKind::Files,
-                ..ROLE
+                ..OPTIONAL_ROLE
             }],
         },
         CliSubcommandSpec {
@@ -365,7 +381,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
                 ("2", "Invalid usage."),
                 ("10", "status: there are errors. diff, files: there are differences. --dry-run: something \
                     would change. drain: some instances cannot be moved. deploy: the version was rolled \
-                    back."),
+                    back, or its job failed."),
                 ("11", "deploy: the wait timed out, the rollout was stuck on an error for a minute, or a newer \
                     version superseded this one. deploy --configuration: the scheduler or a role fails, or \
                     a node may still accept a revoked key."),

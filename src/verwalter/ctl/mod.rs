@@ -44,7 +44,7 @@ pub fn main() -> i32 {
 fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
     let words: Vec<&str> = parsed.positionals.iter().map(String::as_str).collect();
     match words[..] {
-        ["deploy", path] => return deploy::deploy(parsed, path),
+        ["deploy", ref path @ ..] => return deploy::deploy(parsed, path.first().copied()),
         ["init"] => return setup::init(parsed),
         ["join", other] => return setup::join(parsed, other),
         _ => {}

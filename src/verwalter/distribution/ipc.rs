@@ -16,6 +16,7 @@ use serde_json::{Map, Value};
 use super::manifest::is_image_name;
 use super::volumes::StatefulContainerConfigPaths;
 use crate::verwalter::applications::input::ApplicationSettings;
+use crate::verwalter::applications::status::ApplicationStatus;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -62,6 +63,9 @@ pub struct DaemonToDistributionUpdate {
     /// The rollout of each role, indexed by role name.
     #[serde(rename = "upgrades")]
     pub rollouts: BTreeMap<String, RolloutSummary>,
+    /// The jobs, release results and problems of each application, from the schedule.
+    #[serde(default)]
+    pub application_status: BTreeMap<String, ApplicationStatus>,
     /// Hash of the schedule.
     pub schedule: String,
     /// The reason why the cluster has no leader. `None` if there is one.
@@ -172,7 +176,7 @@ pub struct ImageDistributionReport {
     /// For each image name, the release that the image came from and the reason why this node retains it.
     /// Used only for display.
     pub notes: BTreeMap<String, ImageOriginAndRetention>,
-    /// The variables of each release whose image is complete on some node, indexed by application and
+    /// The variables of each release whose images are complete on some node, indexed by application and
     /// version.
     pub versions: BTreeMap<String, Map<String, Value>>,
     /// The zone of each node that has one.
@@ -213,7 +217,7 @@ pub struct DeployedReleaseCatalog {
 /// Metadata of one deployed release.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DeployedReleaseSummary {
-    /// The name of the release's image.
+    /// The name of the release's first image.
     pub image: String,
     /// The release's position in deployment order, starting at 1 for the oldest known release.
     pub sequence: usize,

@@ -4,23 +4,31 @@
 //! The signature covers `verwalter-version-v1`, a newline and the exact bytes of the first line. A release's
 //! variables end up in templates and in commands that root runs. A release that is signed with a deploy key
 //! may therefore only contain strings without shell metacharacters.
+//!
+//! Format 1 has one image. Format 2 has any number of images and may have the typed variable `processes`.
+//! verwalter 0.10.0 reads only format 1.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
 
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::application_release::{decode_processes, TYPED_VARIABLES};
 use super::sandbox::SandboxIdMaps;
+use crate::application::process::ReleaseProcesses;
 use crate::image::description::SHORT_ID_LEN;
 use crate::image::layout::block_digest;
 use crate::secrets::{base64, Ed25519PrivateKey, Ed25519PublicKey};
 
 /// The newest manifest format that this program supports.
-const MANIFEST_FORMAT: u64 = 1;
+pub const MANIFEST_FORMAT: u64 = 2;
 const SIGNATURE_PREFIX: &str = "verwalter-version-v1\n";
-/// Maximum size of a signed manifest.
-pub const MAX_MANIFEST_BYTES: usize = 64 << 10;
+/// Maximum size of a signed manifest. Each process has its own copy of its environment variables.
+pub const MAX_MANIFEST_BYTES: usize = 512 << 10;
+const MAX_FORMAT_1_BYTES: usize = 64 << 10;
+const MAX_IMAGES: usize = 32;
 /// Maximum length of an application name or version name.
 const MAX_NAME_BYTES: usize = 64;
 /// Maximum length of a string in the variables of a release that is signed with a deploy key.
@@ -30,7 +38,7 @@ const MAX_VARIABLE_BYTES: usize = 1024;
 /// application, because it is not a valid name for a lithos sandbox.
 pub const CONFIGURATION: &str = "_configuration";
 
-/// Describes one release: its application, version, image and variables.
+/// Describes one release: its application, version, images and variables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReleaseManifest {
     /// Version of the manifest format.
@@ -39,7 +47,7 @@ pub struct ReleaseManifest {
     pub application: String,
     /// The version name, such as `v1.2.0`.
     pub version: String,
-    /// The images of the release. A valid manifest has exactly one.
+    /// The images of the release. A valid manifest has at least one.
     pub images: Vec<ReleaseManifestImageRef>,
     /// Variables that are passed to the scheduler.
     pub variables: Map<String, Value>,
@@ -95,6 +103,7 @@ pub struct SignedReleaseManifest {
     /// The key that the signature has been verified with. Every status report checks the signers of all
     /// releases, and a verification is too slow to repeat that often.
     verified_key: OnceCell<Ed25519PublicKey>,
+    processes: Option<ReleaseProcesses>,
 }
 
 impl PartialEq for SignedReleaseManifest {
@@ -111,6 +120,7 @@ impl SignedReleaseManifest {
         let text = format!("{line}\n{}\n", base64::encode(&signature));
         Some(SignedReleaseManifest {
             text,
+            processes: decode_processes(&manifest).ok().flatten(),
             manifest,
             verified_key: OnceCell::new(),
         })
@@ -120,7 +130,7 @@ impl SignedReleaseManifest {
     pub fn parse(text: &str) -> Result<SignedReleaseManifest, String> {
         if text.len() > MAX_MANIFEST_BYTES {
             return Err(
-                "the release manifest is larger than 64 KiB; pass fewer or shorter variables with --set"
+                "the release manifest is larger than 512 KiB; use fewer or shorter variables and secrets"
                     .into(),
             );
         }
@@ -144,8 +154,15 @@ impl SignedReleaseManifest {
         }
         let manifest: ReleaseManifest =
             serde_json::from_value(value).map_err(|e| format!("invalid release manifest: {e}"))?;
+        if manifest.format < 2 && text.len() > MAX_FORMAT_1_BYTES {
+            return Err(
+                "the release manifest is larger than 64 KiB; pass fewer or shorter variables with --set"
+                    .into(),
+            );
+        }
         validate(&manifest)?;
         Ok(SignedReleaseManifest {
+            processes: decode_processes(&manifest)?,
             text: text.into(),
             manifest,
             verified_key: OnceCell::new(),
@@ -169,7 +186,25 @@ impl SignedReleaseManifest {
         is_valid
     }
 
-    /// Returns the release's only image.
+    pub fn images(&self) -> &[ReleaseManifestImageRef] {
+        &self.manifest.images
+    }
+
+    pub fn image_names(&self) -> impl Iterator<Item = &String> {
+        self.images().iter().map(|image| &image.name)
+    }
+
+    /// Returns the validated processes of a release that describes a whole application.
+    pub fn processes(&self) -> Option<&ReleaseProcesses> {
+        self.processes.as_ref()
+    }
+
+    /// Returns whether the variable `name` was validated by its type.
+    pub fn is_typed_variable(&self, name: &str) -> bool {
+        self.processes.is_some() && TYPED_VARIABLES.contains(&name)
+    }
+
+    /// Returns the release's first image, which the variable `image` names. A configuration has only one.
     pub fn image(&self) -> &ReleaseManifestImageRef {
         &self.manifest.images[0]
     }
@@ -207,9 +242,10 @@ impl SignedReleaseManifest {
         )
     }
 
-    /// Checks that all variable names and values are short and free of shell metacharacters.
+    /// Checks that all variable names and untyped values are short and free of shell metacharacters.
     pub fn check_shell_safe(&self) -> Result<(), String> {
-        let mut variables = self.manifest.variables.iter();
+        let variables = self.manifest.variables.iter();
+        let mut variables = variables.filter(|(name, _)| !self.is_typed_variable(name));
         variables.try_for_each(|(name, value)| {
             check_shell_safe_value(name, &Value::from(&**name))
                 .and_then(|()| check_shell_safe_value(name, value))
@@ -269,20 +305,30 @@ fn validate(manifest: &ReleaseManifest) -> Result<(), String> {
             "invalid configuration directory name {bad:?}: use lowercase letters, digits and _.-"
         ));
     }
-    let [image] = &manifest.images[..] else {
+    let has_one_image = manifest.format < 2 || manifest.application == CONFIGURATION;
+    if manifest.images.is_empty() || has_one_image && manifest.images.len() > 1 {
         return Err(
             "invalid release manifest: expected exactly one image; deploy again with the same verwalter \
              version as the nodes"
                 .into(),
         );
-    };
-    let is_id = image.id.len() == 64 && image.id.bytes().all(is_hex);
-    if !is_id || image.name != image_name(&manifest.application, &image.id) {
+    }
+    if manifest.images.len() > MAX_IMAGES {
         return Err(format!(
-            "invalid image name {:?}: it must consist of the application name and the image ID; deploy \
-             again with `verwalter deploy`",
-            image.name
+            "the release has more than {MAX_IMAGES} images; split the application"
         ));
+    }
+    let mut names = BTreeSet::new();
+    for image in &manifest.images {
+        let is_id = image.id.len() == 64 && image.id.bytes().all(is_hex);
+        if !is_id || image.name != image_name(&manifest.application, &image.id) || !names.insert(&image.name)
+        {
+            return Err(format!(
+                "invalid image name {:?}: it must be unique and consist of the application name and the \
+                 image ID; deploy again with `verwalter deploy`",
+                image.name
+            ));
+        }
     }
     Ok(())
 }
@@ -402,7 +448,7 @@ pub(super) mod tests {
         assert!(error_after(&|manifest| manifest.images.clear()).contains("one image"));
         assert!(error_after(&|manifest| manifest.directories.push("..".into()))
             .contains("invalid configuration directory name"));
-        assert!(error_after(&|manifest| manifest.format = 2).contains("upgrade the nodes"));
+        assert!(error_after(&|manifest| manifest.format = 3).contains("upgrade the nodes"));
         for text in ["", "{}", "{}\n", "{}\nx\ny\n", "[\nx\n"] {
             assert!(SignedReleaseManifest::parse(text).is_err(), "{text:?}");
         }

@@ -3,15 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
 use super::accept::DeployKeyGrants;
+use super::application_sandboxes::ApplicationSettingsByName;
 use super::ipc::{ConfigActivationReport, RoleHealthLevel, RolloutSummary};
 use super::listing::ConfigDirListing;
 use super::manifest::ReleaseManifest;
 use super::sandbox::SandboxIdMaps;
 use super::volumes::StatefulContainerConfigPaths;
+use crate::verwalter::applications::status::ApplicationStatus;
 
 /// A node's announcement of its releases, images and running versions to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +32,12 @@ pub struct NodeReleaseAnnouncement {
     /// manifest's tie-breaker: if two different manifests have the same name, the one with the smaller value
     /// wins.
     pub versions: BTreeMap<String, String>,
+    /// Like `versions`, for manifests of format 2. verwalter 0.10.0 must not fetch them, because it bans a peer
+    /// whose manifest it cannot parse.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub format_2_versions: BTreeMap<String, String>,
+    /// The applications in the node's sandbox files. verwalter 0.10.0 does not send this field.
+    pub applications: Option<ApplicationSettingsByName>,
     /// The fraction of each image (0 to 1) that the node has. Images without any block are omitted.
     pub images: BTreeMap<String, f64>,
     /// The errors that prevent the node from completing images, indexed by image name.
@@ -51,6 +60,16 @@ pub struct NodeReleaseAnnouncement {
 }
 
 impl NodeReleaseAnnouncement {
+    /// Returns the name and the tie-breaker of each manifest that the node has.
+    pub fn all_versions(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.versions.iter().chain(&self.format_2_versions)
+    }
+
+    /// Returns whether the node runs verwalter 0.10.0, which does not support applications.
+    pub fn is_outdated(&self) -> bool {
+        !self.node.is_empty() && self.applications.is_none()
+    }
+
     /// Returns the fraction of `image` that the node has, from 0 to 1.
     pub fn image_fraction(&self, image: &str) -> f64 {
         self.images.get(image).copied().unwrap_or_default()
@@ -90,6 +109,24 @@ pub struct DeployPreflightResponse {
     /// Maps each deployed configuration directory to the list of all directories that were part of the same
     /// deployment. verwalter 0.10.0 does not send this field.
     pub deployed_together: Option<BTreeMap<String, Vec<String>>>,
+    /// The nodes that do not support applications. `None` if the responding node is one of them.
+    pub outdated_nodes: Option<BTreeSet<String>>,
+    /// For a configuration deployment, the data directories of each existing application.
+    pub application_data: BTreeMap<String, Vec<PathBuf>>,
+    /// Whether `newest` was rolled back, or its job failed.
+    pub has_newest_failed: bool,
+}
+
+/// The releases of an application that a rollback or a restart can repeat.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationReleaseHistory {
+    /// The manifests, newest first.
+    pub releases: Vec<ReleaseManifest>,
+    /// The versions whose images are all on reachable nodes.
+    pub available: BTreeSet<String>,
+    pub rollout: Option<RolloutSummary>,
+    pub status: ApplicationStatus,
 }
 
 /// A node's response to a manifest upload: the image data that the client still has to send.
@@ -103,6 +140,9 @@ pub enum ImagePartsToUpload {
     Unknown,
     /// The listed blocks are missing. The string uses the range format of the `block_ranges` module.
     Blocks(String),
+    /// For a manifest of format 2, the missing data by image name. Images may be omitted while an index is
+    /// missing.
+    Images(BTreeMap<String, ImagePartsToUpload>),
 }
 
 /// The progress of a release across the cluster.
@@ -131,13 +171,16 @@ pub struct ReleaseRolloutStatus {
     /// The digest of the image and variables that the responding node stores under the requested version
     /// name. verwalter 0.10.0 does not send this field.
     pub content: Option<String>,
+    /// Set if the sandbox has the key `application`.
+    pub application: Option<ApplicationStatus>,
+    pub domains: Vec<String>,
 }
 
 /// The progress of a release on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeRolloutStatus {
-    /// The fraction of the image that the node has, from 0 to 1.
+    /// The fraction of the release's images that the node has, from 0 to 1.
     #[serde(rename = "part")]
     pub image_fraction: f64,
     /// The reason why the node cannot finish downloading the image.

@@ -6,8 +6,11 @@
 //! receives an upload therefore rejects forbidden variables, and every node removes them before running its
 //! scheduler.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value};
 
+use super::ipc::collect_image_names;
 use super::manifest::{application_of, is_image_name, SignedReleaseManifest};
 
 /// Variables that a release signed with a deploy key may not set. The scheduler's built-in Lua library, the
@@ -66,6 +69,12 @@ fn check(release: &SignedReleaseManifest, name: &str, value: &Value) -> Result<(
         for (process, settings) in processes {
             check_process(&release.manifest.application, process, settings)?;
         }
+    }
+    if release.is_typed_variable(name) {
+        let mut images = BTreeSet::new();
+        collect_image_names(value, &mut images);
+        let mut images = images.into_iter().map(Value::from);
+        return images.try_for_each(|image| check_strings(&release.manifest.application, &image));
     }
     check_strings(&release.manifest.application, &Value::from(name))?;
     check_strings(&release.manifest.application, value)

@@ -16,7 +16,7 @@ use crate::lithos_config::sandboxes;
 use crate::secrets::openssh;
 
 use super::image_dir;
-use super::manifest::{is_application_name, SignedReleaseManifest};
+use super::manifest::{is_application_name, ReleaseManifestImageRef, SignedReleaseManifest};
 
 /// The UID and GID given to files whose owner is not covered by the ID map.
 const NOBODY: u32 = 65534;
@@ -122,9 +122,14 @@ impl SandboxImageSettings {
         })
     }
 
-    /// Checks that the settings of this sandbox file allow lithos to run the image of `release`.
+    pub fn has_image_keys(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
+    /// Checks that the settings of this sandbox file allow lithos to run `image` of `release`.
     pub fn check_image(
         &self,
+        image: &ReleaseManifestImageRef,
         layout: &ImageBlockLayout,
         release: &SignedReleaseManifest,
     ) -> Result<(), String> {
@@ -147,11 +152,11 @@ impl SandboxImageSettings {
                 release.manifest.version
             ));
         }
-        image_dir::check_privileged_files(&self.image_dir, &release.image().name, layout)?;
+        image_dir::check_privileged_files(&self.image_dir, &image.name, layout)?;
         if self.keys.is_empty() {
             return Ok(());
         }
-        let signature = release.image().signature.as_ref();
+        let signature = image.signature.as_ref();
         let signature = signature.ok_or_else(|| {
             format!("sandbox {application} runs only signed images; sign the image with --sign-key")
         })?;

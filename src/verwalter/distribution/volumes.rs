@@ -31,8 +31,7 @@ pub type StatefulContainerConfigPaths = BTreeMap<String, BTreeSet<String>>;
 /// drops the entries of removed images.
 pub fn update(configs: &mut StatefulContainerConfigPaths, store: &ImageStore) {
     configs.retain(|image, _| store.path(image).is_some());
-    for release in store.image_releases() {
-        let image = &release.image().name;
+    for (image, release) in store.image_releases() {
         if release.is_configuration() || configs.contains_key(image) {
             continue;
         }

@@ -4,19 +4,23 @@
 //! | module | purpose |
 //! |---|---|
 //! | `payload` | builds the image index and the manifest for the receiving node |
+//! | `redeploy` | rollbacks and restarts, which repeat an earlier release |
+//! | `applications` | checks the applications of a configuration before it is sent |
 //! | `upload`, `progress` | the upload requests and their progress bar |
 //! | `outcome` | turns the rollout status into output lines and an exit code |
 //! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
 
+mod applications;
 mod omitted;
 mod outcome;
 mod payload;
 mod progress;
+pub mod redeploy;
 pub mod report;
 mod upload;
 mod verification;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -24,7 +28,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value};
 
 use self::outcome::{RolloutMonitor, EXIT_UNFINISHED};
-use self::payload::ScannedReleaseFiles;
+use self::payload::{ImageToUpload, ScannedReleaseFiles};
+use self::redeploy::RepeatedRelease;
 use self::upload::{ReleaseUploadError, ReleaseUploader};
 use self::verification::DeployedConfigVerifier;
 use super::listing;
@@ -43,11 +48,13 @@ const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The options of one `deploy` command.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct DeployOptions {
     /// The path of the image to deploy. For a configuration deployment, the path of the directory that
     /// contains the configuration directories.
     pub path: PathBuf,
+    /// The images of a release file by their keys. If there are any, `path` is not used.
+    pub release_images: BTreeMap<String, PathBuf>,
     /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
     pub application: String,
     /// Addresses of the nodes to try, in order. The first node that responds receives the upload.
@@ -69,13 +76,21 @@ pub struct DeployOptions {
     /// Whether the operator deploys only some of the configuration directories on purpose (`--partial`). If
     /// so, a missing `keys/` directory does not revoke any deploy keys.
     pub is_partial: bool,
+    /// The applications that the configuration may drop (`--remove`).
+    pub removed_applications: BTreeSet<String>,
+}
+
+/// The origin of the release that a deployment sends.
+enum DeploySource<'a> {
+    Files(Box<ScannedReleaseFiles>),
+    Earlier(RepeatedRelease<'a>),
 }
 
 /// The client's state during one deployment.
 struct DeploySession<'a> {
     deployment: &'a DeployOptions,
     key: &'a Ed25519PrivateKey,
-    payload: ScannedReleaseFiles,
+    source: DeploySource<'a>,
     /// The addresses of the nodes that the client has not yet tried to upload to.
     candidates: VecDeque<SocketAddr>,
     /// All nodes that have ever been added to `candidates`.
@@ -93,10 +108,17 @@ impl DeployOptions {
     /// Runs the deployment and returns the exit code. Fails if the release is rejected or cannot be uploaded.
     pub fn run(&self) -> Result<i32, String> {
         let key = read_key(&self.key)?;
+        self.deploy(
+            &key,
+            DeploySource::Files(Box::new(ScannedReleaseFiles::new(self)?)),
+        )
+    }
+
+    fn deploy<'a>(&'a self, key: &'a Ed25519PrivateKey, source: DeploySource<'a>) -> Result<i32, String> {
         let mut session = DeploySession {
             deployment: self,
-            payload: ScannedReleaseFiles::new(self)?,
-            key: &key,
+            source,
+            key,
             candidates: self.addresses.iter().copied().collect(),
             seen_addresses: self.addresses.clone(),
             last_response_at: None,
@@ -157,6 +179,25 @@ fn print_line(line: &str) {
     let _ = print(&format!("{line}\n"));
 }
 
+fn prepare_files(
+    files: &mut ScannedReleaseFiles,
+    options: &DeployOptions,
+    key: &Ed25519PrivateKey,
+    preflight: &DeployPreflightResponse,
+) -> Result<(SignedReleaseManifest, Vec<ImageToUpload>), String> {
+    if options.application == CONFIGURATION {
+        applications::check_configuration(options, preflight)?;
+        if !options.is_partial && omitted::revokes_all_keys(files.directories(), preflight)? {
+            files.add_empty_directory(omitted::KEYS_DIR)?;
+        }
+    }
+    let (release, images) = files.prepare_for_node(options, key, preflight)?;
+    if release.manifest.format > 1 && preflight.outdated_nodes.is_none() {
+        return Err(applications::outdated_error(&preflight.node));
+    }
+    Ok((release, images))
+}
+
 impl DeploySession<'_> {
     /// Uploads the release to the node at `address`, and then polls that node for the status of the rollout.
     ///
@@ -185,32 +226,22 @@ impl DeploySession<'_> {
                 preflight.node
             )));
         }
-        if application == CONFIGURATION
-            && !self.deployment.is_partial
-            && omitted::revokes_all_keys(self.payload.directories(), &preflight)
-                .map_err(ReleaseUploadError::Fatal)?
-        {
-            self.payload
-                .add_empty_directory(omitted::KEYS_DIR)
-                .map_err(ReleaseUploadError::Fatal)?;
-        }
-        let (release, layout) = self
-            .payload
-            .prepare_for_node(self.deployment, self.key, &preflight)
-            .map_err(ReleaseUploadError::Fatal)?;
+        let (release, images) = match &mut self.source {
+            DeploySource::Files(files) => prepare_files(files, self.deployment, self.key, &preflight)
+                .map_err(ReleaseUploadError::Fatal)?,
+            DeploySource::Earlier(earlier) => {
+                let release = earlier.prepare(&mut uploader, self.deployment, self.key, &preflight)?;
+                (release, Vec::new())
+            }
+        };
         if release.is_configuration() && self.monitor.is_none() {
-            self.compare_directories(&release, &layout, &preflight);
+            self.compare_directories(&release, &images[0].layout, &preflight);
         }
         if self.deployment.is_dry_run {
             return Ok(0);
         }
         let prints_summary = self.monitor.is_none() && !release.is_configuration();
-        let sent = uploader.send(
-            &release,
-            &layout,
-            &self.deployment.path,
-            prints_summary.then_some(&preflight.node),
-        );
+        let sent = uploader.send(&release, &images, prints_summary.then_some(&preflight.node));
         let was_newest = preflight
             .newest
             .is_some_and(|newest| newest.version == release.manifest.version);
@@ -253,6 +284,7 @@ impl DeploySession<'_> {
         }
         omitted::notices(sent, preflight)
             .iter()
+            .chain(&applications::removal_notices(self.deployment, preflight))
             .for_each(|line| print_line(line));
     }
 

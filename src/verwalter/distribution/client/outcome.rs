@@ -1,6 +1,8 @@
 //! Turns the rollout status into progress messages and an exit code for `deploy`. This module performs no
 //! I/O.
 
+mod application;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -49,6 +51,10 @@ pub struct RolloutMonitor {
     all_running_since: Option<MonotonicTime>,
     /// A summary of the last status and the time at which it changed. Used to detect a stalled rollout.
     last_change: (String, MonotonicTime),
+    /// Whether the release has more than one image.
+    has_several_images: bool,
+    /// The name and the node of the release job that has failed, until its output is printed.
+    pub failed_job: Option<(String, String)>,
 }
 
 impl RolloutMonitor {
@@ -60,6 +66,7 @@ impl RolloutMonitor {
             application: manifest.application.clone(),
             version: manifest.version.clone(),
             content_digest: manifest.content_digest(),
+            has_several_images: manifest.images.len() > 1,
             started_at: now,
             timeout,
             ..RolloutMonitor::default()
@@ -89,12 +96,18 @@ impl RolloutMonitor {
             return (vec![line], Some(EXIT_UNFINISHED));
         }
         let mut lines = self.progress_messages(status, now);
+        let application = status.application.as_ref();
+        lines.extend(
+            application
+                .map(|jobs| self.application_messages(jobs))
+                .unwrap_or_default(),
+        );
         let summarize = |node: &NodeRolloutStatus| {
             let runs = node.active_version.as_ref().map(|runs| runs.version.clone());
             format!("{} {:?} {runs:?};", node.image_fraction, node.scheduled)
         };
         let summary: String = status.nodes.values().map(summarize).collect();
-        if summary != self.last_change.0 {
+        if summary != self.last_change.0 || application.is_some_and(application::has_running_release_job) {
             self.last_change = (summary, now);
         }
         let is_stuck = now >= self.last_change.1 + STALL_TIMEOUT;
@@ -102,6 +115,7 @@ impl RolloutMonitor {
         let end = match &*self.application {
             CONFIGURATION => self.check_configuration_installed(status),
             _ if self.timeout.is_zero() => self.check_replicated(status),
+            _ if application.is_some() => self.check_application(status, now, is_stuck || is_timed_out),
             _ => self
                 .check_running(status, now, is_timed_out)
                 .or_else(|| self.check_replaced(status, is_stuck || is_timed_out))
@@ -124,7 +138,11 @@ impl RolloutMonitor {
         if self.application == CONFIGURATION {
             return lines;
         }
-        let transfer_message = format!("{}: {}", self.name(), describe_transfer(status));
+        let transfer_message = format!(
+            "{}: {}",
+            self.name(),
+            describe_transfer(status, self.has_several_images)
+        );
         let is_everywhere = status.nodes.values().all(|node| node.image_fraction >= 1.0);
         if transfer_message != self.last_transfer_message.0
             && (is_everywhere || now >= self.last_transfer_message.1 + PROGRESS_INTERVAL)
@@ -161,7 +179,11 @@ impl RolloutMonitor {
             }
         }
         let (healthy, all) = count_running(status, version);
-        if !self.timeout.is_zero() && healthy == all && has_unproven_instances(status, version) {
+        if !self.timeout.is_zero()
+            && status.application.is_none()
+            && healthy == all
+            && has_unproven_instances(status, version)
+        {
             one_time_messages.push(format!(
                 "{version} has started: checking that its instances stay up"
             ));
@@ -356,10 +378,19 @@ impl RolloutMonitor {
             }
         }
         let (healthy, all) = count_running(status, &self.version);
-        let is_unused = all == 0 && status.rollout.is_none();
+        let is_unused = all == 0 && status.rollout.is_none() && status.application.is_none();
+        has_problem |= status
+            .application
+            .iter()
+            .any(|application| !application.problems.is_empty());
         lines.push(match &status.no_leader_reason {
             _ if self.application == CONFIGURATION => format!("{name} is not yet applied on all nodes"),
             Some(reason) => format!("{name} is waiting: {reason}"),
+            None if status.application.is_some() => format!(
+                "the rollout of {name} is not finished and continues in the background; follow it with \
+                 `vagga --on {} _ps`",
+                self.application
+            ),
             None if is_unused => format!(
                 "{name} is not scheduled on any node: no role uses the image from state.runtime.{}; check \
                  the scheduler",
@@ -433,7 +464,12 @@ fn percent(node: &NodeRolloutStatus) -> String {
     format!("{} %", (node.image_fraction * 100.0) as u64)
 }
 
-fn describe_transfer(status: &ReleaseRolloutStatus) -> String {
+fn describe_transfer(status: &ReleaseRolloutStatus, has_several_images: bool) -> String {
+    let subject = if has_several_images {
+        "the images are"
+    } else {
+        "the image is"
+    };
     let (done, rest): (Vec<_>, Vec<_>) = status
         .nodes
         .iter()
@@ -442,10 +478,10 @@ fn describe_transfer(status: &ReleaseRolloutStatus) -> String {
         .iter()
         .min_by(|a, b| a.1.image_fraction.total_cmp(&b.1.image_fraction));
     match slowest {
-        None => format!("the image is on {} of {0} nodes", done.len()),
+        None => format!("{subject} on {} of {0} nodes", done.len()),
         Some((_, slowest)) if status.nodes.len() > MAX_LISTED_NODES => {
             format!(
-                "the image is on {} of {} nodes; the slowest node has received {}",
+                "{subject} on {} of {} nodes; the slowest node has received {}",
                 done.len(),
                 status.nodes.len(),
                 percent(slowest)

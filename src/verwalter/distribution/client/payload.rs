@@ -3,9 +3,12 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Map, Value};
 
 use super::{read_key, DeployOptions};
+use crate::application::process::PROCESSES_VARIABLE;
 use crate::cli::output::print_stderr;
 use crate::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
 use crate::image::layout::ImageBlockLayout;
@@ -18,39 +21,57 @@ use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::manifest::{
     image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
+    MANIFEST_FORMAT,
 };
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
 
 /// Maximum total size of a configuration deployment.
 const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
 
-/// A scanned image or configuration that is ready to be signed and uploaded.
-pub struct ScannedReleaseFiles {
+/// A scanned image or configuration.
+struct ScannedLocalImage {
+    /// The name by which the processes in a release file refer to the image.
+    key: String,
+    path: PathBuf,
     /// The image's files and blocks. The files still have their local UIDs and GIDs, which have not been
     /// mapped to the IDs of the receiving node yet.
     layout: ImageBlockLayout,
-    /// The top-level directories of a configuration. Empty for an image.
-    directories: Vec<String>,
     /// The content of the `.sig` file next to the image, if there is one. The signature covers the image with
     /// its local UIDs and GIDs, before the ID maps of the lithos sandbox are applied.
     signature: Option<String>,
+}
+
+/// An image with the name and the file owners that it has on the receiving node.
+pub struct ImageToUpload {
+    pub name: String,
+    pub path: PathBuf,
+    pub layout: ImageBlockLayout,
+}
+
+/// The scanned images or configuration of a release that is ready to be signed and uploaded.
+pub struct ScannedReleaseFiles {
+    images: Vec<ScannedLocalImage>,
+    /// The top-level directories of a configuration. Empty for an image.
+    directories: Vec<String>,
     sign_key: Option<Ed25519PrivateKey>,
     /// The version name of the release. Once chosen, the name stays the same even if the client has to retry
     /// the upload on another node.
     version: Option<String>,
 }
 
-impl ScannedReleaseFiles {
-    /// Scans the files to deploy. Error messages include the path.
-    pub fn new(options: &DeployOptions) -> Result<ScannedReleaseFiles, String> {
-        let sign_key = options.sign_key.as_deref().map(read_key).transpose()?;
-        let fail = |reason: &dyn std::fmt::Display| format!("{}: {reason}", options.path.display());
-        let mut directories = Vec::new();
+impl ScannedLocalImage {
+    fn scan(
+        key: &str,
+        path: &Path,
+        options: &DeployOptions,
+        directories: &mut Vec<String>,
+    ) -> Result<ScannedLocalImage, String> {
+        let fail = |reason: &dyn std::fmt::Display| format!("{}: {reason}", path.display());
         let is_configuration = options.application == CONFIGURATION;
         let described = if is_configuration {
-            scan_configuration(&options.path, &mut directories)
+            scan_configuration(path, directories)
         } else {
-            scan_image(&options.path)
+            scan_image(path)
         };
         let described = described.map_err(|e| fail(&e))?;
         if let Some(reason) = described.exceeded_limit {
@@ -72,14 +93,38 @@ impl ScannedReleaseFiles {
                 }
             });
         }
-        Ok(ScannedReleaseFiles {
+        Ok(ScannedLocalImage {
+            key: key.into(),
+            path: path.into(),
             layout,
-            directories,
-            signature: if is_configuration || sign_key.is_some() {
+            signature: if is_configuration || options.sign_key.is_some() {
                 None
             } else {
-                read_signature_file(&options.path)?
+                read_signature_file(path)?
             },
+        })
+    }
+}
+
+impl ScannedReleaseFiles {
+    /// Scans the files to deploy. Error messages include the path.
+    pub fn new(options: &DeployOptions) -> Result<ScannedReleaseFiles, String> {
+        let sign_key = options.sign_key.as_deref().map(read_key).transpose()?;
+        let (mut images, mut directories) = (Vec::new(), Vec::new());
+        for (key, path) in &options.release_images {
+            images.push(ScannedLocalImage::scan(key, path, options, &mut directories)?);
+        }
+        if images.is_empty() {
+            images.push(ScannedLocalImage::scan(
+                "",
+                &options.path,
+                options,
+                &mut directories,
+            )?);
+        }
+        Ok(ScannedReleaseFiles {
+            images,
+            directories,
             sign_key,
             version: options.version.clone(),
         })
@@ -97,13 +142,14 @@ impl ScannedReleaseFiles {
             mode: 0o755,
             ..ImageFileExtraAttributes::default()
         };
-        self.layout = self.layout.with_empty_directory(name.as_ref(), attributes)?;
+        let layout = &mut self.images[0].layout;
+        *layout = layout.with_empty_directory(name.as_ref(), attributes)?;
         self.directories.push(name.into());
         self.directories.sort();
         Ok(())
     }
 
-    /// Builds the signed release manifest and the image layout for one receiving node. `preflight` is the
+    /// Builds the signed release manifest and the image layouts for one receiving node. `preflight` is the
     /// information that the node has sent before the upload, including its UID and GID maps and its newest
     /// release.
     ///
@@ -113,7 +159,7 @@ impl ScannedReleaseFiles {
         options: &DeployOptions,
         key: &Ed25519PrivateKey,
         preflight: &DeployPreflightResponse,
-    ) -> Result<(SignedReleaseManifest, ImageBlockLayout), String> {
+    ) -> Result<(SignedReleaseManifest, Vec<ImageToUpload>), String> {
         if let Some(other) = self
             .directories
             .iter()
@@ -129,29 +175,42 @@ impl ScannedReleaseFiles {
             ));
         }
         let is_image = options.application != CONFIGURATION;
-        let ids = (is_image && self.signature.is_none() && !self.layout.is_single_file())
-            .then(|| preflight.ids.clone());
-        let layout = match &ids {
-            Some(ids) => self.layout.clone().with_attributes(|file| ids.apply(file)),
-            None => self.layout.clone(),
-        };
-        let sign = || ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), &layout.content_digest());
-        let image = ReleaseManifestImageRef {
-            name: image_name(&options.application, &layout.id),
-            id: layout.id.clone(),
-            signature: self
-                .signature
-                .clone()
-                .or_else(|| Some(sign().filter(|_| is_image)?.to_string().trim_end().into())),
-        };
-        let mut variables = options.variables.clone();
-        variables.extend(is_image.then(|| ("image".into(), image.name.clone().into())));
-        let images = vec![image];
-        let newest = preflight.newest.as_ref();
-        // Keep signing times strictly increasing, so that two deployments within one second are ordered.
-        let signed_at_secs = UnixTime::now()
-            .as_secs()
-            .max(newest.map_or(0, |newest| newest.signed_at_secs + 1));
+        let (mut ids, mut variables) = (None, options.variables.clone());
+        let has_processes = !options.release_images.is_empty() && variables.contains_key(PROCESSES_VARIABLE);
+        let (mut images, mut uploads) = (Vec::<ReleaseManifestImageRef>::new(), Vec::new());
+        let mut names = Vec::new();
+        for scanned in &self.images {
+            let mut layout = scanned.layout.clone();
+            if is_image && scanned.signature.is_none() && !layout.is_single_file() {
+                layout = layout.with_attributes(|file| preflight.ids.apply(file));
+                ids = Some(preflight.ids.clone());
+            }
+            let name = image_name(&options.application, &layout.id);
+            names.push((&*scanned.key, name.clone()));
+            if images.iter().any(|image| image.id == layout.id) {
+                continue;
+            }
+            let sign =
+                || ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), &layout.content_digest());
+            images.push(ReleaseManifestImageRef {
+                name: name.clone(),
+                id: layout.id.clone(),
+                signature: scanned
+                    .signature
+                    .clone()
+                    .or_else(|| Some(sign().filter(|_| is_image)?.to_string().trim_end().into())),
+            });
+            let path = scanned.path.clone();
+            uploads.push(ImageToUpload { name, path, layout });
+        }
+        if has_processes {
+            replace_image_keys(&mut variables, &names);
+        }
+        variables.extend(is_image.then(|| ("image".into(), images[0].name.clone().into())));
+        // An application's release can fail for a temporary reason, such as a database that is down.
+        let is_retry = has_processes && preflight.has_newest_failed;
+        let newest = preflight.newest.as_ref().filter(|_| !is_retry);
+        let signed_at_secs = signing_time_secs(preflight);
         // If the image and the variables equal those of the newest release, reuse that release's version
         // name. A configuration deployment always gets a new version name, because the configuration files
         // may have been edited on the nodes since the last deployment.
@@ -164,7 +223,11 @@ impl ScannedReleaseFiles {
             )
         });
         let manifest = ReleaseManifest {
-            format: 1,
+            format: if has_processes || images.len() > 1 {
+                MANIFEST_FORMAT
+            } else {
+                1
+            },
             application: options.application.clone(),
             version: version.clone(),
             images,
@@ -175,15 +238,46 @@ impl ScannedReleaseFiles {
             signed_at_secs,
             supersedes: is_image,
         };
-        let release = SignedReleaseManifest::new(manifest, key).ok_or_else(|| {
-            format!(
-                "cannot sign the release with key {}; the key file may be damaged, so restore it or pass \
-                 another authorized key with --key",
-                options.key.display()
-            )
-        })?;
-        Ok((SignedReleaseManifest::parse(&release.text)?, layout))
+        Ok((sign_manifest(manifest, key, &options.key)?, uploads))
     }
+}
+
+/// Replaces the `image` of each process, which is a key in the release file, with the image's name.
+fn replace_image_keys(variables: &mut Map<String, Value>, names: &[(&str, String)]) {
+    let processes = variables
+        .get_mut(PROCESSES_VARIABLE)
+        .and_then(Value::as_object_mut);
+    let processes = processes.into_iter().flat_map(Map::values_mut);
+    for image in processes.filter_map(|process| process.get_mut("image")) {
+        if let Some((_, name)) = names.iter().find(|(key, _)| image.as_str() == Some(key)) {
+            *image = name.clone().into();
+        }
+    }
+}
+
+/// Keeps signing times strictly increasing, so that two deployments within one second are ordered.
+pub fn signing_time_secs(preflight: &DeployPreflightResponse) -> u64 {
+    let earliest = preflight
+        .newest
+        .as_ref()
+        .map_or(0, |newest| newest.signed_at_secs + 1);
+    UnixTime::now().as_secs().max(earliest)
+}
+
+/// Signs `manifest` and validates it as a node would.
+pub fn sign_manifest(
+    manifest: ReleaseManifest,
+    key: &Ed25519PrivateKey,
+    key_file: &Path,
+) -> Result<SignedReleaseManifest, String> {
+    let release = SignedReleaseManifest::new(manifest, key).ok_or_else(|| {
+        format!(
+            "cannot sign the release with key {}; the key file may be damaged, so restore it or pass \
+             another authorized key with --key",
+            key_file.display()
+        )
+    })?;
+    SignedReleaseManifest::parse(&release.text)
 }
 
 fn scan_image(path: &Path) -> io::Result<ImageIndexAndAttributes> {
@@ -242,7 +336,7 @@ fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageI
 
 /// Returns a name such as `v20261224.103105.042`, which sorts by time. The milliseconds distinguish
 /// two deployments that reach different nodes within one second.
-fn generate_version_name(signed_at_secs: u64) -> String {
+pub fn generate_version_name(signed_at_secs: u64) -> String {
     let date = UtcDateTime::from_seconds(signed_at_secs as i64).to_string();
     let digits: String = date.chars().filter(char::is_ascii_digit).take(14).collect();
     let (day, time) = digits.split_at(digits.len().min(8));

@@ -1,14 +1,16 @@
 //! Uploads a release to one node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
+use super::payload::ImageToUpload;
 use super::print_line;
 use super::progress::UploadProgressBar;
+use crate::application::process::ReleaseProcessKind;
 use crate::cli::units::size;
 use crate::cluster::api_client::{
     parse_json_response, DaemonApiClient, DaemonApiError, DaemonResponseResult,
@@ -37,6 +39,8 @@ const INITIAL_BATCH_BYTES: u64 = 64 << 10;
 const MAX_UPLOAD_ROUNDS: usize = 5;
 /// Polling interval while the node searches its existing images for reusable blocks.
 const SEARCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum size of a response. The largest one contains all manifests of an application.
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
 
 /// The reason why a deployment through one node failed.
 pub enum ReleaseUploadError {
@@ -105,6 +109,7 @@ impl<'a> ReleaseUploader<'a> {
         let call = OutgoingHttpRequest::new(method, self.address, path)
             .header("Authorization", &authorization.unwrap_or_default());
         call.body("application/octet-stream", body)
+            .max_response_bytes(MAX_RESPONSE_BYTES)
             .idle_timeout(IDLE_TIMEOUT)
     }
 
@@ -181,54 +186,86 @@ impl<'a> ReleaseUploader<'a> {
         }
     }
 
-    /// Uploads the parts of `release` that the node lacks, reading the image from `path`. Returns `false` if
-    /// nothing was missing.
+    /// Sends the manifest, and returns the data that the node lacks by image name.
+    fn send_manifest(
+        &mut self,
+        release: &SignedReleaseManifest,
+    ) -> Result<BTreeMap<String, ImagePartsToUpload>, ReleaseUploadError> {
+        Ok(
+            match self.request(HttpMethod::Post, "/v1/version", release.text.clone().into_bytes())? {
+                ImagePartsToUpload::Images(parts) => parts,
+                parts => [(release.image().name.clone(), parts)].into(),
+            },
+        )
+    }
+
+    /// Uploads `release` and the parts of `images` that the node lacks. Returns `false` if nothing was
+    /// missing. The node fetches the release's other images from its peers.
     ///
-    /// If `node_name` is given, a summary of the upload is printed.
+    /// If `node_name` is given, a summary of each image's upload is printed.
     pub fn send(
         &mut self,
         release: &SignedReleaseManifest,
-        layout: &ImageBlockLayout,
-        path: &Path,
-        mut node_name: Option<&String>,
+        images: &[ImageToUpload],
+        node_name: Option<&String>,
     ) -> Result<bool, ReleaseUploadError> {
-        let name = &release.image().name;
-        let mut rounds = 0;
-        while rounds < MAX_UPLOAD_ROUNDS {
-            match self.request(HttpMethod::Post, "/v1/version", release.text.clone().into_bytes())? {
-                ImagePartsToUpload::Unknown => {
-                    std::thread::sleep(SEARCH_POLL_INTERVAL);
-                    continue;
-                }
-                ImagePartsToUpload::Description => self.upload_index(name, layout)?,
-                ImagePartsToUpload::Blocks(text) => {
-                    let missing = block_ranges::decode(&text, layout.block_count());
-                    let missing = missing
-                        .ok_or_else(|| ReleaseUploadError::Fatal(format!("{}: invalid response to the upload; check that the node runs a compatible verwalter", self.address)))?;
-                    let missing: Vec<usize> = missing.into_iter().flatten().collect();
-                    if let Some(node_name) = node_name.take() {
-                        let (all, files, missing_size) = (
-                            size(layout.size()),
-                            layout.file_count(),
-                            size(total_block_bytes(layout, &missing)),
-                        );
-                        print_line(&format!(
-                            "{name}: {all} in {files} files, uploading {missing_size} to {node_name}"
-                        ));
+        let mut rounds: BTreeMap<&String, usize> = BTreeMap::new();
+        let mut summarized = BTreeSet::new();
+        while rounds.values().all(|count| *count < MAX_UPLOAD_ROUNDS) {
+            let (mut has_sent, mut is_searching) = (false, false);
+            for (name, parts) in self.send_manifest(release)? {
+                let image = match (images.iter().find(|image| image.name == name), &parts) {
+                    (Some(image), _) => image,
+                    (None, ImagePartsToUpload::Description) => {
+                        return Err(ReleaseUploadError::RejectedByNode(format!(
+                            "{} does not have the image {name}; pass another node with --to",
+                            self.address
+                        )))
                     }
-                    if missing.is_empty() {
-                        return Ok(rounds > 0);
+                    (None, _) => continue,
+                };
+                match parts {
+                    ImagePartsToUpload::Description => self.upload_index(&name, &image.layout)?,
+                    ImagePartsToUpload::Blocks(text) => {
+                        let missing = self.decode_blocks(&text, &image.layout)?;
+                        let is_shown = release.manifest.format < 2 || !missing.is_empty();
+                        if let Some(node) = node_name.filter(|_| is_shown && summarized.insert(&image.name)) {
+                            print_line(&upload_summary(release, image, &missing, node));
+                        }
+                        if missing.is_empty() {
+                            continue;
+                        }
+                        self.upload_blocks(&name, &image.layout, &image.path, &missing)?;
                     }
-                    self.upload_blocks(name, layout, path, &missing)?;
+                    ImagePartsToUpload::Unknown | ImagePartsToUpload::Images(_) => {
+                        is_searching = true;
+                        continue;
+                    }
                 }
+                has_sent = true;
+                *rounds.entry(&image.name).or_default() += 1;
             }
-            rounds += 1;
+            match (has_sent, is_searching) {
+                (true, _) => {}
+                (false, true) => std::thread::sleep(SEARCH_POLL_INTERVAL),
+                (false, false) => return Ok(!rounds.is_empty()),
+            }
         }
         Err(ReleaseUploadError::RejectedByNode(format!(
             "{} still reports missing image data after several uploads; check `verwalter status` and \
              `journalctl -u verwalter` on that node",
             self.address
         )))
+    }
+
+    fn decode_blocks(&self, text: &str, layout: &ImageBlockLayout) -> Result<Vec<usize>, ReleaseUploadError> {
+        let ranges = block_ranges::decode(text, layout.block_count()).ok_or_else(|| {
+            ReleaseUploadError::Fatal(format!(
+                "{}: invalid response to the upload; check that the node runs a compatible verwalter",
+                self.address
+            ))
+        })?;
+        Ok(ranges.into_iter().flatten().collect())
     }
 
     fn upload_index(&mut self, name: &str, layout: &ImageBlockLayout) -> Result<(), ReleaseUploadError> {
@@ -268,6 +305,30 @@ impl<'a> ReleaseUploader<'a> {
         }
         Ok(())
     }
+}
+
+fn upload_summary(
+    release: &SignedReleaseManifest,
+    image: &ImageToUpload,
+    missing: &[usize],
+    node: &str,
+) -> String {
+    let processes = release.processes().into_iter().flatten();
+    let users: Vec<&str> = processes
+        .filter(|(_, process)| process.image == image.name && process.kind != ReleaseProcessKind::Command)
+        .map(|(name, _)| &**name)
+        .collect();
+    format!(
+        "{}: {} in {} files, uploading {} to {node}",
+        if users.is_empty() {
+            image.name.clone()
+        } else {
+            users.join(", ")
+        },
+        size(image.layout.size()),
+        image.layout.file_count(),
+        size(total_block_bytes(&image.layout, missing))
+    )
 }
 
 fn total_block_bytes(layout: &ImageBlockLayout, numbers: &[usize]) -> u64 {

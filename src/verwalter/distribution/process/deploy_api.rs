@@ -4,7 +4,7 @@
 //! has the cluster key, so a release stays deployed after its deploy key is revoked. Configuration
 //! deployments are the exception: every node verifies their signature.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,14 +15,20 @@ use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::image::description::MAX_DESCRIPTION_BYTES;
 use crate::image::layout::ImageBlockLayout;
+use crate::lithos_config::master::LithosDirectories;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time;
 use crate::verwalter::distribution::accept::AuthorizedSigner;
 use crate::verwalter::distribution::manifest::{
-    application_of, is_application_name, SignedReleaseManifest, CONFIGURATION,
+    application_of, is_application_name, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
 };
-use crate::verwalter::distribution::messages::{DeployPreflightResponse, ImagePartsToUpload};
-use crate::verwalter::distribution::{auth, block_ranges, listing, release_variables};
+use crate::verwalter::distribution::messages::{
+    ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
+};
+use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+use crate::verwalter::distribution::{
+    application_release, application_sandboxes, auth, block_ranges, listing, release_variables,
+};
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
@@ -78,7 +84,24 @@ pub(super) fn handle_preflight(
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application, request, now)?;
+    process.applications.refresh();
     let sandbox = process.store.sandbox(&process.rules, application);
+    let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
+    let peers = process.exchange.announcements().chain(unreachable);
+    let outdated = peers.filter(|announcement| announcement.is_outdated());
+    let data_directories = |name: &String| {
+        let path = LithosDirectories::of_this_host().sandbox_file(name);
+        (name.clone(), application_sandboxes::data_directories(&path))
+    };
+    let applications = process.applications.settings.keys();
+    let newest = process
+        .store
+        .releases
+        .for_application(application)
+        .first()
+        .copied();
+    let rollout = process.inputs.rollouts.get(application);
+    let failed = rollout.and_then(|rollout| rollout.failed.as_ref());
     let others = process
         .exchange
         .announcements()
@@ -97,12 +120,13 @@ pub(super) fn handle_preflight(
     Ok(HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
         other_nodes: others.collect(),
-        newest: process
-            .store
-            .releases
-            .for_application(application)
-            .first()
-            .map(|release| release.manifest.clone()),
+        newest: newest.map(|release| release.manifest.clone()),
+        has_newest_failed: newest.is_some_and(|newest| failed == Some(&newest.manifest.version)),
+        outdated_nodes: Some(outdated.map(|announcement| announcement.node.clone()).collect()),
+        application_data: applications
+            .filter(|_| application == CONFIGURATION)
+            .map(data_directories)
+            .collect(),
         // An unreadable directory is not an error, because the deployment replaces it anyway.
         directories: directories
             .map(|(name, dir)| (name.clone(), listing::from_directory(dir).ok().flatten()))
@@ -171,15 +195,18 @@ pub(super) fn handle_manifest_upload(
     let application = parsed
         .as_ref()
         .map(|release| release.manifest.application.clone());
-    let release = match (
+    let (by_owner, release) = match (
         authorize_request(process, &application.unwrap_or_default(), request, now),
         parsed,
     ) {
         (Err(rejection @ (401, _)), _) | (Err(rejection), Ok(_)) => return Err(rejection),
         (_, Err(reason)) => return Err((400, reason)),
-        (Ok(signer), Ok(release)) => validate_release(process, &signer, release, now)?,
+        (Ok(signer), Ok(release)) => (
+            signer.is_owner(),
+            validate_release(process, &signer, release, now)?,
+        ),
     };
-    let (image, hostname) = (release.image(), &process.settings.hostname);
+    let hostname = process.settings.hostname.clone();
     let sandbox = process
         .store
         .sandbox(&process.rules, &release.manifest.application);
@@ -192,9 +219,62 @@ pub(super) fn handle_manifest_upload(
             ),
         )
     })?;
+    let respond = |mut parts: BTreeMap<String, ImagePartsToUpload>| {
+        Ok(match release.manifest.format {
+            ..2 => HttpResponse::json(&parts.remove(&release.image().name)),
+            _ => HttpResponse::json(&ImagePartsToUpload::Images(parts)),
+        })
+    };
+    let is_new = process.store.releases.get(&release.name()).is_none();
+    if is_new {
+        check_application(process, &release, &sandbox, by_owner).map_err(|reason| (403, reason))?;
+    }
+    // The release is stored only after all of its images have passed the checks. Missing indexes come first,
+    // so that no image is checked again for each of them.
+    let mut images: Vec<&ReleaseManifestImageRef> = release.images().iter().collect();
+    images.sort_by_key(|image| process.store.indexes.has(image));
+    for image in images {
+        let is_checked = !is_new && release.images().len() > 1 && process.store.indexes.has(image);
+        if !is_checked && !accept_index(process, image, &release, &sandbox, is_new)? {
+            return respond([(image.name.clone(), ImagePartsToUpload::Description)].into());
+        }
+    }
+    let storage_error = |reason: String| (507, format!("{hostname}: {reason}"));
+    let store = &mut process.store;
+    if is_new {
+        log::info!(
+            "receiving release {} from {}",
+            release.name(),
+            reports::signer_name(&process.rules, &release)
+        );
+        store.releases.add(release.clone()).map_err(storage_error)?;
+    }
+    for name in release.image_names() {
+        store.mark_uploading(name, now.monotonic);
+    }
+    store.reconcile(&process.rules, &process.inputs, now);
+    process.needs_reconcile = true;
+    let mut parts = BTreeMap::new();
+    for name in release.image_names() {
+        let missing = store.missing_blocks(name).map_err(storage_error)?;
+        let blocks = missing.map(|missing| ImagePartsToUpload::Blocks(block_ranges::encode(missing)));
+        parts.insert(name.clone(), blocks.unwrap_or(ImagePartsToUpload::Unknown));
+    }
+    respond(parts)
+}
+
+/// Checks one image of `release` and stores its index. Returns `false` if the client must upload the index.
+fn accept_index(
+    process: &mut ImageDistributionProcess,
+    image: &ReleaseManifestImageRef,
+    release: &SignedReleaseManifest,
+    sandbox: &SandboxImageSettings,
+    is_new_release: bool,
+) -> Result<bool, DistributionApiRejection> {
+    let (store, hostname) = (&process.store, &process.settings.hostname);
     let uploaded = take_upload(&mut process.uploads.complete, &image.name).map(Rc::new);
-    let Some(layout) = uploaded.or_else(|| process.store.indexes.get(image)) else {
-        return Ok(HttpResponse::json(&ImagePartsToUpload::Description));
+    let Some(layout) = uploaded.or_else(|| store.indexes.get(image)) else {
+        return Ok(false);
     };
     if layout.id != image.id {
         return Err((
@@ -205,36 +285,73 @@ pub(super) fn handle_manifest_upload(
         ));
     }
     sandbox
-        .check_image(&layout, &release)
+        .check_image(image, &layout, release)
         .map_err(|reason| (403, format!("{hostname}: {reason}")))?;
     let storage_error = |reason: String| (507, format!("{hostname}: {reason}"));
-    let store = &mut process.store;
-    let is_new = store.releases.get(&release.name()).is_none();
-    if is_new && store.path(&image.name).is_none() {
+    if is_new_release && store.path(&image.name).is_none() {
         store
-            .check_disk_space(&image.name, &layout, &sandbox, &process.rules)
+            .check_disk_space(&image.name, &layout, sandbox, &process.rules)
             .map_err(storage_error)?;
     }
     if !store.indexes.has(image) {
         store.indexes.add(image, &layout).map_err(storage_error)?;
     }
-    if is_new {
-        log::info!(
-            "receiving release {} from {}",
-            release.name(),
-            reports::signer_name(&process.rules, &release)
-        );
-        store.releases.add(release.clone()).map_err(storage_error)?;
+    Ok(true)
+}
+
+fn check_application(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+    sandbox: &SandboxImageSettings,
+    by_owner: bool,
+) -> Result<(), String> {
+    let (manifest, application) = (&release.manifest, &release.manifest.application);
+    let settings = process.applications.get(application);
+    if let (None, Some(error)) = (settings, process.applications.errors.get(application)) {
+        return Err(error.clone());
     }
-    store.mark_uploading(&image.name, now.monotonic);
-    store.reconcile(&process.rules, &process.inputs, now);
-    process.needs_reconcile = true;
-    let missing = store.missing_blocks(&image.name).map_err(storage_error)?;
-    Ok(HttpResponse::json(
-        &missing.map_or(ImagePartsToUpload::Unknown, |missing| {
-            ImagePartsToUpload::Blocks(block_ranges::encode(missing))
-        }),
+    application_release::check_sandbox(release, settings, sandbox.has_image_keys(), by_owner)?;
+    let Some(version) = release
+        .processes()
+        .and(application_release::repeated_version(manifest))
+    else {
+        return Ok(());
+    };
+    // The client has signed a copy of a manifest that it received over an unauthenticated connection.
+    let original = process.store.releases.get(&format!("{application}/{version}"));
+    let variables = application_release::repeatable_variables;
+    if original.is_some_and(|original| {
+        original.images() == release.images() && variables(&original.manifest) == variables(manifest)
+    }) {
+        return Ok(());
+    }
+    Err(format!(
+        "the release differs from {application} {version}, which it claims to repeat; run the command again"
     ))
+}
+
+pub(super) fn handle_release_history(
+    process: &mut ImageDistributionProcess,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    authorize_request(process, application, request, now)?;
+    let mut history = ApplicationReleaseHistory {
+        rollout: process.inputs.rollouts.get(application).cloned(),
+        status: reports::application_status(process, application).unwrap_or_default(),
+        ..ApplicationReleaseHistory::default()
+    };
+    for release in process.store.releases.for_application(application) {
+        if release
+            .image_names()
+            .all(|image| reports::is_complete_somewhere(process, image))
+        {
+            history.available.insert(release.manifest.version.clone());
+        }
+        history.releases.push(release.manifest.clone());
+    }
+    Ok(HttpResponse::json(&history))
 }
 
 /// Runs the checks on an uploaded release manifest that do not need the image: signature, variables, version
@@ -263,10 +380,13 @@ fn validate_release(
             ));
         }
     }
-    let name_collision = process
-        .store
-        .release_for_image(&release.image().name)
-        .filter(|other| other.image().id != release.image().id);
+    let name_collision = release.images().iter().find_map(|image| {
+        let stored = process.store.image_reference(&image.name)?;
+        process
+            .store
+            .release_for_image(&image.name)
+            .filter(|_| stored.id != image.id)
+    });
     match process.store.releases.get(&release.name()).or(name_collision) {
         Some(existing) if existing.has_same_content(&release) => Ok(release),
         Some(existing) => Err((

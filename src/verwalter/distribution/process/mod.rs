@@ -27,6 +27,7 @@ use super::ipc::{
 };
 use super::manifest::SignedReleaseManifest;
 use super::rate_limit::TransferRateLimiter;
+use super::store::applications::LocalApplicationCatalog;
 use super::store::configuration::ConfigInstaller;
 use super::store::retention::ImageRetentionTracker;
 use super::store::revocations::PendingDeployKeyRevocations;
@@ -73,6 +74,7 @@ struct ImageDistributionProcess {
     rules_error: Option<String>,
     inputs: DaemonToDistributionUpdate,
     store: ImageStore,
+    applications: LocalApplicationCatalog,
     installer: ConfigInstaller,
     retention: ImageRetentionTracker,
     revocations: PendingDeployKeyRevocations,
@@ -149,6 +151,7 @@ impl ImageDistributionProcess {
         let dir = settings.storage.join("carry");
         Ok(ImageDistributionProcess {
             store: ImageStore::open(&dir)?,
+            applications: LocalApplicationCatalog::open(&dir.join("applications.json")),
             installer: ConfigInstaller::open(&dir.join("installed.json")),
             retention: ImageRetentionTracker::open(&dir.join("good.json")),
             revocations: PendingDeployKeyRevocations::open(&dir.join("revoked.json")),
@@ -281,6 +284,7 @@ impl ImageDistributionProcess {
     /// Recomputes which images this node should store.
     fn reconcile(&mut self, now: ClockReading) {
         self.needs_reconcile = false;
+        self.applications.refresh();
         self.store.reconcile(&self.rules, &self.inputs, now);
     }
 
@@ -319,6 +323,8 @@ impl ImageDistributionProcess {
                 .install_pending(&self.store, &self.rules, now.monotonic)
         {
             self.reload_rules_and_keys();
+            // The report that announces the configuration must already contain its applications.
+            self.applications.refresh();
             self.needs_reconcile = true;
         }
         // Read the clock again, because the disk operations above can be slow.

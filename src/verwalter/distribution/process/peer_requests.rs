@@ -183,18 +183,16 @@ fn apply_response(
         }
         ImageTransferPeerRequest::Index(_, name) => {
             let layout = ImageBlockLayout::parse(&String::from_utf8_lossy(body))?;
-            let Some(release) = process.store.release_for_image(name) else {
+            let Some(image) = process.store.image_reference(name) else {
                 return Ok(ImagePeerRequestResult::NotAvailable);
             };
-            if layout.id != release.image().id {
+            if layout.id != image.id {
                 return Err(format!(
                     "the index received for image {name} belongs to another image"
                 ));
             }
             process.needs_reconcile = true;
-            return Ok(storage_outcome(
-                process.store.indexes.add(release.image(), &layout),
-            ));
+            return Ok(storage_outcome(process.store.indexes.add(image, &layout)));
         }
         ImageTransferPeerRequest::Blocks(_, name, _) => {
             process

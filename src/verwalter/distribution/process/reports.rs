@@ -6,8 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::ImageDistributionProcess;
+use crate::application::process::PROCESSES_VARIABLE;
 use crate::cluster::ClockReading;
+use crate::verwalter::applications::status::ApplicationStatus;
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
+use crate::verwalter::distribution::application_sandboxes::ApplicationSettingsByName;
 use crate::verwalter::distribution::ipc::{
     DeployedReleaseSummary, ImageDistributionReport, ImageOriginAndRetention, RoleHealthLevel,
     RoleImagesAndHealth,
@@ -17,6 +20,9 @@ use crate::verwalter::distribution::messages::{
     ActiveAppVersionHealth, NodeReleaseAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
 };
 use crate::verwalter::distribution::release_variables;
+
+/// Identifies the error of an image that no node can provide, also in the announcements of verwalter 0.10.0.
+const UNAVAILABLE_IMAGE: &str = "no reachable node has the rest";
 
 /// Returns the name of the key that signed `release`, or its fingerprint if the key is unknown.
 pub(super) fn signer_name<'a>(
@@ -73,11 +79,14 @@ pub(super) fn build_announcement(
             .status(store)
             .map(|running| (CONFIGURATION.into(), running)),
     );
+    let (versions, format_2_versions) = store.releases.precedence_keys();
     let mut announcement = NodeReleaseAnnouncement {
         node: process.settings.hostname.clone(),
         zone: process.settings.zone.clone(),
         accepted_applications: store.accepted_applications.clone(),
-        versions: store.releases.precedence_keys().clone(),
+        versions,
+        format_2_versions,
+        applications: Some(process.applications.settings.clone()),
         images: store.available_fractions(),
         image_errors: store.image_errors(),
         active_uploads: store.active_uploads(now.monotonic),
@@ -113,7 +122,9 @@ pub(super) fn build_announcement(
 /// image, and no client is uploading it.
 fn unavailable_image_error(process: &ImageDistributionProcess, image: &str, fraction: f64) -> Option<String> {
     if process.exchange.announcements().any(|announcement| {
-        announcement.image_fraction(image) >= 1.0 || announcement.active_uploads.contains(image)
+        let is_ahead =
+            announcement.image_fraction(image) > fraction && !announcement.image_errors.contains_key(image);
+        is_ahead || announcement.image_fraction(image) >= 1.0 || announcement.active_uploads.contains(image)
     }) {
         return None;
     }
@@ -129,18 +140,17 @@ fn unavailable_image_error(process: &ImageDistributionProcess, image: &str, frac
     };
     let percent = (fraction * 100.0) as u64;
     Some(format!(
-        "only {percent} % of {image} is on this node, and no reachable node has the rest; deploy it again{restart_hint}"
+        "only {percent} % of {image} is on this node, and {UNAVAILABLE_IMAGE}; deploy it again{restart_hint}"
     ))
 }
 
 pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistributionReport {
     let (mut report, store) = (ImageDistributionReport::default(), &process.store);
     let all: Vec<&NodeReleaseAnnouncement> = process.exchange.announcements().collect();
-    for release in store
+    for (image, release) in store
         .image_releases()
-        .filter(|release| !release.is_configuration())
+        .filter(|(_, release)| !release.is_configuration())
     {
-        let image = &release.image().name;
         let fractions = all
             .iter()
             .filter_map(|announcement| Some((announcement.node.clone(), *announcement.images.get(image)?)));
@@ -162,6 +172,7 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
                 .map(|(_, announcement)| announcement),
         )
         .collect();
+    report.deployments.applications = scheduled_applications(process, &all_nodes);
     for application in store.releases.applications() {
         if application != CONFIGURATION {
             add_releases(&mut report, process, application, &all_nodes);
@@ -178,6 +189,7 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
         process.retention.error(),
     ];
     let errors = errors.into_iter().flatten().chain(&process.rules.problems);
+    let errors = errors.chain(process.applications.errors.values());
     report.errors = errors
         .chain(process.exchange.local_announcement().image_errors.values())
         .cloned()
@@ -189,6 +201,22 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
         .filter(|active| active.state == RoleHealthLevel::Running)
         .map(|active| active.version);
     report
+}
+
+/// Returns the applications that the scheduler must run if this node is the leader.
+fn scheduled_applications(
+    process: &ImageDistributionProcess,
+    nodes: &[&NodeReleaseAnnouncement],
+) -> ApplicationSettingsByName {
+    let mut applications = ApplicationSettingsByName::new();
+    // A node that has just joined may become the leader before it has received the sandbox files.
+    let configuration = process.installer.status(&process.store);
+    if configuration.is_none_or(|active| active.state != RoleHealthLevel::Running) {
+        let peers = nodes.iter().filter(|peer| peer.node != process.settings.hostname);
+        applications.extend(peers.filter_map(|peer| peer.applications.clone()).flatten());
+    }
+    applications.extend(process.applications.settings.clone());
+    applications
 }
 
 /// Returns the variables of `release` that may be passed to the scheduler. If the release was signed with a
@@ -215,8 +243,8 @@ fn scheduler_variables(
     release_variables::permitted_variables(release)
 }
 
-/// Adds the usable releases of `application` to `report`. A release is included if one of `nodes` has its
-/// complete image, or if this node needs that image.
+/// Adds the usable releases of `application` to `report`. A release is included if each of its images is
+/// complete on one of `nodes` or needed by this node.
 fn add_releases(
     report: &mut ImageDistributionReport,
     process: &ImageDistributionProcess,
@@ -230,24 +258,18 @@ fn add_releases(
         .into_iter()
         .rev();
     for (sequence, release) in (1..).zip(oldest_first) {
-        let image = &release.image().name;
-        if !process.store.is_needed(image)
-            && !nodes
-                .iter()
-                .any(|announcement| announcement.image_fraction(image) >= 1.0)
-        {
+        let is_usable = |image: &String| {
+            process.store.is_needed(image) || nodes.iter().any(|node| node.image_fraction(image) >= 1.0)
+        };
+        if !release.image_names().all(is_usable) {
             continue;
         }
         add_release(report, &process.rules, release, sequence);
-        if let Some(configs) = nodes
-            .iter()
-            .find_map(|announcement| announcement.persistent.get(image))
-        {
-            report
-                .deployments
-                .persistent
-                .insert(image.clone(), configs.clone());
-        }
+        let persistent = release.image_names().filter_map(|image| {
+            let configs = nodes.iter().find_map(|node| node.persistent.get(image))?;
+            Some((image.clone(), configs.clone()))
+        });
+        report.deployments.persistent.extend(persistent);
     }
 }
 
@@ -261,7 +283,16 @@ fn add_release(
 ) {
     let (application, version) = (&release.manifest.application, &release.manifest.version);
     let by_owner = rules.is_signed_by_owner(release);
-    let variables = scheduler_variables(release, by_owner, &mut report.restricted_releases);
+    let is_application = report.deployments.applications.contains_key(application);
+    // The operator's templates may pass variables to a shell, and typed variables can contain any character.
+    if release.processes().is_some() && !is_application && !by_owner {
+        return;
+    }
+    let mut variables = scheduler_variables(release, by_owner, &mut report.restricted_releases);
+    if is_application && release.processes().is_none() {
+        // The built-in scheduler relies on the validation that only format 2 has.
+        variables.remove(PROCESSES_VARIABLE);
+    }
     let versions = report.versions.entry(application.clone()).or_default();
     versions.insert(version.clone(), variables.into());
     let info = DeployedReleaseSummary {
@@ -278,11 +309,32 @@ fn add_release(
     releases.insert(version.clone(), info);
 }
 
+pub(super) fn is_complete_somewhere(process: &ImageDistributionProcess, image: &str) -> bool {
+    let mut nodes = process.exchange.announcements();
+    nodes.any(|node| node.image_fraction(image) >= 1.0)
+}
+
+/// Returns `None` if the sandbox of `application` does not have the key `application`.
+pub(super) fn application_status(
+    process: &ImageDistributionProcess,
+    application: &str,
+) -> Option<ApplicationStatus> {
+    process.applications.get(application)?;
+    Some(
+        process
+            .inputs
+            .application_status
+            .get(application)
+            .cloned()
+            .unwrap_or_default(),
+    )
+}
+
 pub(super) fn rollout_status(
     process: &mut ImageDistributionProcess,
     release: &SignedReleaseManifest,
 ) -> ReleaseRolloutStatus {
-    let (application, image) = (&release.manifest.application, &release.image().name);
+    let application = &release.manifest.application;
     let versions = &process.store.releases;
     let mut nodes: BTreeMap<String, NodeRolloutStatus> = BTreeMap::new();
     for (name, roles) in process.schedule_reader.roles() {
@@ -314,8 +366,20 @@ pub(super) fn rollout_status(
             let refusal = (!accepts).then(|| {
                 format!("the node does not accept {application}; check its accept.yaml and sandboxes")
             });
-            node.image_fraction = announcement.image_fraction(image);
-            node.error = refusal.or(announcement.image_errors.get(image).cloned());
+            let fractions = release
+                .image_names()
+                .map(|image| announcement.image_fraction(image));
+            node.image_fraction = fractions.sum::<f64>() / release.images().len() as f64;
+            let error = release.image_names().find_map(|image| {
+                // A peer may have reported the error before the upload finished.
+                let is_stale =
+                    |error: &str| error.contains(UNAVAILABLE_IMAGE) && is_complete_somewhere(process, image);
+                announcement
+                    .image_errors
+                    .get(image)
+                    .filter(|error| !is_stale(error))
+            });
+            node.error = refusal.or(error.cloned());
             node.active_version = announcement.active_versions.get(application).cloned();
         }
     }
@@ -324,7 +388,7 @@ pub(super) fn rollout_status(
         .roles
         .iter()
         .filter(|(_, role)| applications(role).any(|name| name == application));
-    let rollouts = &process.inputs.rollouts;
+    let (rollouts, settings) = (&process.inputs.rollouts, process.applications.get(application));
     let newer = versions
         .for_application(application)
         .into_iter()
@@ -344,6 +408,12 @@ pub(super) fn rollout_status(
         newer_versions: newer.map(|other| other.manifest.version.clone()).collect(),
         content: Some(release.manifest.content_digest()),
         unrevoked_keys: None,
+        application: application_status(process, application),
+        domains: Vec::from_iter(
+            settings
+                .into_iter()
+                .flat_map(|settings| settings.domains.keys().cloned()),
+        ),
     }
 }
 

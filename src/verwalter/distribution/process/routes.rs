@@ -9,6 +9,7 @@
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
+//! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a rollback or a restart |
 //! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
 //! | `GET /v1/version/APPLICATION/VERSION` | cluster | returns a release manifest, with a MAC |
 //! | `GET /v1/welcome` | cluster | returns the settings for a joining node, with a MAC |
@@ -46,6 +47,9 @@ pub(super) fn handle_request(
     let result = match (request.method, &parts[..]) {
         (HttpMethod::Get, ["v1", "terms", application]) => {
             deploy_api::handle_preflight(process, application, request, now)
+        }
+        (HttpMethod::Get, ["v1", "history", application]) => {
+            deploy_api::handle_release_history(process, application, request, now)
         }
         (HttpMethod::Post, ["v1", "version"]) => deploy_api::handle_manifest_upload(process, request, now),
         (HttpMethod::Put, ["v1", "index", image, offset, length]) => {
@@ -102,8 +106,8 @@ fn handle_peer_request(
         (HttpMethod::Get, ["v1", "index", image]) => {
             let index = process
                 .store
-                .release_for_image(image)
-                .and_then(|record| process.store.indexes.read_serialized(record.image()));
+                .image_reference(image)
+                .and_then(|image| process.store.indexes.read_serialized(image));
             return index.map(String::into_bytes).ok_or_else(not_found);
         }
         (HttpMethod::Post, ["v1", "news"]) => {

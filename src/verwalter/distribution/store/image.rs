@@ -8,7 +8,7 @@ use super::indexes::ImageIndexStore;
 use super::send_counts::BlockSendCounts;
 use super::RETRY_INTERVAL;
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::verwalter::distribution::manifest::{ReleaseManifestImageRef, SignedReleaseManifest};
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 
 /// The download state of an image on this node.
@@ -25,6 +25,8 @@ pub enum ImageDownloadPhase {
 /// An image in the local store, with its download state.
 #[derive(Debug)]
 pub struct LocallyStoredImage {
+    /// The image's entry in `release`.
+    pub reference: ReleaseManifestImageRef,
     /// The newest release that uses the image.
     pub release: Rc<SignedReleaseManifest>,
     /// The directory that stores the image. `None` if this node does not accept the application.
@@ -44,8 +46,13 @@ pub struct LocallyStoredImage {
 }
 
 impl LocallyStoredImage {
-    pub fn new(release: &Rc<SignedReleaseManifest>, now: MonotonicTime) -> LocallyStoredImage {
+    pub fn new(
+        reference: &ReleaseManifestImageRef,
+        release: &Rc<SignedReleaseManifest>,
+        now: MonotonicTime,
+    ) -> LocallyStoredImage {
         LocallyStoredImage {
+            reference: reference.clone(),
             release: Rc::clone(release),
             dir: None,
             has_index: false,
@@ -80,18 +87,18 @@ impl LocallyStoredImage {
             self.last_progress_at = now;
         }
         self.failure.take_if(|(_, retry_at)| *retry_at <= now || exists);
-        (self.dir, self.has_index) = (dir, indexes.has(self.release.image()));
+        (self.dir, self.has_index) = (dir, indexes.has(&self.reference));
         let Some(sandbox) = sandbox.filter(|_| exists && !self.is_started()) else {
             return;
         };
         (self.state, self.last_upload_at) = (ImageDownloadPhase::Complete, None);
         // Update the image's `.sig` file if necessary. If the application's lithos sandbox file has started
         // to require signed images, the same image may have been deployed again with a signature.
-        let image = self.release.image();
+        let image = &self.reference;
         let is_permitted = || {
             indexes
                 .get(image)
-                .is_some_and(|layout| sandbox.check_image(&layout, &self.release).is_ok())
+                .is_some_and(|layout| sandbox.check_image(image, &layout, &self.release).is_ok())
         };
         if !assembly::has_current_signature_file(&sandbox.image_dir, image) && is_permitted() {
             assembly::write_signature_file(&sandbox.image_dir, image)

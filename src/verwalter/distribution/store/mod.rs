@@ -5,6 +5,7 @@
 //! STORAGE/carry/index/IMAGE                      image index and file attributes
 //! STORAGE/carry/configuration/IMAGE/             received configuration
 //! STORAGE/carry/installed.json                   installed configuration versions
+//! STORAGE/carry/applications.json                last valid settings of each application
 //! STORAGE/carry/good.json                        last known good images
 //! STORAGE/carry/revoked.json                     revoked deploy keys that other nodes may still accept
 //! IMAGE-DIR/.carry.IMAGE/                        partially downloaded image
@@ -12,6 +13,7 @@
 //!
 //! Everything except `good.json` and `revoked.json` can be recovered from other nodes if it is lost.
 
+pub mod applications;
 mod assembly;
 pub mod configuration;
 mod image;
@@ -38,7 +40,7 @@ use self::releases::ReleaseManifestStore;
 use super::accept::DeployAcceptanceRules;
 use super::exchange::MissingImagePartsLookup;
 use super::ipc::DaemonToDistributionUpdate;
-use super::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
+use super::manifest::{application_of, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION};
 use super::reader::{self, ImageBlockReader};
 use super::sandbox::SandboxImageSettings;
 use crate::cluster::ClockReading;
@@ -143,6 +145,11 @@ impl ImageStore {
         self.images.get(image).map(|image| &image.release)
     }
 
+    /// Returns the entry of `image` in the newest release that uses it.
+    pub fn image_reference(&self, image: &str) -> Option<&ReleaseManifestImageRef> {
+        self.images.get(image).map(|image| &image.reference)
+    }
+
     /// Maps each configuration directory to the list of all directories that were part of the same
     /// deployment.
     pub fn deployed_together(&self) -> BTreeMap<String, Vec<String>> {
@@ -153,8 +160,8 @@ impl ImageStore {
     }
 
     /// Returns, for each known image, the newest release that uses the image.
-    pub fn image_releases(&self) -> impl Iterator<Item = &Rc<SignedReleaseManifest>> {
-        self.images.values().map(|image| &image.release)
+    pub fn image_releases(&self) -> impl Iterator<Item = (&String, &Rc<SignedReleaseManifest>)> {
+        self.images.iter().map(|(name, image)| (name, &image.release))
     }
 
     /// Returns whether a role (application) on this node needs the image `name`, or whether it is the old or
@@ -202,7 +209,7 @@ impl ImageStore {
             newest.filter_map(|application| self.releases.for_application(application).first().copied());
         let newest: BTreeSet<String> = newest
             .chain(self.effective_config.values())
-            .map(|release| release.image().name.clone())
+            .flat_map(|release| release.image_names().cloned())
             .collect();
         for (name, image) in &mut self.images {
             let sandbox = sandboxes.get(&image.release.manifest.application);
@@ -227,8 +234,17 @@ impl ImageStore {
             let applications = images.filter_map(|image| application_of(image)).chain([&**role]);
             let names = applications
                 .flat_map(|name| [&rollout.from, &rollout.to].map(|version| format!("{name}/{version}")));
-            needed.extend(names.filter_map(|name| Some(self.releases.get(&name)?.image().name.clone())));
+            let releases = names.filter_map(|name| self.releases.get(&name));
+            needed.extend(releases.flat_map(|release| release.image_names().cloned()));
         }
+        let preparing = inputs
+            .application_status
+            .iter()
+            .filter_map(|(application, status)| {
+                self.releases
+                    .get(&format!("{application}/{}", status.preparing.as_ref()?))
+            });
+        needed.extend(preparing.flat_map(|release| release.image_names().cloned()));
         needed
     }
 
@@ -237,21 +253,27 @@ impl ImageStore {
     fn sync_with_releases(&mut self, now: MonotonicTime) {
         let (images, needed, effective_config) = (&self.images, &self.needed, &self.effective_config);
         self.releases.prune(|release| {
-            let name = &release.image().name;
             // If a release's image may still be on disk, keep the release manifest until the image has been
             // removed.
-            let may_be_on_disk = images
-                .get(name)
-                .is_none_or(|image| *image.release == *release && image.is_started());
-            may_be_on_disk
-                || needed.contains(name)
+            let may_be_on_disk = |name| {
+                images
+                    .get(name)
+                    .is_none_or(|image: &LocallyStoredImage| *image.release == *release && image.is_started())
+            };
+            release.image_names().any(may_be_on_disk)
+                || release.image_names().all(|name| needed.contains(name))
                 || effective_config.values().any(|effective| **effective == *release)
         });
         let mut releases: Vec<&Rc<SignedReleaseManifest>> = self.releases.all().collect();
         releases.sort_by(|a, b| a.recency().cmp(&b.recency()));
-        let newest: BTreeMap<&String, &Rc<SignedReleaseManifest>> = releases
+        let newest: BTreeMap<&String, _> = releases
             .into_iter()
-            .map(|release| (&release.image().name, release))
+            .flat_map(|release| {
+                release
+                    .images()
+                    .iter()
+                    .map(move |image| (&image.name, (image, release)))
+            })
             .collect();
         self.images.retain(|name, _| {
             let is_referenced = newest.contains_key(name);
@@ -260,13 +282,13 @@ impl ImageStore {
             }
             is_referenced
         });
-        for (name, release) in newest {
+        for (name, (reference, release)) in newest {
             let image = self
                 .images
                 .entry(name.clone())
-                .or_insert_with(|| LocallyStoredImage::new(release, now));
-            if image.release.image() != release.image() {
-                *image = LocallyStoredImage::new(release, now);
+                .or_insert_with(|| LocallyStoredImage::new(reference, release, now));
+            if image.reference != *reference {
+                *image = LocallyStoredImage::new(reference, release, now);
             }
             image.release = Rc::clone(release);
         }
@@ -279,17 +301,20 @@ impl ImageStore {
         rules: &DeployAcceptanceRules,
         now: MonotonicTime,
     ) {
-        let Some(release) = self.release_for_image(name).cloned() else {
+        let Some(LocallyStoredImage {
+            reference, release, ..
+        }) = self.images.get(name)
+        else {
             return;
         };
         let found = sandboxes
             .get(&release.manifest.application)
-            .zip(self.indexes.get(release.image()));
+            .zip(self.indexes.get(reference));
         let started = found.map(|(sandbox, layout)| {
-            sandbox.check_image(&layout, &release)?;
+            sandbox.check_image(reference, &layout, release)?;
             ImageAssembler::start(
                 &sandbox.image_dir,
-                release.image(),
+                reference,
                 &layout,
                 &self.base_images(&sandbox.image_dir),
                 rules.disk_reserve,
@@ -314,20 +339,17 @@ impl ImageStore {
             .images
             .values()
             .filter(|image| image.is_complete() && image.dir.as_deref() == Some(dir));
-        let mut releases: Vec<&SignedReleaseManifest> = complete.map(|image| &*image.release).collect();
-        releases.sort_by(|a, b| b.recency().cmp(&a.recency()));
-        let to_base_image = |release: &SignedReleaseManifest| {
-            let layout = self.indexes.get(release.image())?;
+        let mut images: Vec<&LocallyStoredImage> = complete.collect();
+        images.sort_by(|a, b| b.release.recency().cmp(&a.release.recency()));
+        // Any image of the newest release may be the predecessor of the new image.
+        let count = MAX_BASE_IMAGES + images.first().map_or(0, |image| image.release.images().len() - 1);
+        let to_base_image = |image: &LocallyStoredImage| {
             Some(ReusableImage {
-                name: release.image().name.clone(),
-                layout,
+                name: image.reference.name.clone(),
+                layout: self.indexes.get(&image.reference)?,
             })
         };
-        releases
-            .into_iter()
-            .filter_map(to_base_image)
-            .take(MAX_BASE_IMAGES)
-            .collect()
+        images.into_iter().filter_map(to_base_image).take(count).collect()
     }
 
     /// Removes the partially downloaded images that this node no longer needs, and received configurations
@@ -383,8 +405,14 @@ impl ImageStore {
         if !self.images.contains_key(name) {
             self.sync_with_releases(now);
         }
-        if let Some(image) = self.images.get_mut(name).filter(|image| !image.is_complete()) {
-            image.last_upload_at = Some(now);
+        let Some(release) = self.release_for_image(name).cloned() else {
+            return;
+        };
+        // The client uploads one image after another, so the other images of the release are not stalled.
+        for name in release.image_names() {
+            if let Some(image) = self.images.get_mut(name).filter(|image| !image.is_complete()) {
+                image.last_upload_at = Some(now);
+            }
         }
     }
 
@@ -476,7 +504,7 @@ impl ImageStore {
         let image = self.images.get(name).filter(|image| image.is_started())?;
         let (layout, path, assembly) = match &image.state {
             ImageDownloadPhase::Assembling(assembly) => (assembly.layout(), assembly.path(), Some(assembly)),
-            _ => (self.indexes.get(image.release.image())?, self.path(name)?, None),
+            _ => (self.indexes.get(&image.reference)?, self.path(name)?, None),
         };
         let requested = super::block_ranges::decode(requested, layout.block_count())?
             .into_iter()

@@ -82,8 +82,11 @@ impl ReleaseManifestStore {
 
     /// Returns the tie-breaker of each release manifest, indexed by release name. If two different manifests
     /// have the same name, the one with the smaller tie-breaker wins.
-    pub fn precedence_keys(&self) -> &BTreeMap<String, String> {
-        &self.precedence_by_name
+    ///
+    /// The first map has the manifests of format 1, and the second map has all others.
+    pub fn precedence_keys(&self) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
+        let keys = self.precedence_by_name.clone().into_iter();
+        keys.partition(|(name, _)| self.get(name).is_some_and(|release| release.manifest.format < 2))
     }
 
     /// Returns the applications that have at least one release.
@@ -112,11 +115,13 @@ impl ReleaseManifestStore {
         role: &RoleImagesAndHealth,
     ) -> Option<&Rc<SignedReleaseManifest>> {
         let mut candidates = self.for_application(application);
-        candidates.retain(|release| role.images.contains(&release.image().name));
-        let named = candidates
-            .iter()
-            .find(|release| role.version.as_ref() == Some(&release.manifest.version));
-        named.or(candidates.first()).copied()
+        let is_named =
+            |release: &SignedReleaseManifest| role.version.as_ref() == Some(&release.manifest.version);
+        candidates.retain(|release| release.image_names().any(|image| role.images.contains(image)));
+        let named = candidates.iter().find(|release| is_named(release));
+        // The releases of an application share images, so only the version identifies one of them.
+        let newest = candidates.first().filter(|release| release.processes().is_none());
+        named.or(newest).copied()
     }
 
     /// Returns whether a manifest that a peer has announced should be fetched.

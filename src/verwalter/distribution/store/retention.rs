@@ -21,9 +21,9 @@ use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
 
 /// Time for which a version must run before it counts as known good.
 const KNOWN_GOOD_AFTER: Duration = Duration::from_secs(10);
-/// Number of images per application that are retained because they have run successfully on this node. More
+/// Number of releases per application whose images are retained because they have run successfully on this node. More
 /// than one is kept, because the latest of these images may still turn out to be faulty.
-const MAX_KNOWN_GOOD_IMAGES: usize = 2;
+const MAX_KNOWN_GOOD_RELEASES: usize = 2;
 /// Interval for checking again whether an image can be removed, if it was kept only because lithos uses it or
 /// a schedule backup refers to it.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
@@ -36,9 +36,9 @@ pub struct ImageRetentionTracker {
     file: PathBuf,
     /// The last known good images of each application, most recent first.
     known_good: BTreeMap<String, Vec<String>>,
-    /// For each application, the image that is running but has not run long enough to count as known good.
-    /// The number is the time at which the image started running.
-    probation: BTreeMap<String, (String, MonotonicTime)>,
+    /// For each application, the images that are running but have not run long enough to count as known
+    /// good, and the time at which they started running.
+    probation: BTreeMap<String, (Vec<String>, MonotonicTime)>,
     /// The retention reason of each image, indexed by image name.
     reasons: BTreeMap<String, ImageRetentionReason>,
     /// The retained and removable images at the time of the last cleanup.
@@ -84,24 +84,23 @@ impl ImageRetentionTracker {
             let Some(release) = store.releases.get(&format!("{application}/{}", running.version)) else {
                 continue;
             };
-            let (image, good) = (
-                &release.image().name,
-                self.known_good.entry(application.clone()).or_default(),
-            );
+            let images: Vec<String> = release.image_names().cloned().collect();
+            let good = self.known_good.entry(application.clone()).or_default();
             let since = self
                 .probation
                 .get(application)
-                .filter(|(tried, _)| tried == image)
+                .filter(|(tried, _)| *tried == images)
                 .map_or(now, |(_, since)| *since);
-            if good.first() == Some(image) {
+            if good.starts_with(&images) {
                 continue;
             } else if now < since + KNOWN_GOOD_AFTER {
-                probation.insert(application.clone(), (image.clone(), since));
+                probation.insert(application.clone(), (images, since));
                 continue;
             }
-            good.retain(|other| other != image);
-            good.insert(0, image.clone());
-            good.truncate(MAX_KNOWN_GOOD_IMAGES);
+            let max_count = MAX_KNOWN_GOOD_RELEASES * images.len();
+            good.retain(|other| !images.contains(other));
+            good.splice(0..0, images);
+            good.truncate(max_count);
             save_state(&self.file, &self.known_good).unwrap_or_else(|reason| log::error!("{reason}"));
         }
         self.probation = probation;
@@ -155,13 +154,12 @@ impl ImageRetentionTracker {
     ) -> BTreeMap<String, ImageRetentionReason> {
         let mut reasons = BTreeMap::new();
         for application in store.releases.applications() {
-            let newest = store
-                .releases
-                .for_application(application)
-                .into_iter()
-                .take(rules.retained_versions(application));
-            reasons
-                .extend(newest.map(|release| (release.image().name.clone(), ImageRetentionReason::Recent)));
+            let mut releases = store.releases.for_application(application);
+            // A restart or a changed variable must not displace the images that a rollback needs.
+            releases.dedup_by(|a, b| a.processes().is_some() && a.images() == b.images());
+            releases.truncate(rules.retained_versions(application));
+            let images = releases.into_iter().flat_map(|release| release.image_names());
+            reasons.extend(images.map(|image| (image.clone(), ImageRetentionReason::Recent)));
         }
         reasons.extend(
             self.known_good

@@ -224,3 +224,44 @@ fn zero_wait_ends_when_second_node_has_image() {
     two.nodes.get_mut("beta").unwrap().image_fraction = 0.9;
     assert_eq!(new_monitor(Duration::ZERO).step(&two, at(0)).1, None);
 }
+
+fn application_status(version: &str, application: serde_json::Value) -> ReleaseRolloutStatus {
+    ReleaseRolloutStatus {
+        rollout: rollout(version, version),
+        application: serde_json::from_value(application).unwrap(),
+        domains: vec!["shop.example.com".into()],
+        ..status_with([version; 2])
+    }
+}
+
+#[test]
+fn a_long_job_is_not_a_stall_and_its_failure_ends_the_deployment() {
+    let with_job = |state: &str| {
+        let job = serde_json::json!({"version": "v2", "node": "beta", "state": state, "exit_code": 3});
+        application_status(
+            "v1",
+            serde_json::json!({"jobs": {"migrate": job}, "problems": ["x"]}),
+        )
+    };
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    let (lines, _) = monitor.step(&with_job("running"), at(0));
+    assert!(
+        lines.contains(&"job migrate is running on beta".into()),
+        "{lines:?}"
+    );
+    assert_eq!(monitor.step(&with_job("running"), at(300_000)), (vec![], None));
+    let line = "shop v2 was not deployed: job migrate failed with exit code 3 on beta; v1 is still running";
+    assert_eq!(
+        monitor.step(&with_job("failed"), at(301_000)),
+        (vec![line.into()], Some(10))
+    );
+}
+
+#[test]
+fn an_application_is_observed_for_five_seconds() {
+    let status = application_status("v2", serde_json::json!({}));
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    assert_eq!(monitor.step(&status, at(0)).1, None);
+    let line = "shop v2 is running: https://shop.example.com";
+    assert_eq!(monitor.step(&status, at(5000)), (vec![line.into()], Some(0)));
+}

@@ -1,0 +1,270 @@
+//! Reads and validates the sandbox files that have the key `application`.
+//!
+//! Their domains, networks and bridge names end up in a Caddyfile, nftables rules and command lines.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use super::manifest::is_application_name;
+use crate::application::process::is_process_name;
+use crate::config::document::read_limited;
+use crate::config::{ConfigValueSchema, YamlDocument};
+use crate::lithos_config::application::SandboxApplicationConfig;
+use crate::lithos_config::sandboxes;
+use crate::verwalter::applications::input::ApplicationSettings;
+use crate::verwalter::applications::variables::NETWORK_ROLE;
+
+/// The name of the configuration directory that holds the sandbox files.
+pub const SANDBOXES_DIR: &str = "sandboxes";
+const MAX_DOMAIN_BYTES: usize = 253;
+const MAX_LABEL_BYTES: usize = 63;
+/// The kernel's limit for the name of a network interface.
+const MAX_BRIDGE_NAME_BYTES: usize = 15;
+
+pub type ApplicationSettingsByName = BTreeMap<String, ApplicationSettings>;
+
+/// The applications of a directory of sandbox files.
+#[derive(Debug, Default)]
+pub struct ScannedApplicationSandboxes {
+    pub applications: ApplicationSettingsByName,
+    /// The error of each invalid sandbox, by name.
+    pub errors: BTreeMap<String, String>,
+}
+
+/// Returns the applications in `dir`, or the first error. A missing directory has no applications.
+pub fn validate_directory(dir: &Path) -> Result<ApplicationSettingsByName, String> {
+    let scanned = scan(dir, &BTreeMap::new());
+    let error = scanned.errors.into_values().next();
+    error.map_or(Ok(scanned.applications), Err)
+}
+
+/// Reads the applications in `dir`. An application whose file is unreadable, invalid or in conflict with
+/// another one keeps its `previous` settings, because the scheduler stops an application that is missing.
+pub fn scan(dir: &Path, previous: &ApplicationSettingsByName) -> ScannedApplicationSandboxes {
+    let mut scanned = ScannedApplicationSandboxes::default();
+    let files = match sandboxes::list(dir) {
+        Ok(files) => files,
+        Err(e) if e.kind() == io::ErrorKind::NotFound && previous.is_empty() => return scanned,
+        Err(e) => {
+            scanned.applications.clone_from(previous);
+            let error = format!("cannot list the sandbox files in {}: {e}", dir.display());
+            scanned.errors.insert(String::new(), error);
+            return scanned;
+        }
+    };
+    let mut wanted = BTreeMap::new();
+    for file in files {
+        let before = previous.get(&file.name);
+        let settings = match read(&file.name, &file.path, before.is_some()) {
+            Ok(None) => continue,
+            Ok(settings) => settings,
+            Err(error) => {
+                scanned.errors.insert(file.name.clone(), error);
+                before.cloned()
+            }
+        };
+        wanted.extend(settings.map(|settings| (file.name.clone(), settings)));
+        scanned
+            .applications
+            .extend(before.map(|before| (file.name, before.clone())));
+    }
+    // Two applications can swap a domain only if both changes are applied together.
+    let is_consistent = |(name, settings): (&String, _)| conflict(name, settings, &wanted).is_none();
+    if wanted.iter().all(is_consistent) {
+        scanned.applications = wanted;
+        return scanned;
+    }
+    for (name, settings) in wanted {
+        match conflict(&name, &settings, &scanned.applications) {
+            Some(error) => drop(scanned.errors.insert(name, error)),
+            None => drop(scanned.applications.insert(name, settings)),
+        }
+    }
+    scanned
+}
+
+/// Returns `None` for a sandbox that is not an application. lithos reports the errors of such a file.
+fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<ApplicationSettings>, String> {
+    let bytes = match read_limited(path) {
+        Ok(bytes) => bytes,
+        Err(e) if was_application => return Err(format!("cannot read {}: {e}", path.display())),
+        Err(_) => return Ok(None),
+    };
+    let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
+    let mut lines = bytes.split(|byte| *byte == b'\n');
+    let config = match SandboxApplicationConfig::read(&document, path) {
+        Ok(Some(config)) => config,
+        Err(error) if was_application || lines.any(|line| line.starts_with(b"application")) => {
+            return Err(error)
+        }
+        _ => return Ok(None),
+    };
+    let mut bridged = text_entries(&document, "bridged-network");
+    let settings = ApplicationSettings {
+        network: bridged.remove("network").unwrap_or_default(),
+        bridge: bridged.remove("bridge").unwrap_or_default(),
+        domains: config.domains,
+        data: config.data,
+        max_instances: config.max_instances,
+    };
+    validate(name, &settings).map_err(|problem| format!("{}: {problem}", path.display()))?;
+    Ok(Some(settings))
+}
+
+/// Returns the entries with a string value in the mapping under the top-level key `name`.
+fn text_entries(document: &YamlDocument, name: &str) -> BTreeMap<String, String> {
+    let spellings = [name.to_string(), name.replace('-', "_")];
+    let entries = spellings
+        .iter()
+        .flat_map(|name| document.top_level_entries(name, &ConfigValueSchema::Text));
+    entries
+        .filter_map(|(key, value)| Some((key, value?.decode().ok()?)))
+        .collect()
+}
+
+/// Returns the host directories in which the sandbox file at `path` stores volumes.
+pub fn data_directories(path: &Path) -> Vec<PathBuf> {
+    let bytes = read_limited(path).unwrap_or_default();
+    let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
+    let paths = text_entries(&document, "writable-paths").into_values();
+    paths.map(PathBuf::from).collect()
+}
+
+fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
+    let (network, bridge) = (&settings.network, &settings.bridge);
+    if !is_application_name(name) || name == NETWORK_ROLE {
+        return Err(format!(
+            "{name:?} cannot be the name of an application; rename the file"
+        ));
+    }
+    if network.is_empty() || bridge.is_empty() {
+        return Err(
+            "an application needs its own network; add `bridged-network: {bridge: app-201, network: \
+             10.201.0.0/16, default-gateway: 10.201.0.1}` with an unused number"
+                .into(),
+        );
+    }
+    let address = network.strip_suffix(".0.0/16");
+    if address.is_none_or(|prefix| format!("{prefix}.0.0").parse::<Ipv4Addr>().is_err()) {
+        return Err(format!(
+            "invalid network {network:?}; an application needs an IPv4 /16 network such as 10.201.0.0/16"
+        ));
+    }
+    if !is_process_name(bridge) || bridge.len() > MAX_BRIDGE_NAME_BYTES {
+        return Err(format!(
+            "invalid bridge name {bridge:?}; use at most {MAX_BRIDGE_NAME_BYTES} lowercase letters, digits, \
+             \"-\" and \"_\""
+        ));
+    }
+    for (domain, service) in &settings.domains {
+        validate_domain(domain)?;
+        if !service.is_empty() && !is_process_name(service) {
+            return Err(format!(
+                "invalid service name {service:?} for {domain}; use the name of a service in vagga.yaml"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that `domain` is a lowercase host name.
+pub fn validate_domain(domain: &str) -> Result<(), String> {
+    let is_label = |label: &str| {
+        (1..=MAX_LABEL_BYTES).contains(&label.len())
+            && label.trim_matches('-') == label
+            && label
+                .bytes()
+                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    };
+    let is_address = domain.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.'));
+    if domain.len() <= MAX_DOMAIN_BYTES && domain.split('.').all(is_label) && !is_address {
+        return Ok(());
+    }
+    Err(format!(
+        "invalid domain {domain:?}; use a lowercase host name such as shop.example.com, without a scheme, \
+         port or wildcard"
+    ))
+}
+
+fn conflict(name: &str, settings: &ApplicationSettings, all: &ApplicationSettingsByName) -> Option<String> {
+    let mut others = all.iter().filter(|(other, _)| *other != name);
+    others.find_map(|(other_name, other)| {
+        let mut domains = settings.domains.keys();
+        let shared = match domains.find(|domain| other.domains.contains_key(*domain)) {
+            Some(domain) => format!("domain {domain}"),
+            None if settings.network == other.network => format!("network {}", other.network),
+            None if settings.bridge == other.bridge => format!("bridge {}", other.bridge),
+            None => return None,
+        };
+        Some(format!(
+            "sandbox {name} cannot use the {shared}, because sandbox {other_name} uses it; change one of \
+             the two files"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    fn sandbox(number: u8, domain: &str) -> String {
+        format!(
+            "bridged-network: {{bridge: app-{number}, network: 10.{number}.0.0/16}}\n\
+             writable-paths: {{/: /srv/data}}\napplication: {{domains: {{{domain:?}: web}}}}\n"
+        )
+    }
+
+    #[test]
+    fn invalid_settings_are_refused() {
+        let dir = TestTempDir::new();
+        let (path, valid) = (dir.0.join("shop.yaml"), sandbox(1, "shop.example.com"));
+        fs::write(dir.0.join("other.yaml"), "image-dir: [").unwrap();
+        fs::write(&path, &valid).unwrap();
+        let found = validate_directory(&dir.0).unwrap();
+        assert_eq!((found.len(), &*found["shop"].network), (1, "10.1.0.0/16"));
+        assert_eq!(data_directories(&path), [Path::new("/srv/data")]);
+        let domains = [
+            "A.com", "a.com:80", "*.a.com", "a..com", "-a.com", "a {", "a\nb", "10.0.0.1",
+        ];
+        let domains = domains.map(|domain| (sandbox(1, domain), "invalid domain"));
+        for (text, expected) in domains.into_iter().chain([
+            (valid.replace("/16", "/24"), "invalid network"),
+            (valid.replace("0.0/16", "3.0/16"), "invalid network"),
+            (valid.replace("app-1", "a;b"), "invalid bridge"),
+            (valid.replace("web", "a/b"), "invalid service"),
+            ("application: {}".into(), "needs its own network"),
+        ]) {
+            fs::write(&path, &text).unwrap();
+            assert!(
+                validate_directory(&dir.0).unwrap_err().contains(expected),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn errors_do_not_disturb_existing_applications() {
+        let dir = TestTempDir::new();
+        let write = |name: &str, text: &str| fs::write(dir.0.join(name), text).unwrap();
+        write("shop.yaml", &sandbox(1, "a.com"));
+        let before = validate_directory(&dir.0).unwrap();
+        for duplicate in [sandbox(2, "a.com"), sandbox(1, "b.com")] {
+            write("blog.yaml", &duplicate);
+            let scanned = scan(&dir.0, &before);
+            assert_eq!(scanned.applications, before);
+            assert!(scanned.errors["blog"].contains("sandbox shop uses it"));
+        }
+        for invalid in ["", "application: ["] {
+            write("shop.yaml", invalid);
+            assert_eq!(scan(&dir.0, &before).applications, before);
+        }
+        assert_eq!(scan(&dir.0.join("missing"), &before).applications, before);
+        fs::remove_file(dir.0.join("shop.yaml")).unwrap();
+        assert!(scan(&dir.0, &before).applications.keys().eq(["blog"]));
+    }
+}

@@ -1,0 +1,259 @@
+//! Rolls an application back or restarts it, by signing an earlier release under a new version name.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use super::payload::{generate_version_name, sign_manifest, signing_time_secs};
+use super::upload::{ReleaseUploadError, ReleaseUploader};
+use super::{print_line, read_key, DeployOptions, DeploySource};
+use crate::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
+use crate::secrets::{openssh, Ed25519PrivateKey};
+use crate::verwalter::distribution::application_release::{
+    decode_processes, repeatable_variables, RESTART_VARIABLE, ROLLBACK_VARIABLE,
+};
+use crate::verwalter::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
+use crate::verwalter::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
+
+/// Deploys `version` again, or by default the last successful release that differs from the current one.
+/// Returns the exit code of `deploy`.
+pub fn rollback(
+    addresses: &[SocketAddr],
+    key: &Path,
+    application: &str,
+    version: Option<&str>,
+    wait: Duration,
+) -> Result<i32, String> {
+    run(
+        addresses,
+        key,
+        application,
+        RedeployAction::Rollback(version),
+        wait,
+    )
+}
+
+/// Restarts `service`, or all services, as a rolling update. Returns the exit code of `deploy`.
+pub fn restart(
+    addresses: &[SocketAddr],
+    key: &Path,
+    application: &str,
+    service: Option<&str>,
+    wait: Duration,
+) -> Result<i32, String> {
+    run(
+        addresses,
+        key,
+        application,
+        RedeployAction::Restart(service),
+        wait,
+    )
+}
+
+#[derive(Clone, Copy)]
+enum RedeployAction<'a> {
+    Rollback(Option<&'a str>),
+    Restart(Option<&'a str>),
+}
+
+fn run(
+    addresses: &[SocketAddr],
+    key: &Path,
+    application: &str,
+    action: RedeployAction,
+    wait: Duration,
+) -> Result<i32, String> {
+    let options = DeployOptions {
+        application: application.into(),
+        addresses: addresses.into(),
+        key: key.into(),
+        wait,
+        ..DeployOptions::default()
+    };
+    let source = DeploySource::Earlier(RepeatedRelease { action, signed: None });
+    options.deploy(&read_key(key)?, source)
+}
+
+pub(super) struct RepeatedRelease<'a> {
+    action: RedeployAction<'a>,
+    /// The release stays the same if the client continues on another node.
+    signed: Option<Box<SignedReleaseManifest>>,
+}
+
+impl RepeatedRelease<'_> {
+    pub(super) fn prepare(
+        &mut self,
+        uploader: &mut ReleaseUploader,
+        options: &DeployOptions,
+        key: &Ed25519PrivateKey,
+        preflight: &DeployPreflightResponse,
+    ) -> Result<SignedReleaseManifest, ReleaseUploadError> {
+        if let Some(signed) = &self.signed {
+            return Ok(SignedReleaseManifest::clone(signed));
+        }
+        let application = &options.application;
+        if preflight.outdated_nodes.is_none() {
+            let error = super::applications::outdated_error(&preflight.node);
+            return Err(ReleaseUploadError::RejectedByNode(error));
+        }
+        let history = uploader.get(&format!("/v1/history/{application}"))?;
+        let signed_at_secs = signing_time_secs(preflight);
+        let version = generate_version_name(signed_at_secs);
+        let (manifest, summary) =
+            repeat(&history, application, self.action, &version).map_err(ReleaseUploadError::Fatal)?;
+        let manifest = ReleaseManifest {
+            application: application.clone(),
+            version,
+            key: openssh::fingerprint(key.public()),
+            signed_at_secs,
+            ..manifest
+        };
+        let signed = sign_manifest(manifest, key, &options.key).map_err(ReleaseUploadError::Fatal)?;
+        print_line(&summary);
+        self.signed = Some(Box::new(signed.clone()));
+        Ok(signed)
+    }
+}
+
+/// Returns a copy of the chosen release with the variables of the new one, and a line that describes it.
+fn repeat(
+    history: &ApplicationReleaseHistory,
+    application: &str,
+    action: RedeployAction,
+    new_version: &str,
+) -> Result<(ReleaseManifest, String), String> {
+    let list_hint = format!("`vagga --on {application} _releases` lists the releases");
+    let find = |version: &str| history.releases.iter().find(|release| release.version == version);
+    let rollout = history.rollout.as_ref();
+    let current = || {
+        rollout.and_then(|rollout| find(&rollout.to)).ok_or_else(|| {
+            format!(
+                "no release of {application} is running; deploy one with `vagga --on {application} _deploy`"
+            )
+        })
+    };
+    let original = match action {
+        RedeployAction::Restart(_) => {
+            let rolling = rollout.filter(|rollout| rollout.from != rollout.to);
+            if let Some(version) = history.status.preparing.as_ref().or(rolling.map(|rollout| &rollout.to)) {
+                return Err(format!(
+                    "cannot restart {application} during the rollout of {version}; wait until it has finished"
+                ));
+            }
+            current()?
+        }
+        RedeployAction::Rollback(Some(version)) => {
+            find(version).ok_or_else(|| format!("{application} has no release {version:?}; {list_hint}"))?
+        }
+        RedeployAction::Rollback(None) => previous_release(history, current()?).ok_or_else(|| {
+            format!("{application} has no earlier successful release that differs from the current one; {list_hint}")
+        })?,
+    };
+    let version = &original.version;
+    let processes = decode_processes(original)?.ok_or_else(|| {
+        format!("{application} {version} was not deployed with `vagga --on`; deploy its image again instead")
+    })?;
+    if !history.available.contains(version) {
+        return Err(format!(
+            "the images of {application} {version} are no longer on any reachable node; check out its commit \
+             and deploy it again"
+        ));
+    }
+    let mut manifest = original.clone();
+    manifest.variables = repeatable_variables(original);
+    let (marker, summary) = match action {
+        RedeployAction::Rollback(_) => (
+            ROLLBACK_VARIABLE,
+            format!("rolling {application} back to {version}"),
+        ),
+        RedeployAction::Restart(service) => {
+            let services = services_to_restart(&processes, application, service)?;
+            for name in &services {
+                manifest.variables[PROCESSES_VARIABLE][name]["restart"] = new_version.into();
+            }
+            (RESTART_VARIABLE, format!("restarting {}", services.join(", ")))
+        }
+    };
+    manifest.variables.insert(marker.into(), version.clone().into());
+    Ok((manifest, format!("{summary} as release {new_version}")))
+}
+
+fn previous_release<'a>(
+    history: &'a ApplicationReleaseHistory,
+    current: &ReleaseManifest,
+) -> Option<&'a ReleaseManifest> {
+    let content = |release: &ReleaseManifest| repeatable_variables(release).remove(PROCESSES_VARIABLE);
+    let releases = history.releases.iter();
+    let mut earlier = releases.skip_while(|release| release.version != current.version);
+    earlier.find(|release| {
+        let result = history.status.results.get(&release.version);
+        result.is_some_and(|outcome| outcome.result == "deployed") && content(release) != content(current)
+    })
+}
+
+fn services_to_restart<'a>(
+    processes: &'a ReleaseProcesses,
+    application: &str,
+    chosen: Option<&'a str>,
+) -> Result<Vec<&'a str>, String> {
+    let services: Vec<&str> = processes
+        .iter()
+        .filter(|(_, process)| process.kind == ReleaseProcessKind::Service)
+        .map(|(name, _)| &**name)
+        .collect();
+    match chosen {
+        None => Ok(services),
+        Some(name) if services.contains(&name) => Ok(vec![name]),
+        Some(name) => Err(format!(
+            "{application} has no service {name:?}; choose one of {}",
+            services.join(", ")
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::verwalter::distribution::application_release::tests::{application_manifest, WEB_IMAGE};
+
+    /// In this history, v4 is a restart of v3, v2 was rolled back, and the job of v5 has failed.
+    fn history() -> ApplicationReleaseHistory {
+        let releases = [("v5", 5), ("v4", 3), ("v3", 3), ("v2", 2), ("v1", 1)].map(|(version, count)| {
+            let web = json!({"image": WEB_IMAGE, "instances": count, "restart": version});
+            application_manifest(version, json!({ "web": web }))
+        });
+        let deployed = json!({"result": "deployed"});
+        serde_json::from_value(json!({
+            "releases": releases,
+            "available": ["v1", "v4"],
+            "rollout": {"from": "v4", "to": "v4"},
+            "status": {"results": {"v1": deployed, "v2": {"result": "rolled back"}, "v3": deployed, "v4": deployed}},
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn rollback_skips_restarts_and_failed_releases() {
+        let rollback = |version| repeat(&history(), "shop", RedeployAction::Rollback(version), "v6");
+        let variables = rollback(None).unwrap().0.variables;
+        assert_eq!(variables[ROLLBACK_VARIABLE], "v1");
+        assert_eq!(
+            variables["processes"]["web"],
+            json!({"image": WEB_IMAGE, "instances": 1})
+        );
+        assert!(rollback(Some("v2")).unwrap_err().contains("no longer on any"));
+        assert!(rollback(Some("v9")).unwrap_err().contains("no release"));
+    }
+
+    #[test]
+    fn restart_marks_only_the_chosen_service() {
+        let restart = |service| repeat(&history(), "shop", RedeployAction::Restart(service), "v6");
+        let variables = restart(Some("db")).unwrap().0.variables;
+        assert_eq!(variables[RESTART_VARIABLE], "v4");
+        assert_eq!(variables["processes"]["db"]["restart"], "v6");
+        assert_eq!(variables["processes"]["web"].get("restart"), None);
+        assert!(restart(Some("www")).unwrap_err().contains("db, web"));
+    }
+}
