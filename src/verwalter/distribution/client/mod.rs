@@ -179,6 +179,26 @@ fn print_line(line: &str) {
     let _ = print(&format!("{line}\n"));
 }
 
+/// Prints the last output of `job`, which only the node that ran the job has.
+fn print_job_output(address: SocketAddr, key: &Ed25519PrivateKey, application: &str, job: &str, node: &str) {
+    let fetched = report::fetch_report(address, key, application).and_then(|first| {
+        match first.nodes.get(node).and_then(|other| other.address) {
+            Some(address) if first.node != node => report::fetch_report(address, key, application),
+            _ => Ok(first),
+        }
+    });
+    match fetched.map(|mut report| report.job_output.remove(job).unwrap_or_default()) {
+        Ok(lines) if lines.is_empty() => {}
+        Ok(lines) => {
+            print_line(&format!("output of job {job}:"));
+            lines.iter().for_each(|line| print_line(&format!("  | {line}")));
+        }
+        Err(reason) => print_stderr(&format!(
+            "cannot fetch the output of job {job} ({reason}); run `vagga --on {application} _logs {job}`\n"
+        )),
+    }
+}
+
 fn prepare_files(
     files: &mut ScannedReleaseFiles,
     options: &DeployOptions,
@@ -329,6 +349,10 @@ impl DeploySession<'_> {
                 }
                 (progress, _) => progress,
             };
+            if let Some((job, node)) = monitor.failed_job.take() {
+                let application = &self.deployment.application;
+                print_job_output(uploader.address, self.key, application, &job, &node);
+            }
             lines.iter().for_each(|line| print_line(line));
             if let Some(code) = code {
                 break Ok(code);

@@ -54,7 +54,7 @@ pub enum ReleaseUploadError {
 
 /// A client that sends signed, rate-limited deployment requests to one node.
 pub struct ReleaseUploader<'a> {
-    address: SocketAddr,
+    pub address: SocketAddr,
     key: &'a Ed25519PrivateKey,
     remote: DaemonApiClient,
     rate: Option<u64>,
