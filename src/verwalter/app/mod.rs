@@ -4,15 +4,25 @@
 //! because that port is not encrypted.
 
 mod cluster;
+mod enter;
 mod flags;
+mod log_reader;
+mod logs;
+mod protocol;
+mod run;
+mod ssh;
+mod tables;
 
 use std::io::{self, Read};
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 
 use zeroize::Zeroizing;
 
 use self::cluster::ApplicationTarget;
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
+use self::protocol::ApplicationLogQuery;
 use super::ctl::resolve_addresses;
 use super::distribution::application_report::SECRETS_PUBLIC_KEY_FILE;
 use super::distribution::manifest::is_application_name;
@@ -22,10 +32,13 @@ use crate::secrets::{self, openssh};
 
 /// A release, which holds all secrets of an application, is limited to 64 KiB.
 const MAX_SECRET_BYTES: usize = 32 << 10;
+const DEFAULT_TAIL_LINES: usize = 100;
 
 /// Runs `verwalter app` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| match parsed.positional(0) {
+        "authorized-keys" => enter::print_authorized_keys(),
+        "enter" => enter::serve(parsed.positional(1)),
         _ => run_on_workstation(&parsed),
     })
 }
@@ -48,7 +61,20 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
         addresses: resolve_nodes(&parsed.values(VerwalterAppOption::To))?,
         key_file: key.into(),
     };
+    let is_json = parsed.has(VerwalterAppOption::Json);
     match parsed.positional(0) {
+        "ps" if is_json => print_text(&format!(
+            "{:#}\n",
+            tables::processes_json(application, &target.query()?)
+        )),
+        "ps" => print_text(&tables::processes_text(application, &target.query()?)),
+        "releases" if is_json => print_text(&format!(
+            "{:#}\n",
+            tables::releases_json(&target.query()?.overview)
+        )),
+        "releases" => print_text(&tables::releases_text(application, &target.query()?.overview)),
+        "logs" => print_logs(parsed, &target),
+        "run" => run::run(&target, parsed.positional(2), parsed.positionals_from(3)),
         "encrypt" => encrypt(&target),
         other => Err(format!("{other} is not available yet")),
     }
@@ -65,6 +91,22 @@ fn resolve_nodes(nodes: &[String]) -> Result<Vec<(std::net::SocketAddr, String)>
         }
     }
     error.filter(|_| resolved.is_empty()).map_or(Ok(resolved), Err)
+}
+
+fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> Result<i32, String> {
+    let Ok(tail) = parsed
+        .last(VerwalterAppOption::Tail)
+        .map_or(Ok(DEFAULT_TAIL_LINES), str::parse)
+    else {
+        return Ok(TOOL.usage_error("--tail: expected a number of lines, such as 500"));
+    };
+    let query = ApplicationLogQuery {
+        process: parsed.positionals.get(2).cloned(),
+        tail,
+        follow: parsed.has(VerwalterAppOption::Follow),
+        after: None,
+    };
+    logs::print(target, &query)
 }
 
 fn encrypt(target: &ApplicationTarget) -> Result<i32, String> {
@@ -99,4 +141,9 @@ fn encrypt(target: &ApplicationTarget) -> Result<i32, String> {
 
 fn print_text(text: &str) -> Result<i32, String> {
     print(text).map(|()| 0).map_err(stdout_error)
+}
+
+/// Converts `status` to an exit code. As in a shell, a fatal signal maps to 128 plus the signal number.
+fn exit_code(status: ExitStatus) -> i32 {
+    status.code().unwrap_or(128 + status.signal().unwrap_or_default())
 }

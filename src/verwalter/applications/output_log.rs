@@ -65,7 +65,7 @@ pub fn path(application: &str) -> PathBuf {
 }
 
 /// Returns the path of a rotated copy of `log`.
-pub fn rotated_path(log: &Path, suffix: &str) -> PathBuf {
+fn rotated_path(log: &Path, suffix: &str) -> PathBuf {
     log.with_extension(format!("log.{suffix}"))
 }
 

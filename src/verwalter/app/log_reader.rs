@@ -1,0 +1,241 @@
+//! Reads an application's output log on a node, from its last lines or from a cursor, and follows rotation.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::protocol::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
+use crate::verwalter::applications::output_log::{self, ApplicationLogLine};
+
+/// Only this many bytes at the end of a log are searched for old lines, which bounds memory use.
+const MAX_READ_BYTES: u64 = 16 << 20;
+/// Number of bytes that are read twice, to detect that lithos has removed the start of the file.
+const OVERLAP_BYTES: usize = 1024;
+/// Time that lithos gets to finish a rotation: to name the rotated copy, or to give the writers the new file.
+const ROTATION_DELAY: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 1000 });
+
+pub struct ApplicationLogReader {
+    path: PathBuf,
+    application: String,
+    query: ApplicationLogQuery,
+    /// The inode of the log and the offset up to which it was read. `None` while there is no log.
+    position: Option<(u64, u64)>,
+    /// The last bytes of the log before that offset.
+    overlap: Vec<u8>,
+    /// The start of a line whose newline has not been read yet.
+    partial_line: Vec<u8>,
+}
+
+impl ApplicationLogReader {
+    pub fn new(path: PathBuf, application: &str, query: ApplicationLogQuery) -> ApplicationLogReader {
+        ApplicationLogReader {
+            path,
+            application: application.into(),
+            query,
+            position: None,
+            overlap: Vec::new(),
+            partial_line: Vec::new(),
+        }
+    }
+
+    /// Returns the position after the last line that was read.
+    pub fn cursor(&self) -> ApplicationLogCursor {
+        self.query.after.unwrap_or_default()
+    }
+
+    /// Returns the lines that match the query and have not been returned before.
+    pub fn read(&mut self) -> io::Result<VecDeque<ApplicationLogMessage>> {
+        if self.position.is_some() {
+            if let Some(bytes) = self.read_appended()? {
+                let text = self.take_complete_lines(&bytes);
+                return Ok(self.messages(text.lines()));
+            }
+            std::thread::sleep(ROTATION_DELAY);
+        }
+        let (bytes, file) = output_log::read_end(&self.path, MAX_READ_BYTES)?;
+        self.position = match file {
+            Some(mut file) => Some((file.metadata()?.ino(), file.stream_position()?)),
+            None => None,
+        };
+        self.keep_overlap(&bytes);
+        self.partial_line.clear();
+        let text = self.take_complete_lines(&bytes);
+        let Some(cursor) = self
+            .query
+            .after
+            .filter(|cursor| *cursor != ApplicationLogCursor::default())
+        else {
+            return Ok(self.messages(text.lines()));
+        };
+        let times = text
+            .lines()
+            .map(|line| ApplicationLogLine::parse(line, &self.application).time);
+        let start = times.enumerate().find(|(_, time)| *time >= cursor.time);
+        match start {
+            Some((index, time)) if time == cursor.time || cursor.count == 0 => {
+                Ok(self.messages(text.lines().skip(index + cursor.count)))
+            }
+            None if cursor.count == 0 => Ok(VecDeque::new()),
+            _ => Ok(self.messages_after_gap(&text, cursor)),
+        }
+    }
+
+    /// Returns the bytes that were appended since the last read, or `None` if the log has been rotated.
+    fn read_appended(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let (Some((inode, offset)), Ok(mut file)) = (self.position, File::open(&self.path)) else {
+            return Ok(None);
+        };
+        file.seek(SeekFrom::Start(offset - self.overlap.len() as u64))?;
+        let mut bytes = Vec::new();
+        (&file).take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
+        if file.metadata()?.ino() != inode || !bytes.starts_with(&self.overlap) {
+            return Ok(None);
+        }
+        let appended = bytes[self.overlap.len()..].to_vec();
+        self.position = Some((inode, offset + appended.len() as u64));
+        self.keep_overlap(&bytes);
+        Ok(Some(appended))
+    }
+
+    fn keep_overlap(&mut self, bytes: &[u8]) {
+        let offset = self.position.map_or(0, |(_, offset)| offset as usize);
+        self.overlap = bytes[bytes.len().saturating_sub(OVERLAP_BYTES.min(offset))..].into();
+    }
+
+    fn take_complete_lines(&mut self, bytes: &[u8]) -> String {
+        self.partial_line.extend(bytes);
+        let end = self.partial_line.iter().rposition(|byte| *byte == b'\n');
+        let complete = self.partial_line.drain(..end.map_or(0, |end| end + 1));
+        String::from_utf8_lossy(complete.as_slice()).into()
+    }
+
+    /// Moves the cursor past `lines`, and returns those that match the query.
+    fn messages<'a>(&mut self, lines: impl Iterator<Item = &'a str>) -> VecDeque<ApplicationLogMessage> {
+        let max_count = self.query.after.map_or(self.query.tail, |_| usize::MAX);
+        let cursor = self.query.after.get_or_insert_default();
+        let mut messages = VecDeque::new();
+        for line in lines.map(|line| ApplicationLogLine::parse(line, &self.application)) {
+            cursor.advance(line.time);
+            if self
+                .query
+                .process
+                .as_ref()
+                .is_none_or(|process| process == line.process())
+            {
+                messages.push_back(ApplicationLogMessage {
+                    cursor: *cursor,
+                    line: Some(line),
+                });
+            }
+            if messages.len() > max_count {
+                messages.pop_front();
+            }
+        }
+        messages
+    }
+
+    /// Returns a notice that the log no longer contains the line at `lost`, followed by all lines of `text`.
+    fn messages_after_gap(
+        &mut self,
+        text: &str,
+        lost: ApplicationLogCursor,
+    ) -> VecDeque<ApplicationLogMessage> {
+        let cursor = *self.query.after.insert(ApplicationLogCursor::default());
+        let mut messages = self.messages(text.lines());
+        let notice = ApplicationLogLine {
+            time: lost.time,
+            is_marker: true,
+            text: "Lines may be missing here, because the log was truncated or grew too fast".into(),
+            ..ApplicationLogLine::default()
+        };
+        messages.push_front(ApplicationLogMessage {
+            cursor,
+            line: Some(notice),
+        });
+        messages
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::io::Write;
+    use std::path::Path;
+
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    /// Appends lines that are given as `SECOND PROCESS TEXT`.
+    fn append(path: &Path, lines: &[&str]) {
+        let mut file = File::options().append(true).create(true).open(path).unwrap();
+        for line in lines {
+            let [second, process, text] = Vec::from_iter(line.split(' '))[..] else {
+                panic!("{line}")
+            };
+            writeln!(file, "2031-04-05T06:07:0{second}Z shop/{process}.0: {text}").unwrap();
+        }
+    }
+
+    fn open(path: &Path, tail: usize, after: Option<ApplicationLogCursor>) -> ApplicationLogReader {
+        let query = ApplicationLogQuery {
+            process: Some("web".into()),
+            tail,
+            after,
+            follow: true,
+        };
+        ApplicationLogReader::new(path.into(), "shop", query)
+    }
+
+    fn read(reader: &mut ApplicationLogReader) -> String {
+        let messages = reader.read().unwrap().into_iter();
+        Vec::from_iter(messages.map(|message| message.line.unwrap().text)).join(" ")
+    }
+
+    #[test]
+    fn a_cursor_resumes_among_identical_and_unordered_lines() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        append(
+            &log,
+            &["1 web a", "2 web same", "1 web late", "2 db x", "2 web same"],
+        );
+        let mut reader = open(&log, 2, None);
+        assert_eq!(read(&mut reader), "late same");
+        append(&log, &["2 web same", "1 web later", "3 web b"]);
+        assert_eq!(read(&mut open(&log, 0, Some(reader.cursor()))), "same later b");
+        assert_eq!(read(&mut reader), "same later b");
+        assert_eq!(read(&mut reader), "");
+    }
+
+    #[test]
+    fn follows_a_log_that_is_created_renamed_cut_and_deleted() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        let mut reader = open(&log, 0, None);
+        assert_eq!(read(&mut reader), "");
+        append(&log, &["1 web a"]);
+        assert_eq!(read(&mut reader), "a");
+        append(&log, &["1 web b"]);
+        fs::rename(&log, dir.0.join("shop.log.first")).unwrap();
+        append(&log, &["2 web c"]);
+        assert_eq!(read(&mut reader), "b c");
+        // lithos moves the start of the file to a copy, and cuts in the middle of a line.
+        append(&log, &["2 web d", "2 web e"]);
+        let bytes = fs::read(&log).unwrap();
+        fs::write(dir.0.join("shop.log.1"), &bytes[..50]).unwrap();
+        fs::write(&log, &bytes[50..]).unwrap();
+        assert_eq!(read(&mut reader), "d e");
+        fs::remove_file(dir.0.join("shop.log.1")).unwrap();
+        fs::remove_file(dir.0.join("shop.log.first")).unwrap();
+        fs::write(&log, "").unwrap();
+        append(&log, &["5 web f"]);
+        let text = read(&mut reader);
+        assert!(
+            text.starts_with("Lines may be missing") && text.ends_with(" f"),
+            "{text}"
+        );
+    }
+}

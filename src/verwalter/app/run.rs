@@ -1,0 +1,107 @@
+//! `verwalter app run`, which runs a command of an application on one of its nodes.
+
+use std::io::{self, IsTerminal};
+
+use super::cluster::{ApplicationClusterView, ApplicationTarget};
+use super::protocol::ApplicationSshAction;
+use super::{exit_code, ssh};
+use crate::application::process::ReleaseProcessKind;
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::process;
+
+/// Runs `command` with this process's standard streams, and returns its exit code.
+pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> Result<i32, String> {
+    let view = target.query()?;
+    let node = choose_node(&view, &target.application, command)?;
+    let host = view.hosts.get(node).unwrap_or(node);
+    let action = ApplicationSshAction::Run {
+        command: command.into(),
+        arguments: arguments.into(),
+    };
+    // A terminal would corrupt binary data, and could not pass on the end of the input.
+    let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
+    let mut child = ssh::command(target, host, action, has_terminal)
+        .spawn()
+        .map_err(ssh::spawn_error)?;
+    let failure = |e: io::Error| format!("cannot wait for ssh: {e}");
+    let signals =
+        SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGCHLD]).map_err(failure)?;
+    let code = loop {
+        let stop_signal = signals
+            .drain()
+            .map_err(failure)?
+            .into_iter()
+            .find(|signal| *signal != libc::SIGCHLD);
+        if let Some(signal) = stop_signal {
+            // The node stops the container when the connection closes.
+            let _ = process::kill(child.id() as i32, libc::SIGTERM);
+            child.wait().map_err(failure)?;
+            return Ok(128 + signal);
+        }
+        match child.try_wait().map_err(failure)? {
+            Some(status) => break exit_code(status),
+            None => poll::wait(&[signals.fd()], None).map_err(failure)?,
+        };
+    };
+    if code == ssh::SSH_FAILURE {
+        crate::report!(
+            "ssh exited with code {code}. Unless {command} itself exited with that code, the connection to {node} \
+             failed or was lost; {}",
+            ssh::failure_hint(host)
+        );
+    }
+    Ok(code)
+}
+
+/// Returns a node on which `command` is scheduled, and prefers one that has responded. The scheduler places a
+/// command with a volume only on the data node.
+fn choose_node<'a>(
+    view: &'a ApplicationClusterView,
+    application: &str,
+    command: &str,
+) -> Result<&'a String, String> {
+    let processes = view.overview.processes.iter();
+    let commands = processes.filter(|(_, process)| process.kind == ReleaseProcessKind::Command);
+    let Some((_, process)) = commands.clone().find(|(name, _)| *name == command) else {
+        let names = Vec::from_iter(commands.map(|(name, _)| &**name));
+        return Err(if names.is_empty() {
+            format!("{application} has no commands; deploy a release with `vagga --on {application} _deploy`")
+        } else {
+            format!(
+                "{application} has no command {command:?}; its commands are: {}",
+                names.join(", ")
+            )
+        });
+    };
+    // A node whose verwalter is down can still run commands, so it is tried last.
+    let node = process
+        .placement
+        .keys()
+        .min_by_key(|node| !view.reports.contains_key(*node));
+    node.ok_or_else(|| {
+        format!("no node can run {command} yet; run `vagga --on {application} _ps` to see the reason")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_command_runs_where_it_is_placed_and_an_unknown_one_lists_the_others() {
+        let report = json!({"node": "beta", "processes": {
+            "dump": {"kind": "command", "placement": {"gamma": 1}},
+            "manage": {"kind": "command", "placement": {"alpha": 1, "beta": 1}},
+            "web": {"placement": {"beta": 1}},
+        }});
+        let mut view = ApplicationClusterView::default();
+        view.add(serde_json::from_value(report).unwrap(), "beta".into());
+        assert_eq!(choose_node(&view, "shop", "manage").unwrap(), "beta");
+        assert_eq!(choose_node(&view, "shop", "dump").unwrap(), "gamma");
+        assert!(choose_node(&view, "shop", "web")
+            .unwrap_err()
+            .ends_with("its commands are: dump, manage"));
+    }
+}
