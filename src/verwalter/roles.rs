@@ -85,7 +85,7 @@ pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<S
         .collect();
     let missing = used
         .into_iter()
-        .filter(|(_, template)| !templates.join(template).is_dir());
+        .filter(|(_, template)| !template.starts_with("builtin/") && !templates.join(template).is_dir());
     missing
         .map(|(role, template)| {
             format!(

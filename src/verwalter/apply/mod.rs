@@ -83,6 +83,7 @@ use self::renderer::{failure_with_side_effects, RendererInvocationOptions, Rende
 use self::sources::RoleSnapshotSelector;
 use self::watch::TemplateDirWatcher;
 use super::logs::is_role_name;
+use super::render::builtin::BuiltinTemplate;
 use super::render::VERSION;
 use super::roles::roles_for_node;
 use super::schedule::{canonical, ClusterSchedule};
@@ -465,6 +466,7 @@ impl ScheduleApplier {
         let mut purpose = RendererInvocationOptions {
             is_removal,
             unfinished: false,
+            is_builtin: BuiltinTemplate::selected_by(&source.variables).is_some(),
         };
         if !self.settings.dry_run {
             if is_new {

@@ -11,6 +11,9 @@ use serde_json::{Map, Value};
 use super::RoleTemplateVariables;
 use crate::verwalter::render::ONCE_DAEMONS;
 
+/// The variables that list a role's daemons: the toolbox's name and that of `builtin/application`.
+const DAEMON_LISTS: [&str; 2] = ["daemons", "entries"];
+
 /// Sets the `once_daemons` template variable of each role (application). The variable lists the role's
 /// singleton daemons on this node, which must never run on two nodes at the same time. Removes the variable
 /// from roles that have no such daemon.
@@ -37,16 +40,17 @@ pub fn mark(roles: &mut BTreeMap<String, RoleTemplateVariables>, schedule: &Map<
 /// start a second copy of a daemon that has moved to another node.
 pub fn remove_departed(previous: &mut RoleTemplateVariables, scheduled: &RoleTemplateVariables) {
     let once = previous.get(ONCE_DAEMONS).and_then(Value::as_array).cloned();
-    let Some((once, Value::Object(daemons))) = once.zip(previous.get_mut("daemons")) else {
-        return;
-    };
-    daemons.retain(|daemon, _| !once.iter().any(|name| name == daemon) || runs(scheduled, daemon));
+    let once = once.unwrap_or_default();
+    for list in DAEMON_LISTS {
+        if let Some(Value::Object(daemons)) = previous.get_mut(list) {
+            daemons.retain(|daemon, _| !once.iter().any(|name| name == daemon) || runs(scheduled, daemon));
+        }
+    }
 }
 
 fn runs(variables: &RoleTemplateVariables, daemon: &str) -> bool {
-    variables
-        .get("daemons")
-        .is_some_and(|daemons| daemons.get(daemon).is_some())
+    let mut lists = DAEMON_LISTS.iter().filter_map(|list| variables.get(*list));
+    lists.any(|daemons| daemons.get(daemon).is_some())
 }
 
 #[cfg(test)]

@@ -71,6 +71,8 @@ pub struct RendererInvocationOptions {
     pub is_removal: bool,
     /// Whether the previous render did not finish.
     pub unfinished: bool,
+    /// Whether the role has a built-in template, which needs more of the daemon's paths.
+    pub is_builtin: bool,
 }
 
 /// A running `verwalter_render` process.
@@ -112,6 +114,10 @@ impl RendererProcess {
         command.args(options.is_removal.then_some("--remove"));
         command.args(options.unfinished.then_some("--unfinished"));
         command.arg("--report");
+        if options.is_builtin {
+            command.arg("--storage-dir").arg(&settings.storage_dir);
+            command.arg("--lithos").arg(&settings.lithos_metrics);
+        }
         command.args(settings.dry_run.then_some("--dry-run"));
         // In a dry run, the renderer's output goes to the operator's terminal.
         let output = if settings.dry_run {

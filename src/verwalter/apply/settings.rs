@@ -18,6 +18,8 @@ pub struct ScheduleApplierSettings {
     pub log_dir: PathBuf,
     /// The storage directory (`--storage-dir`), which must exist.
     pub storage_dir: PathBuf,
+    /// The path of lithos's metric files, without the extension (`--lithos`).
+    pub lithos_metrics: PathBuf,
     /// The way in which `verwalter_render` is started.
     pub program: RendererLaunchMethod,
     /// If set, commands are printed instead of run, logs go to standard output, and the applied state is not
@@ -44,6 +46,7 @@ impl ScheduleApplierSettings {
             config_dir: config_dir.into(),
             log_dir: log_dir.into(),
             storage_dir: storage_dir.into(),
+            lithos_metrics: "/run/lithos/metrics".into(),
             program: RendererLaunchMethod::CurrentExe,
             dry_run: false,
             time_limit: Duration::from_secs(180),

@@ -34,15 +34,22 @@ impl VerwalterDaemon {
     fn wait(&mut self, events: &mut EpollEventBuffer, may_stay_idle: bool) -> std::io::Result<ClockReading> {
         let due = self.deadline();
         loop {
-            self.poller.wait(events, Some(due.min(self.network.deadline())))?;
+            let wake_at = due.min(self.network.deadline());
+            let wake_at = self
+                .backends
+                .deadline()
+                .map_or(wake_at, |poll_at| poll_at.min(wake_at));
+            self.poller.wait(events, Some(wake_at))?;
             let now = self.clock.read();
+            // The load balancer polls too often to run a full iteration each time.
+            self.backends.turn(now);
             // Handle packets before timers. If a new leader was elected while this node was suspended, its
             // packet must be processed before the timeout for the old leader fires.
             if events.iter().any(|event| event.token == PACKETS_TOKEN) {
                 self.network.receive(now.monotonic);
             }
             let is_routine = may_stay_idle && has_only_packets(events) && now.monotonic + TIMER_SLACK < due;
-            if !(is_routine && self.network.heartbeat(now.monotonic)) {
+            if self.backends.needs_render() || !(is_routine && self.network.heartbeat(now.monotonic)) {
                 return Ok(now);
             }
         }
@@ -85,6 +92,7 @@ impl VerwalterDaemon {
         for (id, response) in self.active_schedule.turn(now.monotonic) {
             self.server.respond(id, response);
         }
+        self.sync_application_network(now);
         for action in actions {
             self.handle_exchange_action(action, now);
         }

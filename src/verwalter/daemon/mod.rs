@@ -30,6 +30,7 @@ use std::time::Duration;
 use self::api::graphql;
 use self::deployment::active_schedule::ActiveScheduleManager;
 use self::deployment::distribution_supervisor::ImageDistributionSupervisor;
+use self::deployment::service_backends::ServiceBackendUpdater;
 use self::flags::{VerwalterDaemonFlag, VerwalterDaemonOptions, TOOL};
 use self::health::daemon_metrics::VerwalterDaemonMetrics;
 use self::health::history::ClusterEventRecorder;
@@ -82,6 +83,7 @@ struct VerwalterDaemon {
     scheduling: SchedulerDriver,
     metrics: SchedulerInputMetrics,
     active_schedule: ActiveScheduleManager,
+    backends: ServiceBackendUpdater,
     distribution: ImageDistributionSupervisor,
     instances: InstanceHealthTracker,
     history: ClusterEventRecorder,
@@ -180,6 +182,7 @@ impl VerwalterDaemon {
         })?;
         Ok(VerwalterDaemon {
             distribution: ImageDistributionSupervisor::new(&poller, DISTRIBUTION_TOKEN),
+            backends: ServiceBackendUpdater::new(&options),
             client: HttpClient::new(&poller, CLIENT_POLLER_ID),
             scheduling: SchedulerDriver::new(&options, &poller, SCHEDULER_TOKEN),
             metrics: SchedulerInputMetrics::default(),

@@ -30,6 +30,12 @@ pub enum VerwalterRenderFlag {
     Logs,
     /// The `--config-dir` option.
     Config,
+    /// The `--storage-dir` option.
+    Storage,
+    /// The `--lithos` option.
+    Lithos,
+    /// The `--restore-network` option.
+    RestoreNetwork,
 }
 
 /// The options and manual page of `verwalter_render`.
@@ -97,6 +103,23 @@ pub const TOOL: CliProgramSpec<VerwalterRenderFlag> = CliProgramSpec {
             "Configuration directory (default: /etc/verwalter)",
         )
         .takes("DIR"),
+        CliOption::new(
+            VerwalterRenderFlag::Storage,
+            &["--storage-dir"],
+            "The daemon's storage directory, for the built-in templates (default: /var/lib/verwalter)",
+        )
+        .takes("DIR"),
+        CliOption::new(
+            VerwalterRenderFlag::Lithos,
+            &["--lithos"],
+            "Path of the lithos metric files, without the extension (default: /run/lithos/metrics)",
+        )
+        .takes("FILE"),
+        CliOption::new(
+            VerwalterRenderFlag::RestoreNetwork,
+            &["--restore-network"],
+            "Set up the network of the applications from its saved variables, as needed after a boot",
+        ),
     ],
     positionals: &[PositionalArg {
         name: "vars",

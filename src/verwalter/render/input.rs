@@ -5,12 +5,13 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde_json::{Map, Value};
+use serde_json::{json, Map, Value};
 
 use super::flags::VerwalterRenderFlag;
 use super::{exit, render_error, RoleRenderError, VERSION};
 use crate::cli::ParsedArgs;
 use crate::config::document::normalize_relative;
+use crate::verwalter::applications::variables::{NETWORK_ROLE, NETWORK_TEMPLATE};
 use crate::verwalter::logs::is_role_name;
 
 /// The maximum size of a variables file, which may include the whole schedule.
@@ -34,6 +35,10 @@ pub struct RoleRenderParams {
     pub config_dir: PathBuf,
     /// The log directory, from `--log-dir`.
     pub log_dir: PathBuf,
+    /// The daemon's storage directory, from `--storage-dir`.
+    pub storage_dir: PathBuf,
+    /// The path of lithos's metric files without the extension, from `--lithos`.
+    pub lithos_metrics: PathBuf,
     /// True if `--check-dir` was given. The program then reads only the template directory that this option
     /// names.
     pub is_check: bool,
@@ -92,6 +97,14 @@ impl RoleRenderParams {
                 .last(VerwalterRenderFlag::Logs)
                 .unwrap_or("/var/log/verwalter")
                 .into(),
+            storage_dir: parsed
+                .last(VerwalterRenderFlag::Storage)
+                .unwrap_or("/var/lib/verwalter")
+                .into(),
+            lithos_metrics: parsed
+                .last(VerwalterRenderFlag::Lithos)
+                .unwrap_or("/run/lithos/metrics")
+                .into(),
             is_check: check_dir.is_some(),
             dry_run: check_dir.is_some() || parsed.has(VerwalterRenderFlag::DryRun),
             timeout: parse_timeout(parsed)?,
@@ -109,6 +122,14 @@ fn read_variables(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<Map<String
         parsed.last(VerwalterRenderFlag::Variables),
         parsed.positionals.first(),
     ) {
+        _ if parsed.has(VerwalterRenderFlag::RestoreNetwork) => json!({
+            "role": NETWORK_ROLE,
+            "template": NETWORK_TEMPLATE,
+            "deployment_id": "restore",
+            "verwalter_version": VERSION,
+        })
+        .to_string()
+        .into_bytes(),
         (Some(file), _) => read_input_file(file)?,
         (None, Some(text)) => text.clone().into_bytes(),
         (None, None) => {

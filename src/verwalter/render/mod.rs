@@ -5,6 +5,7 @@
 //! `run` applies the changes to the node. A failure before `run` leaves the node unchanged, which the exit
 //! code indicates (see [`exit`]).
 
+pub mod builtin;
 mod commands;
 pub mod exit;
 mod expand;
@@ -24,11 +25,13 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use self::builtin::{BuiltinRenderSteps, BuiltinTemplate};
 use self::flags::{VerwalterRenderFlag, TOOL};
 use self::input::RoleRenderParams;
 use self::process::RenderCommandRunner;
 use self::run::RoleRenderSession;
 use super::logs::external::ExternalLogDirs;
+use super::logs::marker::DeploymentLogMarker;
 use super::logs::{DeploymentLogStream, DeploymentLogWriter};
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
@@ -71,7 +74,9 @@ pub fn main() -> i32 {
 
 fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderError> {
     let input = RoleRenderParams::read(parsed)?;
-    let external_log_dirs = if input.is_check {
+    let builtin = BuiltinTemplate::selected_by(&input.variables).filter(|_| !input.is_check);
+    let is_restore = parsed.has(VerwalterRenderFlag::RestoreNetwork);
+    let external_log_dirs = if input.is_check || builtin.is_some() {
         ExternalLogDirs::default()
     } else {
         ExternalLogDirs::load(&input.config_dir).or_else(|e| render_error(exit::INVALID_ARGUMENTS, e))?
@@ -90,15 +95,18 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
     let scratch_dir = scratch
         .as_ref()
         .map_or(Path::new("/tmp/verwalter"), LockedTempDir::path);
-    let jobs = prepare::prepare(
-        &input.template_dir,
-        &input.variables,
-        &input.role,
-        input.is_removal,
-        scratch_dir,
-    )
-    .or_else(|e| render_error(exit::INVALID_TEMPLATES, e))?;
-    let logs = match input.dry_run {
+    let jobs = match builtin {
+        Some(_) => Vec::new(),
+        None => prepare::prepare(
+            &input.template_dir,
+            &input.variables,
+            &input.role,
+            input.is_removal,
+            scratch_dir,
+        )
+        .or_else(|e| render_error(exit::INVALID_TEMPLATES, e))?,
+    };
+    let logs = match input.dry_run || is_restore {
         true => Ok(DeploymentLogWriter::stdout()),
         // The `--report` option means that the verwalter daemon started this process. The daemon checked the
         // log directory when it started. If the directory has disappeared since then, render without logs
@@ -122,7 +130,7 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
         DeploymentLogWriter::discard().open_latest(&stream)
     });
     let role_log = role_log.map_err(fail)?;
-    let _lock = if input.dry_run {
+    let _lock = if input.dry_run || is_restore {
         None
     } else {
         Some(lock_role(&logs, &input)?)
@@ -138,6 +146,25 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
         initial_digests: BTreeMap::new(),
         is_in_condition: false,
     };
+    if let Some(template) = builtin {
+        let mut steps = BuiltinRenderSteps {
+            session: &mut session,
+            scratch_dir,
+        };
+        if is_restore {
+            return builtin::restore_network(&mut steps);
+        }
+        let action = String::from("builtin");
+        steps
+            .session
+            .write_marker(&DeploymentLogMarker::ActionStart(action.clone()));
+        let result = template.apply(&mut steps);
+        if let Err(error) = &result {
+            session.log_line(&format!("ERROR: {}", error.message));
+        }
+        session.write_marker(&DeploymentLogMarker::ActionFinish(action));
+        result?;
+    }
     session.write_templates(&jobs)?;
     session.run(&jobs)?;
     if parsed.has(VerwalterRenderFlag::Report) && !input.dry_run {
@@ -160,9 +187,13 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
 /// with the same templates.
 fn lock_role(logs: &DeploymentLogWriter, input: &RoleRenderParams) -> Result<FileLock, RoleRenderError> {
     let role = &input.role;
+    let fallback_dir = match BuiltinTemplate::selected_by(&input.variables) {
+        Some(_) => &input.config_dir,
+        None => &input.template_dir,
+    };
     let try_lock = || {
         logs.try_lock_role(role)
-            .or_else(|_| try_lock_file(File::open(&input.template_dir)?, true))
+            .or_else(|_| try_lock_file(File::open(fallback_dir)?, true))
     };
     let deadline = Instant::now() + ROLE_LOCK_TIMEOUT;
     loop {

@@ -108,7 +108,7 @@ impl RoleRenderSession<'_> {
         Ok(())
     }
 
-    fn run_step(&mut self, run_step: &PreparedRenderCommand) -> Result<(), String> {
+    pub fn run_step(&mut self, run_step: &PreparedRenderCommand) -> Result<(), String> {
         let prefix = if self.input.dry_run { "(dry_run) " } else { "" };
         self.log_line(&format!("{prefix}{run_step}"));
         if self.input.dry_run {
@@ -260,7 +260,7 @@ impl RoleRenderSession<'_> {
         }
     }
 
-    fn log_line(&mut self, line: &str) {
+    pub fn log_line(&mut self, line: &str) {
         self.log(&format!("{line}\n"));
     }
 
@@ -276,7 +276,7 @@ impl RoleRenderSession<'_> {
         }
     }
 
-    fn write_marker(&mut self, marker: &DeploymentLogMarker) {
+    pub fn write_marker(&mut self, marker: &DeploymentLogMarker) {
         warn_on_log_error(
             self.logs
                 .write_marker(&mut self.role_log, &self.input.deployment_id, marker),

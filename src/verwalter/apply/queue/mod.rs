@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::variables::NETWORK_ROLE;
 
 /// The desired or actual state of a role (application) on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -226,10 +227,17 @@ impl RoleRenderQueue {
         if used_slots >= self.limits.max_parallel.max(1) {
             return None;
         }
-        let (name, role) = self
+        // The containers of applications need their bridges and service addresses when they start.
+        let is_network_pending = self
             .roles
-            .iter_mut()
-            .find(|(_, r)| r.is_queued && r.is_due(now))?;
+            .get(NETWORK_ROLE)
+            .is_some_and(|role| match role.in_progress {
+                Some(_) => now < role.since + SLOW_RENDER_THRESHOLD,
+                None => role.is_queued && role.is_due(now),
+            });
+        let (name, role) = self.roles.iter_mut().find(|(name, r)| {
+            r.is_queued && r.is_due(now) && (!is_network_pending || *name == NETWORK_ROLE)
+        })?;
         let goal = role.goal.clone()?;
         role.in_progress = Some(goal.clone());
         role.is_queued = false;

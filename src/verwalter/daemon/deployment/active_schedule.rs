@@ -78,6 +78,7 @@ impl ActiveScheduleManager {
             } else {
                 RendererLaunchMethod::CurrentExe
             },
+            lithos_metrics: options.lithos.clone(),
             dry_run: options.dry_run,
             time_limit: options.time_limit.unwrap_or(defaults.time_limit),
             ..defaults
@@ -317,6 +318,13 @@ impl ActiveScheduleManager {
     /// Returns the names of the failed roles.
     pub fn failed(&self) -> Vec<&str> {
         self.apply.failed().collect()
+    }
+
+    /// Returns whether `role` is scheduled on this node, and its last render has finished successfully.
+    pub fn is_applied(&self, role: &str) -> bool {
+        self.variables()
+            .is_some_and(|[_, active]| active.contains_key(role))
+            && self.apply.unapplied().all(|name| name != role)
     }
 
     /// Returns whether there is an active schedule and all of its roles have been rendered.

@@ -4,11 +4,30 @@ mod activation;
 pub mod active_schedule;
 pub mod distribution_supervisor;
 mod query_module;
+pub mod service_backends;
 
 use super::VerwalterDaemon;
 use crate::cluster::ClockReading;
+use crate::verwalter::applications::variables::NETWORK_ROLE;
 
 impl VerwalterDaemon {
+    /// Passes the results of the network role to the load balancer, and repairs a damaged network.
+    pub fn sync_application_network(&mut self, now: ClockReading) {
+        let roles = self.active_schedule.variables();
+        if !roles.is_some_and(|[_, active]| active.contains_key(NETWORK_ROLE)) {
+            // The request is repeated at the next check, by which time this node may have a schedule.
+            return self.backends.clear_render_request();
+        }
+        self.backends.reload();
+        if self.backends.needs_render() {
+            self.backends.clear_render_request();
+            // A role that is not applied is rendered or retried anyway.
+            if self.active_schedule.is_applied(NETWORK_ROLE) {
+                let _ = self.active_schedule.render(NETWORK_ROLE, now.monotonic);
+            }
+        }
+    }
+
     /// Exchanges state with the image distribution process. `is_readable` means that its socket has data.
     pub fn update_distribution(&mut self, is_readable: bool, now: ClockReading) {
         let components = (

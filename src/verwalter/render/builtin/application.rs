@@ -1,0 +1,184 @@
+//! The template `builtin/application`, which hands an application's scheduled processes to lithos.
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use serde_json::{json, Map, Value};
+
+use super::topology::SavedNetworkState;
+use super::{failed, refused, BuiltinRenderSteps};
+use crate::application::process::is_process_name;
+use crate::config::document::read_limited;
+use crate::config::keys::HasConfigSchema;
+use crate::config::YamlDocument;
+use crate::daemon::executable;
+use crate::lithos_config::master::LithosDirectories;
+use crate::verwalter::applications::variables::{
+    ApplicationRoleVariables, ScheduledProcessEntry, NETWORK_ROLE,
+};
+use crate::verwalter::render::RoleRenderError;
+
+/// The time between an instance's removal from the load balancer and its SIGTERM.
+const DRAIN_TIMEOUT_SECS: u32 = 2;
+
+/// The host paths that an application's sandbox file names.
+struct ApplicationSandboxPaths {
+    data_dir: Option<PathBuf>,
+    hosts_file: PathBuf,
+}
+
+pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {
+    let input = steps.session.input;
+    let application = input.role.as_str();
+    let lithos = executable::sibling("lithos").unwrap_or_else(|_| "lithos".into());
+    if input.is_removal {
+        // The sandbox file may already be gone. The data directory stays.
+        let empty = steps.write_input("processes.yaml", "{}\n").map_err(refused)?;
+        steps
+            .run(&lithos, &["switch", "--wait", application, &empty])
+            .map_err(failed)?;
+        if !steps.is_dry_run() {
+            // A leftover hosts file is harmless.
+            let _ = fs::remove_file(input.storage_dir.join("hosts").join(application));
+        }
+        return Ok(());
+    }
+    let variables: ApplicationRoleVariables = steps.variables()?;
+    let hosts = hosts_file(&variables).map_err(refused)?;
+    let processes = processes_file(&variables).map_err(refused)?;
+    let paths = ApplicationSandboxPaths::read(application).map_err(refused)?;
+    if !steps.is_dry_run() {
+        // The daemon renders the network role first, so the network is missing only if that role failed.
+        let saved = SavedNetworkState::load(&input.storage_dir).map_err(refused)?;
+        if !variables.entries.is_empty()
+            && !saved.is_some_and(|saved| saved.topology.has_application(application))
+        {
+            return Err(refused(format!(
+                "the network of {application} is not set up on this node; see the error of the role \
+                 {NETWORK_ROLE} in `verwalter status`"
+            )));
+        }
+        for dir in paths
+            .data_dir
+            .as_deref()
+            .into_iter()
+            .chain(paths.hosts_file.parent())
+        {
+            // lithos creates each volume in the data directory, and gives it to the container's user.
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o755)
+                .create(dir)
+                .map_err(|e| {
+                    failed(format!(
+                        "cannot create {}: {e}; check free space and permissions",
+                        dir.display()
+                    ))
+                })?;
+        }
+    }
+    steps.write(&paths.hosts_file, &hosts, 0o644).map_err(failed)?;
+    let processes = steps.write_input("processes.yaml", &processes).map_err(failed)?;
+    steps
+        .run(&lithos, &["switch", application, &processes])
+        .map_err(failed)
+}
+
+impl ApplicationSandboxPaths {
+    fn read(application: &str) -> Result<ApplicationSandboxPaths, String> {
+        let path = LithosDirectories::of_this_host().sandbox_file(application);
+        let name = path.display().to_string();
+        let bytes = read_limited(&path).map_err(|e| {
+            format!(
+                "cannot read {name}: {e}; deploy the configuration with `verwalter deploy --configuration`"
+            )
+        })?;
+        let document = YamlDocument::parse_bytes(&name, &bytes);
+        let invalid = || format!("{name} is invalid; run `lithos check` for details");
+        let mut writable_paths: BTreeMap<String, PathBuf> =
+            sandbox_key(&document, "writable_paths").ok_or_else(invalid)?;
+        let hosts_file: PathBuf = sandbox_key(&document, "hosts_file").ok_or_else(invalid)?;
+        // This check protects /etc/hosts, which is the default of `hosts-file`.
+        if !hosts_file.is_absolute() || !hosts_file.ends_with(Path::new("hosts").join(application)) {
+            return Err(format!(
+                "{name}: an application needs its own hosts file; set `hosts-file: /var/lib/verwalter/hosts/{application}`"
+            ));
+        }
+        Ok(ApplicationSandboxPaths {
+            data_dir: writable_paths.remove("/"),
+            hosts_file,
+        })
+    }
+}
+
+/// Returns the value of a key, its default if the key is missing, or `None` if the key is invalid.
+fn sandbox_key<T: DeserializeOwned + HasConfigSchema + Default>(
+    document: &YamlDocument,
+    name: &str,
+) -> Option<T> {
+    match document.try_top_level_value(name, &T::KIND).ok()? {
+        Some(value) => value.decode().ok(),
+        None => Some(T::default()),
+    }
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    if is_process_name(name) {
+        return Ok(());
+    }
+    Err(format!(
+        "invalid process name {name:?}; use lowercase letters, digits, \"-\" and \"_\""
+    ))
+}
+
+pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String, String> {
+    let mut text = String::from("127.0.0.1 localhost\n");
+    for (service, address) in &variables.hosts {
+        check_name(service)?;
+        text += &format!("{address} {service}\n");
+    }
+    Ok(text)
+}
+
+/// Generates the processes file as JSON, which is valid YAML and keeps every string as text.
+pub(super) fn processes_file(variables: &ApplicationRoleVariables) -> Result<String, String> {
+    let mut entries = Map::new();
+    for (name, entry) in &variables.entries {
+        check_name(&entry.process)?;
+        entries.insert(name.clone(), processes_entry(entry));
+    }
+    let mut text = String::new();
+    for character in format!("{:#}\n", Value::Object(entries)).chars() {
+        // JSON leaves these characters unescaped, but YAML rejects them or reads them as line breaks.
+        match character {
+            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+                text += &format!("\\u{:04x}", u32::from(character));
+            }
+            _ => text.push(character),
+        }
+    }
+    Ok(text)
+}
+
+fn processes_entry(entry: &ScheduledProcessEntry) -> Value {
+    let mut keys = json!({
+        "kind": entry.kind,
+        "image": entry.image,
+        "config": format!("/config/{}.yaml", entry.process),
+        "instances": entry.instances,
+        "ip-addresses": entry.addresses,
+        "max-surge": entry.surge.then_some(1),
+        "drain-timeout": entry.surge.then_some(DRAIN_TIMEOUT_SECS),
+        "revision": entry.revision,
+        "memory-limit": entry.memory,
+        "environ": (!entry.environ.is_empty()).then_some(&entry.environ),
+        "secret-environ": (!entry.secrets.is_empty()).then_some(&entry.secrets),
+    });
+    if let Some(keys) = keys.as_object_mut() {
+        keys.retain(|_, value| !value.is_null());
+    }
+    keys
+}

@@ -1,0 +1,39 @@
+//! Reads the host settings that affect the containers' network.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// lithos gives containers the second file if the first lists only the stub of systemd-resolved.
+const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
+
+/// Returns the host's DNS servers that a container can reach.
+pub(super) fn resolvers() -> Vec<Ipv4Addr> {
+    let text = RESOLVER_FILES
+        .map(|path| std::fs::read_to_string(path).unwrap_or_default())
+        .join("\n");
+    let servers = text.lines().filter_map(|line| line.strip_prefix("nameserver"));
+    servers
+        .filter_map(|rest| rest.split_whitespace().next()?.parse().ok())
+        .filter(|address: &Ipv4Addr| !address.is_loopback())
+        .collect()
+}
+
+/// Returns a warning if iptables drops forwarded packets. An `accept` in our own table cannot override that.
+pub(super) fn forwarding_warning(nft: &Path) -> Option<String> {
+    let output = Command::new(nft)
+        .args(["list", "table", "ip", "filter"])
+        .stdin(Stdio::null())
+        .output()
+        .ok()?;
+    let rules = String::from_utf8_lossy(&output.stdout);
+    let drops = rules
+        .lines()
+        .any(|line| line.contains("hook forward") && line.contains("policy drop"));
+    (drops && !rules.contains("\"app-")).then(|| {
+        "iptables drops forwarded packets, as Docker and ufw configure it, so applications cannot reach their \
+         services or the internet; run `iptables -I FORWARD -i app-+ -j ACCEPT` and `iptables -I FORWARD -o app-+ \
+         -j ACCEPT`, and make both rules permanent"
+            .into()
+    })
+}

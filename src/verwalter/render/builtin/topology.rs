@@ -1,0 +1,276 @@
+//! The validated variables of `builtin/network`, and their copy in the storage directory.
+//!
+//! The generators of nftables rules, `ip` commands and the Caddyfile accept only a [`NetworkTopology`], so every
+//! string that they write has passed [`NetworkTopology::new`].
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::verwalter::applications::variables::{
+    ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode,
+};
+
+/// The prefix keeps a sandbox from naming one of the host's own interfaces.
+const BRIDGE_PREFIX: &str = "app-";
+const MAX_INTERFACE_NAME_BYTES: usize = 15;
+
+/// The private network as seen from one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "UncheckedNetworkTopology")]
+pub struct NetworkTopology {
+    node: String,
+    variables: NetworkRoleVariables,
+}
+
+#[derive(Deserialize)]
+struct UncheckedNetworkTopology {
+    node: String,
+    variables: NetworkRoleVariables,
+}
+
+impl TryFrom<UncheckedNetworkTopology> for NetworkTopology {
+    type Error = String;
+
+    fn try_from(unchecked: UncheckedNetworkTopology) -> Result<NetworkTopology, String> {
+        NetworkTopology::new(unchecked.node, unchecked.variables)
+    }
+}
+
+/// An application's /16 network, identified by its first two bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ApplicationSubnet(u8, u8);
+
+impl ApplicationSubnet {
+    fn parse(text: &str) -> Option<ApplicationSubnet> {
+        let address: Ipv4Addr = text.strip_suffix("/16")?.parse().ok()?;
+        let [first, second, 0, 0] = address.octets() else {
+            return None;
+        };
+        Some(ApplicationSubnet(first, second))
+    }
+
+    pub fn address(self, node_number: u8, host: u8) -> Ipv4Addr {
+        Ipv4Addr::new(self.0, self.1, node_number, host)
+    }
+
+    /// Returns the /24 network of one node.
+    pub fn of_node(self, node_number: u8) -> String {
+        format!("{}/24", self.address(node_number, 0))
+    }
+
+    fn contains(self, address: Ipv4Addr) -> bool {
+        address.octets()[..2] == [self.0, self.1]
+    }
+}
+
+impl std::fmt::Display for ApplicationSubnet {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/16", self.address(0, 0))
+    }
+}
+
+impl NetworkTopology {
+    pub(super) fn new(node: String, variables: NetworkRoleVariables) -> Result<NetworkTopology, String> {
+        if !variables.networks.is_empty() && !variables.members.contains_key(&node) {
+            return Err(format!(
+                "node {node:?} is not a member of the private network; wait for the next schedule"
+            ));
+        }
+        let mut numbers = BTreeSet::new();
+        for (name, member) in &variables.members {
+            if !(1..=254).contains(&member.number) || !numbers.insert(member.number) {
+                return Err(format!(
+                    "node {name:?} has the number {}; the scheduler must give each node its own number from 1 to 254",
+                    member.number
+                ));
+            }
+            if !member.wireguard_key.as_deref().is_none_or(is_wireguard_key) {
+                return Err(format!(
+                    "node {name:?} has an invalid WireGuard key; remove wireguard.key from its storage directory \
+                     and restart verwalter there"
+                ));
+            }
+        }
+        let (mut subnets, mut bridges, mut domains) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        for (name, network) in &variables.networks {
+            let explain = |problem: String| format!("application {name:?}: {problem}");
+            let subnet = check_network(network, &variables).map_err(explain)?;
+            if !subnets.insert(subnet) || !bridges.insert(&network.bridge) {
+                return Err(explain(
+                    "another application has the same network or bridge; change `bridged-network` in the sandbox".into(),
+                ));
+            }
+            for domain in network.domains.keys() {
+                if !is_domain(domain) || !domains.insert(domain.to_ascii_lowercase()) {
+                    return Err(explain(format!(
+                        "the domain {domain:?} is invalid or used twice; change `application.domains` in the sandbox"
+                    )));
+                }
+            }
+        }
+        Ok(NetworkTopology { node, variables })
+    }
+
+    pub(super) fn has_application(&self, name: &str) -> bool {
+        self.variables.networks.contains_key(name)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.variables.networks.is_empty()
+    }
+
+    /// Returns whether any service has instances on this node.
+    pub fn has_local_instances(&self) -> bool {
+        let mut services = self
+            .variables
+            .networks
+            .values()
+            .flat_map(|network| network.services.values());
+        services.any(|service| service.nodes.contains_key(&self.node))
+    }
+
+    /// Returns the name, subnet and settings of each application.
+    pub(super) fn networks(&self) -> impl Iterator<Item = (&str, ApplicationSubnet, &ApplicationNetwork)> {
+        self.variables.networks.iter().filter_map(|(name, network)| {
+            Some((
+                name.as_str(),
+                ApplicationSubnet::parse(&network.network)?,
+                network,
+            ))
+        })
+    }
+
+    pub(super) fn node(&self) -> &str {
+        &self.node
+    }
+
+    pub(super) fn own_number(&self) -> u8 {
+        self.member(&self.node).map_or(0, |member| member.number)
+    }
+
+    pub(super) fn member(&self, node: &str) -> Option<&NetworkMember> {
+        self.variables.members.get(node)
+    }
+
+    /// Returns the other nodes, sorted by number.
+    pub(super) fn other_members(&self) -> Vec<&NetworkMember> {
+        let others = self
+            .variables
+            .members
+            .iter()
+            .filter(|(name, _)| **name != self.node);
+        let mut members: Vec<_> = others.map(|(_, member)| member).collect();
+        members.sort_by_key(|member| member.number);
+        members
+    }
+
+    /// Returns the other nodes to which this node has a tunnel.
+    pub(super) fn peers(&self) -> Vec<&NetworkMember> {
+        let mut members = self.other_members();
+        members.retain(|member| member.wireguard_key.is_some() && !self.is_empty());
+        members
+    }
+}
+
+fn check_network(
+    network: &ApplicationNetwork,
+    variables: &NetworkRoleVariables,
+) -> Result<ApplicationSubnet, String> {
+    let subnet = ApplicationSubnet::parse(&network.network).ok_or_else(|| {
+        format!(
+            "invalid network {:?}; set a /16 network such as 10.201.0.0/16 in the sandbox",
+            network.network
+        )
+    })?;
+    let bridge = &network.bridge;
+    let is_plain = bridge
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if !is_plain || !bridge.starts_with(BRIDGE_PREFIX) || bridge.len() > MAX_INTERFACE_NAME_BYTES {
+        return Err(format!(
+            "invalid bridge name {bridge:?}; set a name of at most {MAX_INTERFACE_NAME_BYTES} characters that \
+             starts with {BRIDGE_PREFIX:?} in the sandbox"
+        ));
+    }
+    for (name, member) in &variables.members {
+        if matches!(member.address, Some(IpAddr::V4(address)) if subnet.contains(address)) {
+            return Err(format!(
+                "the network {subnet} contains the address of node {name:?}; set another network in the sandbox"
+            ));
+        }
+    }
+    let is_inside = |local: &ServiceInstancesOnNode| {
+        subnet.contains(local.address) && local.instances.iter().all(|address| subnet.contains(*address))
+    };
+    for (name, service) in &network.services {
+        if !subnet.contains(service.address) || !service.nodes.values().all(is_inside) {
+            return Err(format!(
+                "service {name:?} has an address outside {subnet}; the scheduler must assign addresses from that network"
+            ));
+        }
+    }
+    Ok(subnet)
+}
+
+fn is_domain(domain: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && !label.starts_with('-')
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    domain.len() <= 253 && domain.split('.').all(is_label)
+}
+
+/// Returns whether `key` is 32 bytes in base64.
+pub(super) fn is_wireguard_key(key: &str) -> bool {
+    key.strip_suffix('=').is_some_and(|digits| {
+        digits.len() == 43
+            && digits
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte))
+    })
+}
+
+/// The file `network.json` in the storage directory, which describes the loaded nftables table.
+///
+/// The renderer replaces the table and this file while it holds the lock. The daemon holds the same lock while
+/// it reads this file and updates the backends, so neither overwrites the other's rules with older ones.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SavedNetworkState {
+    pub topology: NetworkTopology,
+    /// The host settings that break the containers' network.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+impl SavedNetworkState {
+    pub fn path(storage_dir: &Path) -> PathBuf {
+        storage_dir.join("network.json")
+    }
+
+    pub fn lock_path(storage_dir: &Path) -> PathBuf {
+        storage_dir.join("network.lock")
+    }
+
+    /// Returns `None` if this node has never had an application.
+    pub fn load(storage_dir: &Path) -> Result<Option<SavedNetworkState>, String> {
+        let path = SavedNetworkState::path(storage_dir);
+        let explain = |problem: String| {
+            format!(
+                "cannot read {}: {problem}; run `verwalter render application-network` to write it again",
+                path.display()
+            )
+        };
+        match std::fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| explain(e.to_string())),
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(explain(e.to_string())),
+        }
+    }
+}
