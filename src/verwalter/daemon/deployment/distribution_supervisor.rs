@@ -294,6 +294,11 @@ impl ImageDistributionSupervisor {
         &self.report.deployments
     }
 
+    /// Returns whether the distribution process is running and has sent a report.
+    pub fn has_reported(&self) -> bool {
+        self.process.as_ref().is_some_and(|running| running.has_reported)
+    }
+
     /// Returns the zone of `node`, if that node has announced one.
     pub fn zone(&self, node: &str) -> Option<String> {
         self.report.zones.get(node).cloned()
