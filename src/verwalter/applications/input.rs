@@ -49,3 +49,41 @@ pub struct ReportedJobRun {
     /// The time of the start or, after the run, of the exit.
     pub since: UnixTime,
 }
+
+/// The states of one service's instances on one node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceInstanceCounts {
+    pub ready: u32,
+    /// The instances that are in none of the other states.
+    pub starting: u32,
+    pub stopping: u32,
+    /// The instances that are in a crash loop or have missed their readiness timeout.
+    pub failing: u32,
+}
+
+/// The fields of a node in the scheduler input that it reports only once it has an application.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeApplicationReport {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: JobRunsByApplication,
+    /// Indexed by application and then by service. `None` if the leader has no report from the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub services: Option<BTreeMap<String, BTreeMap<String, ServiceInstanceCounts>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wireguard: Option<WireguardEndpoint>,
+}
+
+impl NodeApplicationReport {
+    /// Returns whether a job is running or an instance is starting or stopping.
+    pub fn is_in_transition(&self) -> bool {
+        let mut counts = self
+            .services
+            .iter()
+            .flat_map(BTreeMap::values)
+            .flat_map(BTreeMap::values);
+        let mut runs = self.jobs.values().flat_map(BTreeMap::values);
+        counts.any(|counts| counts.starting + counts.stopping > 0) || runs.any(|run| run.state == "running")
+    }
+}

@@ -6,3 +6,4 @@ pub mod output_log;
 pub mod programs;
 pub mod status;
 pub mod variables;
+pub mod wireguard_key;

@@ -8,8 +8,28 @@ use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::sys::time::UnixTime;
+
 /// The schedule key that maps application names to [`ApplicationStatus`].
 pub const KEY: &str = "application_status";
+
+/// The schedule key under which `toolbox/applications` keeps its own state from one run to the next.
+pub const STATE_KEY: &str = "application_state";
+
+/// Returns whether `toolbox/applications` contributed to `schedule`. A custom scheduler may use the same keys for
+/// other data.
+pub fn has_application_state(schedule: &Map<String, Value>) -> bool {
+    schedule
+        .get(STATE_KEY)
+        .is_some_and(|state| state["written_by"] == "toolbox/applications")
+}
+
+/// Returns the time at which the next scheduled command of any application is due.
+pub fn next_command_time(schedule: &Map<String, Value>) -> Option<UnixTime> {
+    schedule.get(STATE_KEY)?["next_run_at"]
+        .as_u64()
+        .map(UnixTime::from_millis)
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

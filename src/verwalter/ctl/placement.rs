@@ -9,6 +9,7 @@ use serde_json::{json, Map, Value};
 use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{submit_action, VerwalterClient};
 use crate::cli::output::{print, stdout_error};
+use crate::verwalter::applications::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
@@ -173,6 +174,9 @@ impl NodeDrainProgress {
                 .into_iter()
                 .flat_map(Map::keys)
                 .filter(is_pinned)
+                .filter(|role| {
+                    *role != NETWORK_ROLE && schedule["roles"][role]["template"] != APPLICATION_TEMPLATE
+                })
                 .cloned()
                 .collect(),
             remaining,

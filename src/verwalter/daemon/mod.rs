@@ -40,7 +40,6 @@ use self::membership::network::ClusterProtocolDriver;
 use self::outgoing_requests::OutgoingRequestKind;
 use self::scheduling::metrics::SchedulerInputMetrics;
 use self::scheduling::SchedulerDriver;
-use super::instances::lithos::LithosInstanceStatusReader;
 use super::schedule::disk;
 use super::scheduler::standalone;
 use crate::cli::output::print_stderr;
@@ -161,10 +160,7 @@ impl VerwalterDaemon {
         });
         let saved_schedule = saved_schedule.map(Rc::new);
         let active_schedule = ActiveScheduleManager::new(&options, &poller, APPLY_TOKEN).map_err(fail)?;
-        let instances = InstanceHealthTracker::new(
-            &options.hostname,
-            LithosInstanceStatusReader::new(options.lithos.clone()),
-        );
+        let instances = InstanceHealthTracker::new(&options);
         let network =
             ClusterProtocolDriver::new(&options, saved_schedule, &poller, PACKETS_TOKEN, now.monotonic)
                 .map_err(fail)?;

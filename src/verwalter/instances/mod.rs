@@ -17,6 +17,7 @@ use serde_json::{json, Map, Value};
 use self::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::input::NodeApplicationReport;
 
 /// The `text` of a `ClusterProblem` for a node that the leader cannot reach. This is the wording that nodes
 /// send to each other.
@@ -54,7 +55,7 @@ impl ServiceInstanceStatus {
     }
 
     /// Returns whether the instance is in a crash loop or has missed its readiness timeout.
-    fn is_failing(&self) -> bool {
+    pub fn is_failing(&self) -> bool {
         self.crashes || self.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Unready)
     }
 }
@@ -135,6 +136,8 @@ pub struct NodeHealthReport {
     /// The node's progress in applying its roles (applications). Absent if the node runs verwalter 0.10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<roles::RoleApplyProgress>,
+    #[serde(flatten)]
+    pub applications: NodeApplicationReport,
 }
 
 /// Returns one problem for each service that has unhealthy instances on `node`.

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use serde_json::{json, Map, Value};
 
 use super::rollout::{self, RoleRolloutProgress};
+use crate::verwalter::applications::status::{self, has_application_state};
+use crate::verwalter::applications::variables::NETWORK_ROLE;
 
 /// The key under which a schedule lists its singleton daemons, which must never run on two nodes at the same
 /// time. The value has the form `{"ROLE/DAEMON": {on, at, …}}`.
@@ -46,7 +48,49 @@ pub fn restored_data(earlier: &Map<String, Value>, active: &Map<String, Value>) 
     // Drained nodes stay drained, because their maintenance may still be in progress.
     keep_active_value(&mut data, active, DRAINED_KEY);
     keep_active_value(&mut data, active, WATCHED_KEY);
+    if has_application_state(active) {
+        keep_applications(&mut data, active);
+    }
     data
+}
+
+/// Leaves the applications of the built-in scheduler as they are in the `active` schedule. An earlier schedule
+/// could repeat a job or start a database on a former data node.
+fn keep_applications(data: &mut Map<String, Value>, active: &Map<String, Value>) {
+    let names: BTreeSet<String> = [&*data, active]
+        .into_iter()
+        .filter_map(|schedule| schedule.get(status::KEY)?.as_object())
+        .flat_map(|statuses| statuses.keys().cloned())
+        .chain([NETWORK_ROLE.into()])
+        .collect();
+    let keep = |table: &mut Value, active_table: &Value| {
+        let mut entries = table.as_object().cloned().unwrap_or_default();
+        entries.retain(|name, _| !names.contains(name));
+        entries.extend(
+            names
+                .iter()
+                .filter_map(|name| Some((name.clone(), active_table.get(name)?.clone()))),
+        );
+        *table = entries.into();
+    };
+    let active_value = |key: &str| active.get(key).unwrap_or(&Value::Null);
+    for key in ["roles", rollout::KEY] {
+        keep(data.entry(key).or_insert(Value::Null), active_value(key));
+    }
+    let mut nodes = data
+        .get("nodes")
+        .and_then(Value::as_object)
+        .cloned()
+        .unwrap_or_default();
+    for host in active_value("nodes").as_object().into_iter().flat_map(Map::keys) {
+        nodes.entry(host).or_insert_with(|| json!({}));
+    }
+    for (host, node) in nodes.iter_mut().filter(|(_, node)| node.is_object()) {
+        keep(&mut node["roles"], &active_value("nodes")[host]["roles"]);
+    }
+    data.insert("nodes".into(), nodes.into());
+    keep_active_value(data, active, status::KEY);
+    keep_active_value(data, active, status::STATE_KEY);
 }
 
 /// Returns the rollout state of a role after an earlier schedule is restored. `restored` is the role's state
@@ -133,6 +177,22 @@ mod tests {
 
     fn restore(earlier: &Map<String, Value>, active: &Map<String, Value>) -> Map<String, Value> {
         super::restored_data(earlier, active)
+    }
+
+    #[test]
+    fn applications_stay_as_they_are() {
+        let schedule = |version: &str, host: &str, own: u32| {
+            let data = json!({
+                "application_state": {"written_by": "toolbox/applications", "n": version}, "application_status": {"shop": {}},
+                "roles": {"shop": {"hosts": version}, "own": own}, "upgrades": {"shop": {"from": version, "to": version}},
+                "nodes": {"a": {"roles": {}}, host: {"roles": {"shop": {"version": version}}}},
+            });
+            data.as_object().cloned().unwrap()
+        };
+        assert_eq!(
+            restore(&schedule("v1", "a", 1), &schedule("v2", "b", 2)),
+            schedule("v2", "b", 1)
+        );
     }
 
     #[test]

@@ -11,6 +11,8 @@
 //! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` for this node and each peer.
 //! * `role_errors` and `unapplied_roles` for the same nodes. See [`NodeRoleHealthFields`].
 //! * `releases` and `persistent`. See `DeployedReleaseCatalog`.
+//! * `applications`, and `jobs`, `services` and `wireguard` for each node. See `applications::input`.
+//! * `applications_unknown`: true while the leader cannot determine which applications exist.
 //! * `alive` for each peer, and `since`, the time of its last change in milliseconds.
 
 use std::borrow::Cow;
@@ -24,6 +26,7 @@ use serde_json::{Map, Value};
 use super::super::schedule::{canonical, ClusterSchedule, ScheduleIdentityStamp};
 use crate::cluster::MachineId;
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::input::NodeApplicationReport;
 use crate::verwalter::distribution::ipc::DeployedReleaseCatalog;
 use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::instances::roles::NodeRoleHealthFields;
@@ -67,6 +70,11 @@ pub struct SchedulerClusterSnapshot {
     /// Metadata of the deployed releases: their deployment order, whether an owner key signed them, and their
     /// persistent volumes.
     pub deployments: DeployedReleaseCatalog,
+    /// The jobs, services and WireGuard key of this node.
+    pub application_report: NodeApplicationReport,
+    /// True if the cluster has had applications, but `deployments` may lack them because the distribution
+    /// process has not reported.
+    pub applications_unknown: bool,
 }
 
 /// Another node of the cluster, as described in the scheduler input.
@@ -103,6 +111,9 @@ pub struct SchedulerSnapshotPeer {
     /// The health of each role on the peer.
     #[serde(flatten)]
     pub role_health: NodeRoleHealthFields,
+    /// The jobs, services and WireGuard key of the peer.
+    #[serde(flatten)]
+    pub application_report: NodeApplicationReport,
 }
 
 /// The fields of the scheduler input that must be serialized to JSON. The previous schedules (`parents`) and
@@ -122,6 +133,10 @@ struct SchedulerSnapshotJson<'a> {
     role_health: &'a NodeRoleHealthFields,
     #[serde(flatten)]
     deployments: &'a DeployedReleaseCatalog,
+    #[serde(flatten)]
+    application_report: &'a NodeApplicationReport,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    applications_unknown: bool,
     parent_stamps: Vec<&'a ScheduleIdentityStamp>,
     partition: ReachableNodeCounts,
     peers: BTreeMap<MachineId, &'a SchedulerSnapshotPeer>,
@@ -159,6 +174,8 @@ impl SchedulerClusterSnapshot {
             instances: self.instances.as_ref(),
             role_health: &self.role_health,
             deployments: &self.deployments,
+            application_report: &self.application_report,
+            applications_unknown: self.applications_unknown,
             parent_stamps: parents.iter().map(|parent| parent.stamp()).collect(),
             partition: ReachableNodeCounts {
                 reachable: self.peers.iter().filter(|peer| peer.alive).count() + 1,
@@ -239,6 +256,7 @@ pub(super) mod tests {
             applied: true,
             instances: None,
             role_health: NodeRoleHealthFields::default(),
+            application_report: NodeApplicationReport::default(),
         }
     }
 
@@ -259,6 +277,8 @@ pub(super) mod tests {
             instances: None,
             role_health: NodeRoleHealthFields::default(),
             deployments: DeployedReleaseCatalog::default(),
+            application_report: NodeApplicationReport::default(),
+            applications_unknown: false,
         }
     }
 

@@ -71,6 +71,7 @@ use self::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use self::status::SchedulerDiagnostics;
 use self::timing::SchedulerTimers;
 use self::worker::SchedulerRunReport;
+use super::applications::status::{has_application_state, next_command_time};
 use super::error_subject::FailingDaemonComponent;
 use super::schedule::ClusterSchedule;
 use crate::cluster::MachineId;
@@ -190,6 +191,13 @@ impl SchedulerRunner {
             run: None,
             awaits_first_run: false,
             status: SchedulerDiagnostics::default(),
+        }
+    }
+
+    /// Sets whether the built-in scheduler replaces a missing `main.lua`. A change reloads the scheduler.
+    pub fn allow_builtin(&mut self, is_allowed: bool, now: MonotonicTime) {
+        if self.command.allow_builtin(is_allowed) && self.load_started {
+            self.timing.files_changed(now);
         }
     }
 
@@ -557,6 +565,10 @@ impl SchedulerRunner {
         self.status.hash.clone_from(hash);
         let run_again = self.actions.record_success(&run.submitted_actions);
         self.timing.record_success(now, changed);
+        if has_application_state(schedule.data()) {
+            let next_command = next_command_time(schedule.data()).map(|at| at.duration_since(run.timestamp));
+            self.timing.follow_closely(now, next_command);
+        }
         if run_again {
             self.timing.request_run(now);
         }

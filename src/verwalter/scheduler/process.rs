@@ -9,7 +9,10 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
 use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
-use super::worker::{SchedulerResourceLimits, INHERITED_FDS, METADATA_CACHE_ENV_VAR, WORKER_PROCESS_NAME};
+use super::worker::{
+    SchedulerResourceLimits, BUILTIN_SCHEDULER_ENV_VAR, INHERITED_FDS, METADATA_CACHE_ENV_VAR,
+    WORKER_PROCESS_NAME,
+};
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{pipe, spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::verwalter::runtime::cache;
@@ -55,6 +58,21 @@ impl SchedulerWorkerCommand {
         self.env
             .push((METADATA_CACHE_ENV_VAR.into(), cache::path(storage).into()));
         self
+    }
+
+    /// Sets whether the worker loads the built-in scheduler in place of a missing `main.lua`. Returns whether the
+    /// setting has changed.
+    pub fn allow_builtin(&mut self, is_allowed: bool) -> bool {
+        let position = self
+            .env
+            .iter()
+            .position(|(name, _)| name == BUILTIN_SCHEDULER_ENV_VAR);
+        match (position, is_allowed) {
+            (None, true) => self.env.push((BUILTIN_SCHEDULER_ENV_VAR.into(), "1".into())),
+            (Some(position), false) => drop(self.env.remove(position)),
+            _ => return false,
+        }
+        true
     }
 }
 

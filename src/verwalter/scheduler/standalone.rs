@@ -86,7 +86,10 @@ pub struct StandaloneScheduler {
 impl StandaloneScheduler {
     /// Loads the scheduler from the configuration directory `config`. Fails if the code cannot be loaded.
     pub fn new(config: &Path, limits: SchedulerResourceLimits) -> Result<StandaloneScheduler, String> {
-        StandaloneScheduler::start(&SchedulerWorkerCommand::current_exe(config, limits), limits)
+        let mut command = SchedulerWorkerCommand::current_exe(config, limits);
+        // The built-in scheduler fails if it later gets an input without applications.
+        command.allow_builtin(config.is_dir());
+        StandaloneScheduler::start(&command, limits)
     }
 
     pub(super) fn start(

@@ -16,6 +16,8 @@ pub const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(5);
 pub const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// The minimum interval between two runs, regardless of the trigger.
 pub const MIN_RUN_GAP: Duration = Duration::from_millis(200);
+/// The minimum interval between two runs that [`SchedulerTimers::follow_closely`] requests.
+const MIN_FOLLOW_UP_INTERVAL: Duration = Duration::from_millis(400);
 /// The minimum time between a scheduler run and the next run that a node's status report triggers. All nodes
 /// send a report after each new schedule, so one run should cover many reports.
 pub const REPORT_BATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,6 +40,8 @@ pub struct SchedulerTimers {
     next_run_at: Option<MonotonicTime>,
     /// The time at which the last run finished.
     last_finished_at: Option<MonotonicTime>,
+    /// The time of the last run that changed the schedule.
+    schedule_changed_at: MonotonicTime,
     interval: Duration,
     /// The times of the first and the last file change since the last reload.
     changed: Option<(MonotonicTime, MonotonicTime)>,
@@ -66,11 +70,21 @@ impl SchedulerTimers {
     /// Schedules the next run after a successful run.
     pub fn record_success(&mut self, now: MonotonicTime, changed: bool) {
         self.interval = if changed {
+            self.schedule_changed_at = now;
             MIN_IDLE_INTERVAL
         } else {
             (self.interval * 2).clamp(MIN_IDLE_INTERVAL, MAX_INTERVAL)
         };
         self.schedule_next_run(now);
+    }
+
+    /// Brings the next run forward for the application scheduler, whose steps last only seconds. A step is then
+    /// late by at most a quarter of the time since the schedule changed. `next_command` is the time until a
+    /// scheduled command is due.
+    pub fn follow_closely(&mut self, now: MonotonicTime, next_command: Option<Duration>) {
+        let delay = now.duration_since(self.schedule_changed_at) / 4;
+        let delay = delay.min(next_command.unwrap_or(MAX_INTERVAL));
+        self.run_after(delay.max(MIN_FOLLOW_UP_INTERVAL), now);
     }
 
     /// Schedules a retry with exponential backoff after a run or a reload has failed.
@@ -154,6 +168,20 @@ mod tests {
             now = next;
         }
         assert_eq!(intervals, [5, 10, 20, 40, 60, 60, 5, 10]);
+    }
+
+    #[test]
+    fn application_scheduler_runs_soon_after_a_change_and_when_a_command_is_due() {
+        let mut timing = SchedulerTimers::default();
+        for (now, changed, next_command, expected) in [
+            (1000, true, None, 1400),
+            (9000, false, None, 11_000),
+            (21_000, false, Some(1), 22_000),
+        ] {
+            timing.record_success(at(now), changed);
+            timing.follow_closely(at(now), next_command.map(Duration::from_secs));
+            assert_eq!(timing.run_at(), Some(at(expected)));
+        }
     }
 
     #[test]

@@ -458,6 +458,7 @@ impl SimulatedCluster {
             applied: applied(node),
             instances: None,
             role_health: Default::default(),
+            application_report: Default::default(),
         };
         let others = self.nodes.iter().filter(|node| node.id != leader_node.id);
         SchedulerClusterSnapshot {
@@ -475,6 +476,8 @@ impl SimulatedCluster {
             applied: !self.checks_transient_states() || leader_node.is_settled,
             instances: None,
             role_health: Default::default(),
+            application_report: Default::default(),
+            applications_unknown: false,
             deployments: Default::default(),
         }
     }

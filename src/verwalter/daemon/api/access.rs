@@ -6,6 +6,7 @@
 //! * requests that are authenticated with the cluster key,
 //! * local processes of root or of the daemon's user, which can read the files anyway,
 //! * other nodes that fetch a schedule, while some node runs an older release that does not authenticate.
+//!   This exception does not apply to a schedule with applications.
 //!
 //! All other clients get a redacted schedule that only shows the placement of services (see
 //! `redacted_schedule`).
@@ -15,6 +16,7 @@ use serde_json::{json, Map, Value};
 use super::routes::VerwalterEndpoint;
 use crate::cluster::{auth, ClockReading};
 use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
+use crate::verwalter::applications::status::has_application_state;
 use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::error_subject::FailingDaemonComponent;
 use crate::verwalter::schedule::ClusterSchedule;
@@ -145,7 +147,12 @@ pub fn may_read_full_schedule(
     now: ClockReading,
 ) -> Result<bool, HttpResponse> {
     let keys = daemon.options.keys.all();
-    let may_be_old_peer = || daemon.network.has_legacy_peer() && !daemon.server.is_local(client);
+    // A schedule with applications contains their production environment variables.
+    let may_be_old_peer = || {
+        daemon.network.has_legacy_peer()
+            && !daemon.server.is_local(client)
+            && !has_application_state(schedule.data())
+    };
     if auth::is_authorized_schedule_fetch(keys, request, &schedule.stamp().hash)
         || check_secret_access(daemon, client, request, now).is_ok()
         || may_be_old_peer()

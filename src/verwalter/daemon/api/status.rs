@@ -93,6 +93,7 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         ("cluster-key", access::missing_key_warning(daemon)),
         ("election", daemon.network.election_progress(now.monotonic)),
         ("lithos", daemon.instances.old_lithos_warning()),
+        ("wireguard", daemon.instances.wireguard_key_error()),
         ("image-dir", daemon.distribution.image_dir_warning()),
         ("release-variables", daemon.distribution.release_warning()),
         ("rollout-state", invalid_rollout_states(daemon)),

@@ -10,9 +10,12 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::applications::ApplicationReportCollector;
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::input::NodeApplicationReport;
+use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
 use crate::verwalter::daemon::TIMER_SLACK;
 use crate::verwalter::election::ElectionMember;
@@ -26,6 +29,9 @@ use crate::verwalter::schedule::canonical;
 /// Maximum interval between scans of lithos's metric files. Scans normally coincide with a heartbeat and run
 /// every 2 seconds.
 const SCAN_INTERVAL: Duration = Duration::from_millis(2300);
+/// Interval between scans while an application's instance or job is about to change its state. A rollout waits
+/// for that change.
+const TRANSITION_SCAN_INTERVAL: Duration = Duration::from_millis(600);
 /// Delay before fetching a peer's report again after a failure or a digest mismatch.
 const FETCH_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of report requests that are started at once.
@@ -56,6 +62,10 @@ pub struct InstanceHealthTracker {
     lithos: LithosInstanceStatusReader,
     /// The service instances on this node.
     local_services: InstancesByRole,
+    application_collector: ApplicationReportCollector,
+    /// Whether this node has a sandbox with the key `application`.
+    has_applications: bool,
+    local_applications: NodeApplicationReport,
     next_scan_at: MonotonicTime,
     was_applied: bool,
     /// The roles (applications) on this node that have failed to apply or are not applied yet.
@@ -66,7 +76,7 @@ pub struct InstanceHealthTracker {
     /// These roles and the scan result are published together in the health report. A role therefore never
     /// appears as applied while the report still lists the instances of its previous version.
     published_progress: RoleApplyProgress,
-    /// Whether the set of failed or unapplied roles (applications) on any node has changed since the
+    /// Whether the failed or unapplied roles or the application report of any node have changed since the
     /// scheduler was last notified.
     has_role_changes: bool,
     /// The latest report from each peer, with its digest.
@@ -99,11 +109,18 @@ pub struct InstanceHealthTracker {
 }
 
 impl InstanceHealthTracker {
-    /// Creates a tracker that reads the local instances from `lithos`.
-    pub fn new(hostname: &str, lithos: LithosInstanceStatusReader) -> InstanceHealthTracker {
+    /// Creates a tracker that reads the local instances from the metric files of lithos.
+    pub fn new(options: &VerwalterDaemonOptions) -> InstanceHealthTracker {
         InstanceHealthTracker {
-            hostname: hostname.into(),
-            lithos,
+            hostname: options.hostname.clone(),
+            lithos: LithosInstanceStatusReader::new(options.lithos.clone()),
+            application_collector: ApplicationReportCollector::new(
+                &options.storage,
+                &options.lithos,
+                options.address.ip(),
+            ),
+            has_applications: false,
+            local_applications: NodeApplicationReport::default(),
             local_services: InstancesByRole::new(),
             next_scan_at: MonotonicTime::ZERO,
             was_applied: false,
@@ -189,6 +206,26 @@ impl InstanceHealthTracker {
         }
     }
 
+    /// Records whether this node has an application. A change requests an immediate scan.
+    pub fn set_has_applications(&mut self, has_applications: bool, now: ClockReading) {
+        if std::mem::replace(&mut self.has_applications, has_applications) != has_applications {
+            self.next_scan_at = now.monotonic;
+        }
+    }
+
+    /// Returns the application report of the peer `id`, or of this node if `id` is `None`.
+    pub fn application_report(&self, id: Option<MachineId>) -> NodeApplicationReport {
+        let report = id.map_or(Some(&self.local_applications), |id| {
+            self.peer_reports.get(&id).map(|(_, report)| &report.applications)
+        });
+        report.cloned().unwrap_or_default()
+    }
+
+    /// Returns the reason why this node has no WireGuard key although it has an application.
+    pub fn wireguard_key_error(&self) -> Option<String> {
+        self.application_collector.key_error()
+    }
+
     /// Records whether this node has errors other than instance failures. If this node is the leader, its
     /// health report includes this flag.
     pub fn set_has_errors(&mut self, has_errors: bool) {
@@ -228,8 +265,14 @@ impl InstanceHealthTracker {
         self.pending_fetches
             .extend(changed_peers.into_iter().map(|id| (id, now.monotonic)));
         if now.monotonic + TIMER_SLACK >= self.next_scan_at {
-            self.next_scan_at = now.monotonic + SCAN_INTERVAL;
             self.scan(network, now);
+            self.scan_applications(network, now);
+            let interval = if self.local_applications.is_in_transition() {
+                TRANSITION_SCAN_INTERVAL
+            } else {
+                SCAN_INTERVAL
+            };
+            self.next_scan_at = now.monotonic + interval;
         }
         if self.update_pending && now.monotonic >= self.next_publish_at {
             self.publish_report(network, now);
@@ -265,6 +308,20 @@ impl InstanceHealthTracker {
         (self.local_services, self.unreachable_ids, self.duplicate_ids) =
             (local_services, unreachable, duplicate_ids);
         self.peer_reports.retain(|id, _| network.peers().contains_key(id));
+    }
+
+    fn scan_applications(&mut self, network: &ClusterProtocolDriver, now: ClockReading) {
+        let report = if self.has_applications {
+            let peer = network.peers().keys().find_map(|id| network.address(*id));
+            self.application_collector
+                .collect(&self.local_applications, &self.local_services, peer, now.wall)
+        } else {
+            NodeApplicationReport::default()
+        };
+        if report != self.local_applications {
+            self.local_applications = report;
+            (self.update_pending, self.has_role_changes) = (true, true);
+        }
     }
 
     fn find_nodes_with_errors(&self, network: &ClusterProtocolDriver) -> BTreeSet<String> {
@@ -305,6 +362,7 @@ impl InstanceHealthTracker {
                 .cloned()
                 .collect(),
             roles: Some(self.published_progress.clone()),
+            applications: self.local_applications.clone(),
         };
         // Remove the generic problem which states that this node has errors. The local status already lists
         // the specific errors.
@@ -422,8 +480,8 @@ impl InstanceHealthTracker {
                 let previous = self
                     .peer_reports
                     .get(&id)
-                    .map(|(_, previous_report)| &previous_report.roles);
-                self.has_role_changes |= previous != Some(&report.roles);
+                    .map(|(_, previous_report)| (&previous_report.roles, &previous_report.applications));
+                self.has_role_changes |= previous != Some((&report.roles, &report.applications));
                 self.peer_reports
                     .insert(id, (expected.unwrap_or_default(), report));
                 self.pending_fetches.remove(&id);

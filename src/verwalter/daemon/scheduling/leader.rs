@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use crate::cluster::ClockReading;
 use crate::http::HttpResponse;
+use crate::verwalter::applications::status::has_application_state;
 use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::schedule::{rollback, ClusterSchedule};
 
@@ -27,6 +28,15 @@ impl VerwalterDaemon {
     /// Advances the scheduler and publishes the schedule that it produces. `is_readable` means that the
     /// scheduler process has output.
     pub fn advance_scheduler(&mut self, is_readable: bool, now: ClockReading) {
+        let has_applications = !self.distribution.deployments().applications.is_empty();
+        let had_applications = self
+            .network
+            .exchange()
+            .last()
+            .is_some_and(|last| has_application_state(last.data()));
+        self.instances.set_has_applications(has_applications, now);
+        self.scheduling
+            .allow_builtin(has_applications || had_applications, now);
         self.scheduling
             .observe_members(self.network.election().members(), now);
         if self.network.take_progress() | self.instances.take_role_changes() {

@@ -22,6 +22,7 @@ use crate::cluster::MachineId;
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::poller::EpollPoller;
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::status;
 use crate::verwalter::election::ElectionMember;
 use crate::verwalter::error_subject::FailingDaemonComponent;
 use crate::verwalter::schedule::ClusterSchedule;
@@ -88,6 +89,11 @@ impl SchedulerDriver {
     /// peers.
     pub fn start_leading(&mut self, now: ClockReading) {
         self.scheduler.become_leader(now.monotonic);
+    }
+
+    /// Sets whether the built-in scheduler replaces a missing `main.lua`.
+    pub fn allow_builtin(&mut self, is_allowed: bool, now: ClockReading) {
+        self.scheduler.allow_builtin(is_allowed, now.monotonic);
     }
 
     /// Requests an early scheduler run because its input has changed.
@@ -261,6 +267,9 @@ fn scheduler_state(
         .map(|parent| parent.stamp())
         .max_by_key(|stamp| stamp.timestamp);
     let newest = newest.map(|stamp| stamp.hash.clone());
+    let has_application_state = parents
+        .iter()
+        .any(|parent| status::has_application_state(parent.data()));
     let members = network.election().members();
     let peers = members.iter().filter_map(|member| {
         let peer = network.peers().get(&member.id)?;
@@ -284,6 +293,7 @@ fn scheduler_state(
             }),
             instances: instances.counts(Some(member.id)),
             role_health: instances.role_health(Some(member.id), newest.as_deref()),
+            application_report: instances.application_report(Some(member.id)),
         })
     });
     SchedulerClusterSnapshot {
@@ -302,5 +312,7 @@ fn scheduler_state(
         instances: instances.counts(None),
         role_health: instances.role_health(None, newest.as_deref()),
         deployments: distribution.deployments().clone(),
+        application_report: instances.application_report(None),
+        applications_unknown: has_application_state && !distribution.has_reported(),
     }
 }

@@ -13,6 +13,27 @@ pub const MAX_CODE_BYTES: usize = 16 << 20;
 
 /// The Lua modules that are built into verwalter, indexed by the name that schedulers pass to `require`.
 const TOOLBOX_MODULES: &[(&str, &str)] = &[
+    ("toolbox/applications", include_str!("toolbox/applications.lua")),
+    (
+        "toolbox/applications/addresses",
+        include_str!("toolbox/applications/addresses.lua"),
+    ),
+    (
+        "toolbox/applications/entries",
+        include_str!("toolbox/applications/entries.lua"),
+    ),
+    (
+        "toolbox/applications/jobs",
+        include_str!("toolbox/applications/jobs.lua"),
+    ),
+    (
+        "toolbox/applications/network",
+        include_str!("toolbox/applications/network.lua"),
+    ),
+    (
+        "toolbox/applications/release",
+        include_str!("toolbox/applications/release.lua"),
+    ),
     ("toolbox/cluster", include_str!("toolbox/cluster.lua")),
     ("toolbox/drivers/api", include_str!("toolbox/api.lua")),
     ("toolbox/func", include_str!("toolbox/func.lua")),
@@ -21,6 +42,7 @@ const TOOLBOX_MODULES: &[(&str, &str)] = &[
     ("toolbox/log", include_str!("toolbox/log.lua")),
     ("toolbox/moves", include_str!("toolbox/moves.lua")),
     ("toolbox/once", include_str!("toolbox/once.lua")),
+    ("toolbox/operations", include_str!("toolbox/operations.lua")),
     ("toolbox/pins", include_str!("toolbox/pins.lua")),
     ("toolbox/place", include_str!("toolbox/place.lua")),
     ("toolbox/releases", include_str!("toolbox/releases.lua")),
@@ -97,6 +119,13 @@ impl SchedulerSourceFiles {
             code.files.insert(name.to_string(), strip_bom_and_shebang(text));
         }
         Ok(code)
+    }
+
+    /// Adds the built-in application scheduler if there is no `main.lua`.
+    pub fn or_builtin(mut self) -> SchedulerSourceFiles {
+        let main = "return { scheduler = require 'toolbox/applications'.scheduler }";
+        self.files.entry("main".into()).or_insert_with(|| main.into());
+        self
     }
 
     /// Creates scheduler code from pairs of module name and Lua source.

@@ -52,6 +52,9 @@ pub const INHERITED_FDS: [i32; 3] = [3, 4, 5];
 /// is cached.
 pub const METADATA_CACHE_ENV_VAR: &str = "VERWALTER_KNOWN";
 
+/// The environment variable that makes the worker load the built-in scheduler if the operator has none.
+pub const BUILTIN_SCHEDULER_ENV_VAR: &str = "VERWALTER_BUILTIN_SCHEDULER";
+
 /// The maximum number of unreadable metadata files that are reported individually.
 const MAX_PROBLEMS: usize = 100;
 
@@ -231,13 +234,22 @@ fn read_files(
             &json!(scan.unread).to_string(),
         )?;
     }
-    let root = ConfinedRootDir::open(&scheduler).map_err(|e| {
-        format!(
+    let allows_builtin = std::env::var_os(BUILTIN_SCHEDULER_ENV_VAR).is_some();
+    let code = match ConfinedRootDir::open(&scheduler) {
+        Ok(root) => SchedulerSourceFiles::read(&root),
+        Err(e) if allows_builtin && e.kind() == io::ErrorKind::NotFound => {
+            Ok(SchedulerSourceFiles::default())
+        }
+        Err(e) => Err(format!(
             "{}: {e}; this directory must exist and contain the scheduler code (main.lua)",
             scheduler.display()
-        )
-    });
-    Ok(root.and_then(|root| SchedulerSourceFiles::read(&root)))
+        )),
+    };
+    Ok(if allows_builtin {
+        code.map(SchedulerSourceFiles::or_builtin)
+    } else {
+        code
+    })
 }
 
 /// Reads the application metadata in `runtime/`. For an unreadable file, the last cached value is used, even

@@ -389,12 +389,60 @@ fn the_toolbox_passes_its_tests() {
         include_str!("toolbox/tests.lua"),
         include_str!("toolbox/placement_tests.lua"),
         include_str!("toolbox/safety_tests.lua"),
+        include_str!("toolbox/applications/tests.lua"),
     ] {
-        let (schedule, log) = run_with_limits(limits, &[("main", main), ("tests", tests)], &json!({}));
+        let simulation = include_str!("toolbox/applications/simulation.lua");
+        let files = [("main", main), ("tests", tests), ("simulation", simulation)];
+        let (schedule, log) = run_with_limits(limits, &files, &json!({}));
         let ran = schedule.unwrap_or_else(|e| panic!("in the last of these tests:\n{log}\n{e}"));
         assert_eq!(ran["ran"], tests.matches("\nfunction tests.").count());
         assert!(ran["ran"].as_u64() > Some(10));
     }
+}
+
+#[test]
+fn the_rust_types_decode_the_schedule_of_applications() {
+    use crate::verwalter::applications::status::{self, ApplicationStatus};
+    use crate::verwalter::applications::variables::{
+        ApplicationRoleVariables, NetworkRoleVariables, NETWORK_ROLE,
+    };
+    use crate::verwalter::schedule::rollout::RoleRolloutProgress;
+    let main = "return { scheduler = function()
+        local simulation = require 'simulation'
+        local world = simulation.new()
+        world:deploy('shop', 'v1', simulation.shop())
+        return world:run(20)
+    end }";
+    let files = [
+        ("main", main),
+        ("simulation", include_str!("toolbox/applications/simulation.lua")),
+    ];
+    let limits = SchedulerResourceLimits {
+        time: Duration::from_secs(20),
+        ..LIMITS
+    };
+    let schedule = run_with_limits(limits, &files, &json!({})).0.unwrap();
+    let schedule = schedule.as_object().unwrap();
+    let roles = crate::verwalter::roles::roles_for_node(schedule, "b", "");
+    let shop: ApplicationRoleVariables = serde_json::from_value(json!(roles["shop"])).unwrap();
+    let network: NetworkRoleVariables = serde_json::from_value(json!(roles[NETWORK_ROLE])).unwrap();
+    let web = &network.networks["shop"].services["web"];
+    assert_eq!(web.address, shop.hosts["web"]);
+    assert_eq!(web.nodes["b"].instances, shop.entries["web"].addresses);
+    assert_eq!(network.members["b"].number, 2);
+    let status = ApplicationStatus::for_application(schedule, "shop").unwrap();
+    assert_eq!(
+        (&*status.jobs["migrate"].state, &*status.results["v1"].result),
+        ("done", "deployed")
+    );
+    assert_eq!(
+        RoleRolloutProgress::for_role(schedule, "shop")
+            .unwrap()
+            .unwrap()
+            .to,
+        "v1"
+    );
+    assert!(status::has_application_state(schedule) && status::next_command_time(schedule).is_some());
 }
 
 #[test]

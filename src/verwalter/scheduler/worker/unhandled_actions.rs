@@ -12,6 +12,7 @@ use serde_json::{json, Map, Value};
 
 use super::code::SchedulerSourceFiles;
 use super::outcome::OperatorActionResponses;
+use crate::verwalter::applications::status::STATE_KEY;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
@@ -85,13 +86,13 @@ impl LuaSourceWords {
         }
         unknown_role
             .map(role_error)
-            .or_else(|| check_toolbox_action(button, state))
+            .or_else(|| check_toolbox_action(button, state, schedule))
     }
 }
 
 /// Returns an error message if the built-in `toolbox/cluster` module would ignore an operator action.
 /// `button` holds the parameters of the action.
-fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
+fn check_toolbox_action(button: &Value, state: &Value, schedule: &Map<String, Value>) -> Option<String> {
     let role = button["role"].as_str().unwrap_or_default();
     let parent = state["parents"][0].as_object();
     // If the role's rollout state cannot be decoded, assume that there is no rolled-back version to retry.
@@ -104,18 +105,63 @@ fn check_toolbox_action(button: &Value, state: &Value) -> Option<String> {
         return None;
     }
     match button["action"].as_str().unwrap_or_default() {
-        action @ ("drain" | "off") if !button["host"].is_string() => {
+        action @ ("data" | "drain" | "off") if !button["host"].is_string() => {
             Some(format!("action {action:?} needs host=NODE"))
         }
         "balance" | "drain" | "off" => None,
         "move" => check_move(role, button, state).err(),
+        "data" => check_data(role, button, state, schedule),
+        action @ ("restart" | "rollback") => check_operation(action, role, state, schedule),
         "retry" => Some(format!(
             "action \"retry\" needs the version that was rolled back; use `verwalter retry {role}`"
         )),
         action => Some(format!(
-            "unknown action {action:?}; this scheduler handles balance, drain, move, off and retry"
+            "unknown action {action:?}; this scheduler handles balance, data, drain, move, off, restart, retry and rollback"
         )),
     }
+}
+
+/// Returns an error message unless `action APP data host=NODE` has made that node the data node.
+fn check_data(role: &str, button: &Value, state: &Value, schedule: &Map<String, Value>) -> Option<String> {
+    let (host, configured) = (&button["host"], &state["applications"][role]["data"]);
+    let recorded = schedule
+        .get(STATE_KEY)
+        .map(|memory| &memory["applications"][role]["data"]["host"]);
+    let mut peers = state["peers"].as_object().into_iter().flat_map(Map::values);
+    let is_up = state["current_host"] == *host
+        || peers.any(|peer| peer["hostname"] == *host && peer["alive"] == true);
+    if state["applications"][role].is_null() {
+        Some(format!(
+            "{role:?} is not an application; to move the volume of another role, use the action \"move\""
+        ))
+    } else if configured != host {
+        Some(format!("the sandbox of {role} does not name {host} as `data`; change sandboxes/{role}.yaml and deploy the configuration first"))
+    } else if !is_up || recorded != Some(host) {
+        Some(format!(
+            "node {host} is not up; `verwalter nodes` lists the nodes"
+        ))
+    } else {
+        None
+    }
+}
+
+/// Returns an error message unless `toolbox/operations` has recorded the restart or rollback of `role`.
+fn check_operation(action: &str, role: &str, state: &Value, schedule: &Map<String, Value>) -> Option<String> {
+    let key = format!("{action}s");
+    let recorded = schedule.get(&key).and_then(|roles| roles.get(role));
+    if recorded.is_some_and(|recorded| recorded["requested"] == state["now"]) {
+        return None;
+    }
+    Some(if state["applications"][role].is_object() {
+        format!("{role} is an application; run `verwalter app {action} {role}`")
+    } else if action == "restart" {
+        format!("cannot restart {role:?}; name a role that is on a node and does not set the variable `revision` itself")
+    } else {
+        format!(
+            "cannot roll back {role:?}: there is no such earlier version, or the scheduler does not let plan:upgrade \
+             choose the version; deploy the version that you want"
+        )
+    })
 }
 
 /// Checks the arguments of the operator command `action ROLE move`. The command moves a service that is
@@ -185,8 +231,14 @@ mod tests {
     fn a_toolbox_scheduler_accepts_only_toolbox_actions() {
         for (button, expected) in [
             (
-                json!({"role": "shop", "action": "restart"}),
-                "unknown action \"restart\"",
+                json!({"role": "shop", "action": "reload"}),
+                "unknown action \"reload\"",
+            ),
+            (json!({"role": "shop", "action": "restart"}), "cannot restart"),
+            (json!({"role": "shop", "action": "rollback"}), "cannot roll back"),
+            (
+                json!({"role": "shop", "action": "data", "host": "a"}),
+                "is not an application",
             ),
             (
                 json!({"role": "shpo", "action": "off", "host": "a"}),

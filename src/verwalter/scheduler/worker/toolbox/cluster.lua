@@ -16,6 +16,7 @@ local health = require "toolbox/health"
 local json = require "toolbox/json"
 local moves = require "toolbox/moves"
 local once = require "toolbox/once"
+local operations = require "toolbox/operations"
 local pins = require "toolbox/pins"
 local place = require "toolbox/place"
 local releases = require "toolbox/releases"
@@ -93,7 +94,7 @@ function cluster.plan(state, options)
     local plan = {
         state = state, hosts = {}, load = {}, roles = {}, nodes = {}, versions = {}, changes = {}, problems = {},
         zones = zones(state), drained = drained, left = {}, moving = {}, away = {}, parents = by_role(state),
-        pinned = {}, watched = {},
+        pinned = {}, watched = {}, rollbacks = {}, held = {}, finishers = {},
     }
     -- A pin outlives its daemon, because the data is still on the node when the daemon is added again.
     for i = #state.parents, 1, -1 do plan.pinned = state.parents[i].pinned and func.copy(state.parents[i].pinned) or plan.pinned end
@@ -199,6 +200,7 @@ end
 -- `once`: there are never more than `count`. What moves starts when it has ended where it was, and nothing moves while a machine on which it may run
 -- is silent, unless that has lasted for `off_after` seconds or an operator says that it is off there.
 -- `persistent`: whether instances stay on the nodes that hold their data. By default, the container file of a deployed release decides.
+-- `graceful`: scaling down first takes instances out of service, as a drain does, and stops them when all nodes have applied that.
 function Plan:spread(role, daemon, count, settings, options)
     options = options or {}
     local name = role .. "/" .. daemon
@@ -228,7 +230,7 @@ function Plan:spread(role, daemon, count, settings, options)
         -- What must not run twice has left a machine only when it may run elsewhere.
         if next(placed) then self:tell_moves(role, daemon, before, placed) end
     else
-        placed, serving, missing = self:spread_freely(role, daemon, count, spread, before, hosts, options.grace)
+        placed, serving, missing = self:spread_freely(role, daemon, count, spread, before, hosts, options)
     end
     self.room:take(name, options.needs, placed)
     for host, instances in pairs(placed) do
@@ -321,7 +323,8 @@ function Plan:why_no_place(hosts, options)
 end
 
 -- What may run twice for a moment: returns where it runs, where it serves, and how many have no place.
-function Plan:spread_freely(role, daemon, count, spread, before, hosts, grace)
+function Plan:spread_freely(role, daemon, count, spread, before, hosts, options)
+    local grace = options.grace
     local name, parent = role .. "/" .. daemon, self.state.parents[1] or {}
     local move, away = (parent.moving or {})[name], {}
     -- With those that wait for their machine.
@@ -337,7 +340,7 @@ function Plan:spread_freely(role, daemon, count, spread, before, hosts, grace)
     end
     local at, missing = spread(count - func.sum(away), known)
     self:tell_moves(role, daemon, known, func.merge_tables(away, at))
-    local is_moving = move or moves.is_balanced(self.state, role)
+    local is_moving = move or options.graceful or moves.is_balanced(self.state, role)
     for host in pairs(self.left) do is_moving = is_moving or before[host] end
     if not is_moving then return at, at, missing end
     local placed, serving
@@ -434,6 +437,8 @@ local function lacking_image(images, host, value)
     end
 end
 
+cluster.lacking_image = lacking_image
+
 -- Whether an operator asks for a version of a role.
 local function is_asked_for(state, role, name)
     for _, action in pairs(state.actions or {}) do
@@ -442,6 +447,8 @@ local function is_asked_for(state, role, name)
     end
     return false
 end
+
+cluster.is_asked_for = is_asked_for
 
 -- Gives each machine a version of a role: `versions`, { v1 = variables, … }, has them all, and the newest replaces the one before it
 -- machine by machine, as soon as all roles are applied on the last one, and all instances of the role have been ready there for five seconds. When more
@@ -454,6 +461,7 @@ end
 --
 -- Options: `version`, instead of the newest; `pause`, how many seconds a machine has the new version at least before the next one gets it; `healthy`,
 -- how many seconds its instances have to be ready before that; `watch`, for how many seconds after the last node a crash loop causes a rollback.
+-- `hosts` is a function that lists the nodes to update one by one, and `conditions` replaces the result of `Plan:conditions`.
 function Plan:upgrade(role, versions, options)
     options, versions = options or {}, versions or {}
     local wanted, misnamed = options.version, nil
@@ -467,7 +475,9 @@ function Plan:upgrade(role, versions, options)
     -- The version to go back to was removed, or the one that was on its way.
     if before and not versions[before.from] then before = nil end
     if before and not versions[before.to] then before = { from = before.from, to = before.from } end
-    local is_behind = before and version.compare(wanted, before.to) and not superseded[before.to]
+    local rollback = not options.version and wanted and before and operations.rollback(self, role, versions, wanted, before)
+    if rollback then wanted = rollback.version end
+    local is_behind = not rollback and before and version.compare(wanted, before.to) and not superseded[before.to]
     local lacking = is_behind and is_foreign and not options.version and self.state.current_host or nil
     if lacking then wanted = before.to end
     self.versions[role] = function() end
@@ -478,8 +488,9 @@ function Plan:upgrade(role, versions, options)
     end
     local machines, silent = self:conditions(role)
     local now, change = upgrade.step(before, {
-        wanted = wanted, machines = machines, silent = silent, now = self.state.now, pause = options.pause or 0, healthy = options.healthy or HEALTHY,
-        role = role, hosts = function() return self:hosts_of(role) end, retry = is_asked_for(self.state, role, wanted),
+        wanted = wanted, machines = options.conditions or machines, silent = silent, now = self.state.now, pause = options.pause or 0,
+        healthy = options.healthy or HEALTHY, role = role, hosts = options.hosts or function() return self:hosts_of(role) end,
+        retry = is_asked_for(self.state, role, wanted),
         lacks = function(host, name) return lacking_image(self.state.images or {}, host, versions[name]) end,
     })
     now, change = self:watch_release(role, versions, options.watch or WATCH_PERIOD, before, now, change)
@@ -489,6 +500,7 @@ function Plan:upgrade(role, versions, options)
     if change then self:change(role, change) end
     now = func.copy(now)
     now.lacking = lacking
+    if rollback and now.from == wanted and now.to == wanted then now.failed, now.why = rollback.newest, "the operator requested a rollback" end
     self.upgrades = self.upgrades or {}
     self.upgrades[role] = now
     self.versions[role] = function(host)
@@ -551,7 +563,9 @@ function Plan:drains()
             for daemon in pairs(there.daemons or {}) do
                 local name = role .. "/" .. daemon
                 local move = self.moving[name]
-                if self.pinned[name] then
+                if self.held[name] then
+                    left[name] = self.held[name]
+                elseif self.pinned[name] then
                     left[name] = "it stays with its persistent volume; after copying the data to another node, run: " .. move_command(name, host)
                     self.problems[name] = self.problems[name] or "its persistent volume is on " .. host .. ", which is drained"
                 elseif move and not move.waits then
@@ -575,6 +589,7 @@ function Plan:schedule()
     self:remember_once()
     local drained = self:drains()
     self.problems = func.merge_tables(self.room:problems(), self.problems)
+    local restarts = operations.restart(self, HEALTHY)
     local has_versions = next(self.versions) ~= nil
     for host, node in pairs(self.nodes) do
         for role, there in pairs(has_versions and node.roles or {}) do
@@ -585,12 +600,15 @@ function Plan:schedule()
         end
         json.object(node.roles)
     end
-    return {
+    local schedule = {
+        restarts = restarts, rollbacks = func.dict_or_nil(self.rollbacks),
         roles = json.object(self.roles), nodes = json.object(self.nodes),
         upgrades = self.upgrades, once = self.once, drained = drained, moving = func.dict_or_nil(self.moving), away = func.dict_or_nil(self.away),
         pinned = func.dict_or_nil(self.pinned), watched = func.dict_or_nil(self.watched),
         needs = func.dict_or_nil(self.room.wanted), changes = self.changes[1] and self.changes, problems = func.dict_or_nil(self.problems),
     }
+    for _, finish in ipairs(self.finishers) do finish(schedule) end
+    return schedule
 end
 
 return cluster

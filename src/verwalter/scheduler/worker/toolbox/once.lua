@@ -19,6 +19,8 @@ local function is_known(state)
     return 2 * known > all
 end
 
+once.is_known = is_known
+
 -- The machines that answer, and those that do not. One that is among neither is unknown, which does not say that it is off.
 local function machines(state)
     local alive, silent = { [state.current_host] = state }, {}

@@ -1,0 +1,271 @@
+-- Schedules the applications in `state.applications`: the sandboxes that have the key `application`.
+--
+-- A cluster without scheduler/v1/main.lua runs `applications.scheduler`. A custom scheduler can place applications beside its own roles:
+--
+--     local plan = cluster.plan(state)
+--     plan:spread("mail", "smtp", 2, { … })
+--     applications.place(plan)
+--     return plan:schedule()
+--
+-- The schedule gets `application_status`, which `src/verwalter/applications/status.rs` describes, and `application_state`, which is private
+-- to these modules. They call one application's part of it `memory`.
+local addresses = require "toolbox/applications/addresses"
+local cluster = require "toolbox/cluster"
+local entries = require "toolbox/applications/entries"
+local func = require "toolbox/func"
+local jobs = require "toolbox/applications/jobs"
+local json = require "toolbox/json"
+local network = require "toolbox/applications/network"
+local operations = require "toolbox/operations"
+local release = require "toolbox/applications/release"
+local applications = {}
+
+local MODULE_NAME = "toolbox/applications"
+local MEMORY_TABLES = {
+    "command_failures", "connected", "draining", "early", "numbers", "releases", "results", "runs", "slots", "succeeded", "timers",
+}
+-- A new leader that lacks an application removes it only after this many milliseconds, because its configuration may be outdated.
+local REMOVAL_DELAY = 60000
+
+-- One application during one run of the scheduler.
+local Application = {}
+Application.__index = Application
+
+-- Reports a problem in `verwalter status`. `process` is nil if the problem concerns the whole application.
+function Application:problem(process, text)
+    local problems, key = self.plan.problems, process and self.name .. "/" .. process or self.name
+    problems[key] = problems[key] and problems[key] ~= text and problems[key] .. "; " .. text or text
+end
+
+-- Returns a string that differs between two processes unless they run the same code with the same environment.
+function Application.fingerprint(_, process)
+    return json.encode { image = process.image, environ = func.dict_or_nil(process.environ), secrets = func.dict_or_nil(process.secrets) }
+end
+
+function Application:images(version)
+    return func.keys(func.map_to_dict(function(_, process) return process.image, true end, self.memory.releases[version] or {}))
+end
+
+function Application:has_images(host, version)
+    return not cluster.lacking_image(self.state.images or {}, host, self:images(version))
+end
+
+-- Returns the services that this run has placed on a node that is up.
+function Application:daemons(host)
+    return (self.plan.nodes[host].roles[self.name] or {}).daemons or {}
+end
+
+-- Returns { ready, starting, stopping, failing } for a service on a node, or nil if the node is unreachable or has not reported.
+function Application:instance_counts(host, service)
+    local services = self.plan.nodes[host] and self.plan.machines[host].services
+    return services and ((services[self.name] or {})[service] or { ready = 0, starting = 0, stopping = 0, failing = 0 })
+end
+
+-- Returns the machine ID of a node that is up.
+function Application:machine_id(host)
+    local node = self.plan.nodes[host] and self.plan.machines[host]
+    return node and (node.current_id or node.id)
+end
+
+-- Returns the node on which processes with a volume may run, and the problem that keeps them from running. The node may be unreachable.
+local function locate_data(app)
+    local host, data = app.settings.data, app.memory.data
+    if not host then return nil, "it has a volume, but the sandbox names no node as `data`; add one and deploy the configuration" end
+    local id = app:machine_id(host)
+    local confirm = ("after restoring the data on %s, or to start empty, run: verwalter action %s data host=%s"):format(host, app.name, host)
+    if data and data.host ~= host then return nil, ("its data is on %s, but the sandbox names %s; %s"):format(data.host, host, confirm) end
+    if data and id and data.id ~= id then return nil, ("%s was reinstalled and may have lost the data; %s"):format(host, confirm) end
+    if id then return host end
+    if not app.plan.machines[host] then
+        return nil, ("its data node %s is not in the cluster; add it, or change `data` in the sandbox"):format(host)
+    end
+    return data and host, ("its data node %s is unreachable; bring it back, or change `data` in the sandbox and restore a backup"):format(host)
+end
+
+-- Returns the data node. If `process` is about to use it, records the node's machine ID or reports why the process has to wait.
+function Application:data_node(process)
+    local host, problem = locate_data(self)
+    if process and problem then self:problem(process, problem) end
+    if process and not problem then self.memory.data = { host = host, id = self:machine_id(host) } end
+    return host
+end
+
+-- Handles `verwalter action APP data host=NODE`.
+local function confirm_data_node(app)
+    local host = (operations.requests(app.state, "data")[app.name] or {}).host
+    if host and host == app.settings.data and app:machine_id(host) then
+        app.memory.data = { host = host, id = app:machine_id(host) }
+        app.plan:change(app.name, "the operator confirmed " .. host .. " as the data node")
+    end
+end
+
+-- Returns the definition of each service that containers may look up by name. The running release takes precedence.
+local function named_services(app, rollout)
+    local memory = app.memory
+    return func.merge_tables(release.services(app, memory.candidate), release.services(app, rollout.to), release.services(app, rollout.from))
+end
+
+local function report_unconnected_nodes(app)
+    for _, host in ipairs(app.plan.hosts) do
+        if not app.memory.connected[host] and (app.plan.machines[host].role_errors or {})[network.ROLE] then
+            app:problem(nil, ("%s is not used, because its network setup fails; see `verwalter status --node %s`"):format(host, host))
+        end
+    end
+end
+
+-- Schedules one application. Returns { variables, roles, network, status }.
+local function schedule_application(app)
+    local memory = app.memory
+    network.record_connected_nodes(app)
+    report_unconnected_nodes(app)
+    confirm_data_node(app)
+    jobs.observe(app)
+    release.select(app)
+    for _, processes in pairs(memory.releases) do app.known_processes = func.merge_tables(app.known_processes, processes) end
+    addresses.release_unused(app)
+    release.prepare(app)
+    entries.place_services(app)
+    local rollout = release.roll_out(app)
+    jobs.run_scheduled(app, rollout.from)
+    local services = named_services(app, rollout)
+    local domains = network.domains(app, memory.releases[rollout.from], memory.releases[rollout.to])
+    local roles = entries.roles(app, rollout, domains)
+    release.forget_unused(app, rollout, roles)
+    local hosts = func.map_pairs(function(name) return addresses.service(app, name) end, services)
+    return {
+        variables = { template = "builtin/application", hosts = func.dict_or_nil(hosts) },
+        roles = roles,
+        network = network.variables(app, services, domains, roles),
+        status = {
+            preparing = release.is_preparing(app) and memory.candidate or nil, jobs = jobs.status(app, rollout.from),
+            results = func.dict_or_nil(memory.results),
+        },
+    }
+end
+
+-- Returns the application's part of the previous schedule, in the form of `schedule_application`.
+local function keep_previous(app, parent)
+    local plan = app.plan
+    plan.upgrades = plan.upgrades or {}
+    plan.upgrades[app.name], plan.versions[app.name] = (parent.upgrades or {})[app.name], nil
+    plan.watched[app.name] = (parent.watched or {})[app.name]
+    for key, place in pairs(parent.once or {}) do
+        if key:match "^[^/]*" == app.name then plan.once = func.merge_tables(plan.once or {}, { [key] = place }) end
+    end
+    return {
+        variables = (parent.roles or {})[app.name], roles = app.previous_roles, network = app.previous_network,
+        status = func.copy((parent.application_status or {})[app.name] or {}),
+    }
+end
+
+local function new_application(plan, parent, members, name, previous_memory)
+    local memory = func.deepcopy(previous_memory or {})
+    for _, key in ipairs(MEMORY_TABLES) do memory[key] = memory[key] or {} end
+    return setmetatable({
+        name = name, plan = plan, state = plan.state, now = plan.state.now, members = members, memory = memory,
+        settings = (plan.state.applications or {})[name], rollout = (parent.upgrades or {})[name] or {},
+        previous_roles = func.map_pairs(function(_, node) return (node.roles or {})[name] end, parent.nodes or {}),
+        previous_network = (((parent.roles or {})[network.ROLE] or {}).networks or {})[name],
+        known_processes = {}, serving = {}, volume_daemons = {},
+    }, Application)
+end
+
+-- Returns whether an application that is missing from the input has been removed.
+local function is_removed(state, memory)
+    if state.applications_unknown then return false end
+    memory.missing_since = math.min(memory.missing_since or state.now, state.now)
+    return memory.seen_by == state.current_id or state.now - memory.missing_since >= REMOVAL_DELAY
+end
+
+-- Returns the result and the new memory of one application, or nothing if it has been removed. An error affects no other application.
+local function run_application(app, parent, previous_memory)
+    if not app.settings then
+        if is_removed(app.state, app.memory) then return app.plan:change(app.name, "the application was removed") end
+        return keep_previous(app, parent), app.memory
+    end
+    app.memory.seen_by, app.memory.missing_since = app.state.current_id, nil
+    local is_scheduled, result = pcall(schedule_application, app)
+    if is_scheduled then return result, app.memory end
+    app:problem(nil, "cannot schedule the application, so it stays as it is: " .. tostring(result))
+    return keep_previous(app, parent), previous_memory
+end
+
+local function list_problems(plan, name)
+    return func.dict_or_nil(func.map_to_array(function(key, text)
+        if key == name then return text end
+        if key:match "^[^/]*" == name then return key:sub(#name + 2) .. ": " .. text end
+    end, plan.problems))
+end
+
+-- Returns the newest previous schedule to which this module contributed, and its state.
+local function find_parent(state)
+    for _, parent in ipairs(state.parents) do
+        local stored = parent.application_state
+        if type(stored) == "table" and stored.written_by == MODULE_NAME then return parent, stored end
+    end
+end
+
+local function set_role(nodes, host, name, variables)
+    nodes[host] = nodes[host] or { roles = json.object {} }
+    nodes[host].roles[name] = variables
+end
+
+-- Adds all applications and their network to `plan`.
+function applications.place(plan)
+    local parent, stored = find_parent(plan.state)
+    if not parent and not plan.state.applications then return end
+    parent, stored = parent or {}, stored or {}
+    plan:meet()
+    local members, memories, statuses, networks = network.members(plan, stored.members), {}, {}, {}
+    -- Unreachable nodes are added last, because the plan treats every node in `plan.nodes` as up.
+    local unreachable_roles, next_run_at = {}, nil
+    local function assign(host, name, variables)
+        if plan.nodes[host] then set_role(plan.nodes, host, name, variables) else table.insert(unreachable_roles, { host, name, variables }) end
+    end
+    for name in pairs(func.merge_tables(stored.applications or {}, plan.state.applications or {})) do
+        local previous_memory = (stored.applications or {})[name]
+        local result, memory = run_application(new_application(plan, parent, members, name, previous_memory), parent, previous_memory)
+        if result then
+            plan:role(name, result.variables)
+            for _, node in pairs(plan.nodes) do node.roles[name] = nil end
+            for host, role in pairs(result.roles) do assign(host, name, role) end
+            result.status.problems = list_problems(plan, name)
+            memories[name], statuses[name], networks[name] = memory, json.object(result.status), result.network
+            for _, timer in pairs(memory and memory.timers or {}) do
+                if timer.next_run_at > plan.state.now then next_run_at = math.min(next_run_at or timer.next_run_at, timer.next_run_at) end
+            end
+        end
+    end
+    local member_variables = network.member_variables(plan, members)
+    if next(networks) then
+        plan:role(network.ROLE, { template = "builtin/network", members = func.dict_or_nil(member_variables), networks = networks })
+        for host in pairs(member_variables) do assign(host, network.ROLE, json.object {}) end
+    end
+    table.insert(plan.finishers, function(schedule)
+        for _, role in ipairs(unreachable_roles) do set_role(schedule.nodes, table.unpack(role)) end
+        schedule.upgrades, schedule.application_status = func.dict_or_nil(schedule.upgrades), func.dict_or_nil(statuses)
+        schedule.application_state = { written_by = MODULE_NAME, members = members, applications = memories, next_run_at = next_run_at }
+    end)
+end
+
+-- The scheduler of a cluster without main.lua.
+function applications.scheduler(state)
+    local parent, stored = find_parent(state)
+    if not parent and not state.applications then
+        error("scheduler/v1/main.lua does not exist; create it and return a table with a function `scheduler`, or run `verwalter new`", 0)
+    end
+    -- A main.lua that is lost or has not arrived on this node must not stop the operator's roles.
+    for _, node in pairs((state.parents[1] or {}).nodes or {}) do
+        for role in pairs(node.roles or {}) do
+            if role ~= network.ROLE and not ((stored or {}).applications or {})[role] then
+                error(("scheduler/v1/main.lua does not exist, but its role %s is still scheduled; restore the file, and remove the role there first")
+                    :format(role), 0)
+            end
+        end
+    end
+    local plan = cluster.plan(state)
+    applications.place(plan)
+    return plan:schedule()
+end
+
+return applications

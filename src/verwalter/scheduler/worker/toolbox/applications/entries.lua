@@ -1,0 +1,150 @@
+-- Places an application's services, and builds its role on each node. The role's `entries` become the node's lithos processes file.
+local addresses = require "toolbox/applications/addresses"
+local func = require "toolbox/func"
+local jobs = require "toolbox/applications/jobs"
+local release = require "toolbox/applications/release"
+local upgrade = require "toolbox/upgrade"
+local entries = {}
+
+-- This many one-off commands of an application can run on a node at the same time.
+local COMMAND_ADDRESSES = 8
+local MAX_INSTANCES_PER_NODE = 100
+local MIB = 1024 * 1024
+
+-- Returns the services to place. During a rollout, a service gets the larger number of instances and the stricter rules of both releases.
+local function wanted_services(app)
+    local memory, rollout = app.memory, app.rollout
+    local early = func.filter_pairs(function(name, service)
+        if memory.early[name] then return name, service end
+    end, release.services(app, memory.candidate))
+    local incoming = memory.released ~= rollout.failed and memory.released or rollout.to
+    local result = {}
+    for _, services in ipairs { release.services(app, rollout.from), release.services(app, incoming), early } do
+        for name, service in pairs(services) do
+            local other = result[name] or { instances = 0 }
+            local is_once = service.once or other.once
+            result[name] = {
+                instances = is_once and 1 or math.max(service.instances, other.instances), once = is_once,
+                has_volume = service.has_volume or other.has_volume, memory = service.memory,
+            }
+        end
+    end
+    return result
+end
+
+local function place_on_data_node(app, name, service, needs)
+    local plan, host, key = app.plan, app:data_node(name), app.name .. "/" .. name
+    if not host or not app.memory.connected[host] then return end
+    app.serving[name], app.volume_daemons[name] = { [host] = service.instances }, { instances = service.instances }
+    if not plan.nodes[host] then return end
+    plan.room:take(key, needs, app.serving[name])
+    plan.load[host] = (plan.load[host] or 0) + service.instances
+    local roles = plan.nodes[host].roles
+    roles[app.name] = roles[app.name] or { daemons = {} }
+    roles[app.name].daemons[name] = { instances = service.instances }
+    if plan.drained[host] then
+        plan.held[key] = ("it stays with its data; to move it, change `data` in the sandbox of %s"):format(app.name)
+        app:problem(name, ("its data is on %s, which is drained; it stays there until you change `data` in the sandbox"):format(host))
+    end
+end
+
+-- Chooses the nodes of all services, and records in `app.serving` the instances that may receive requests.
+function entries.place_services(app)
+    local memory = app.memory
+    local base = app.rollout.from or memory.released or memory.candidate
+    local hosts = func.filter(function(host)
+        return memory.connected[host] and (app.previous_roles[host] or app:has_images(host, base))
+    end, app.plan.hosts)
+    for name, service in pairs(wanted_services(app)) do
+        local needs = service.memory and { memory = math.ceil(service.memory / MIB) }
+        if service.has_volume then
+            place_on_data_node(app, name, service, needs)
+        else
+            app.serving[name] = app.plan:spread(app.name, name, service.instances, nil, {
+                hosts = hosts, needs = needs, once = service.once, persistent = false, graceful = true,
+                at_most = service.instances > MAX_INSTANCES_PER_NODE and MAX_INSTANCES_PER_NODE or nil,
+            })
+        end
+    end
+end
+
+local function new_entry(kind, name, process, instances, entry_addresses)
+    return {
+        kind = kind, process = name, image = process.image, instances = instances, addresses = entry_addresses, memory = process.memory,
+        environ = func.dict_or_nil(process.environ), secrets = func.dict_or_nil(process.secrets),
+    }
+end
+
+-- Returns the version of a node. A node that lacks an image of its new version keeps the previous one.
+local function node_version(app, host, rollout)
+    local wanted, previous = upgrade.version(rollout, host), (app.previous_roles[host] or {}).version
+    if wanted and (wanted == previous or app:has_images(host, wanted)) then return wanted end
+    return app.memory.releases[previous] and previous or nil
+end
+
+-- Returns the definition with which a service runs on a node, or nil if the node's version does not have the service yet.
+local function service_definition(app, host, name, version, rollout)
+    local memory = app.memory
+    local early = memory.early[name] and memory.releases[memory.candidate][name]
+    local previous = ((app.previous_roles[host] or {}).entries or {})[name]
+    if early and (previous and previous.image == early.image or app:has_images(host, memory.candidate)) then return early end
+    -- A service that the new release removes keeps running until the rollout ends, because the nodes with the old release may use it.
+    return release.services(app, version)[name] or version and previous and release.services(app, rollout.from)[name]
+end
+
+local function add_services(app, host, role, rollout, domains)
+    for name, daemon in pairs(role.daemons or {}) do
+        local service = service_definition(app, host, name, role.version, rollout)
+        if service then
+            local surge = not service.once and (service.is_web or func.contains(domains, name))
+            local instance_addresses = addresses.on_node(app, host, name, daemon.instances + (surge and 1 or 0))
+            role.entries[name] = new_entry("Daemon", name, service, daemon.instances, instance_addresses)
+            role.entries[name].surge, role.entries[name].revision, daemon.image = surge or nil, service.restart, service.image
+        elseif app.memory.early[name] then
+            role.entries[name] = ((app.previous_roles[host] or {}).entries or {})[name]
+        end
+    end
+end
+
+local function add_commands(app, host, role)
+    for name, process in pairs(app.memory.releases[role.version] or {}) do
+        local is_here = process.has_volume and host == app:data_node() or not process.has_volume and not app.plan.drained[host]
+        if process.kind == "command" and is_here and not role.entries[name] then
+            role.entries[name] = new_entry("Command", name, process, 1, addresses.on_node(app, host, ":commands", COMMAND_ADDRESSES))
+        end
+    end
+end
+
+local function add_jobs(app, host, role)
+    for name, run in pairs(app.memory.runs) do
+        if run.node == host and run.state == "running" then
+            local entry = new_entry("Job", name, app.memory.releases[run.version][name], 1, addresses.on_node(app, host, name .. ":job", 1))
+            entry.revision, role.entries[run.entry] = run.revision, entry
+        end
+    end
+end
+
+-- Returns whether an unreachable node must keep its role. Without the role, the node would stop its database or job when it returns.
+local function keeps_role(app, host)
+    for _, run in pairs(app.memory.runs) do
+        if run.node == host and jobs.is_active(run) then return true end
+    end
+    return host == app:data_node() and next(app.volume_daemons) ~= nil
+end
+
+-- Returns the application's role on each node that has one, including some unreachable nodes.
+function entries.roles(app, rollout, domains)
+    return func.map_pairs(function(host)
+        local is_up = app.plan.nodes[host] ~= nil
+        if not is_up and not keeps_role(app, host) then return nil end
+        local daemons = is_up and app:daemons(host) or host == app:data_node() and app.volume_daemons or nil
+        local role = { version = node_version(app, host, rollout), daemons = func.dict_or_nil(daemons), entries = {} }
+        add_services(app, host, role, rollout, domains)
+        add_commands(app, host, role)
+        add_jobs(app, host, role)
+        role.images, role.entries = role.version and app:images(role.version), func.dict_or_nil(role.entries)
+        return (role.version or role.entries or role.daemons) and role or nil
+    end, app.memory.connected)
+end
+
+return entries

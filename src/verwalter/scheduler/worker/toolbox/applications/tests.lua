@@ -1,0 +1,339 @@
+-- Tests of toolbox/applications and toolbox/operations. `cargo test` runs them.
+local applications = require "toolbox/applications"
+local cluster = require "toolbox/cluster"
+local func = require "toolbox/func"
+local json = require "toolbox/json"
+local simulation = require "simulation"
+local shop, tests = simulation.shop, {}
+
+local ROLLOUT = "shop/web on b, shop/web on a, shop/worker on a, shop/web on c"
+
+local function same(actual, expected)
+    actual, expected = json.encode(actual), json.encode(expected)
+    if actual ~= expected then error("expected " .. expected .. ", found " .. actual, 2) end
+end
+
+local function contains(text, part)
+    if not (text or ""):find(part, 1, true) then error(("expected %q in %q"):format(part, tostring(text)), 2) end
+end
+
+-- Returns a cluster that runs v1 of the application shop.
+local function running(changes, scheduler)
+    local world = simulation.new(scheduler)
+    world:deploy("shop", "v1", shop(nil, changes))
+    world:run(12)
+    return world, world:take_starts()
+end
+
+local function status(world) return world.schedule.application_status.shop end
+local function network(world) return world.schedule.roles["application-network"] end
+local function role(world, host) return world.schedule.nodes[host].roles.shop end
+
+local function weights(world, service)
+    return func.map_pairs(function(_, node) return node.weight end, network(world).networks.shop.services[service].nodes or {})
+end
+
+-- Runs one step, and checks that every node that had a share of the requests for web still runs it.
+local function step_without_failed_requests(world, button)
+    local before = weights(world, "web")
+    world:step(button)
+    for host, weight in pairs(before) do assert(weight == 0 or role(world, host).entries.web, host .. " lost web while it had requests") end
+    for host, weight in pairs(weights(world, "web")) do
+        assert(weight == 0 or world:report(host).services.shop.web.ready > 0, host .. " has requests but no ready instance")
+    end
+    assert(func.sum(weights(world, "web")) > 0)
+end
+
+function tests.the_first_deployment_starts_the_database_then_the_job_then_the_rest()
+    local world, starts = running()
+    same(starts, "shop/db on b, shop/migrate on a, shop/web on a, shop/worker on a, shop/web on b, shop/web on c")
+    same(status(world).results, { v1 = { result = "deployed" } })
+    same(network(world).networks.shop.domains, { ["shop.test"] = "web" })
+    same(weights(world, "web"), { a = 1, b = 1, c = 1 })
+    same(func.keys(role(world, "b").entries), { "db", "dump", "report", "web" })
+    same(role(world, "b").entries.dump.addresses, role(world, "b").entries.report.addresses)
+    same({ #role(world, "a").entries.web.addresses, #role(world, "a").entries.worker.addresses }, { 2, 1 })
+    same(json.encode(world.schedule), json.encode(world:run(2)))
+    same(world.schedule.problems, nil)
+end
+
+function tests.a_failed_job_stops_the_release_and_the_next_release_works()
+    local world = running()
+    world:deploy("shop", "v2", shop "shop.broken")
+    world:run(10)
+    same(world:take_starts(), "shop/migrate on a")
+    local reason = "job migrate failed on a with exit code 3"
+    same(world.schedule.upgrades.shop, { from = "v1", to = "v1", failed = "v2", why = reason })
+    same(status(world).results.v2, { result = "job failed", reason = reason })
+    world:deploy("shop", "v3", shop "shop.3")
+    world:run(16)
+    same(world:take_starts(), "shop/migrate on a, " .. ROLLOUT)
+    same(world.schedule.upgrades.shop, { from = "v3", to = "v3" })
+end
+
+function tests.a_failed_first_deployment_can_be_retried()
+    local world = simulation.new()
+    world.do_jobs_fail = true
+    world:deploy("shop", "v1", shop())
+    same(world:run(12).upgrades.shop.failed, "v1")
+    same(world:take_starts(), "shop/db on b, shop/migrate on a")
+    world.do_jobs_fail = false
+    world:step { role = "shop", action = "retry", version = "v1" }
+    same(world:run(8).upgrades.shop, { from = "v1", to = "v1" })
+    assert(not world:take_starts():find "db")
+end
+
+function tests.a_release_can_replace_a_database_that_does_not_start()
+    local world = simulation.new()
+    world:deploy("shop", "v1", shop(nil, { db = { image = "shop.broken" } }))
+    contains(world:run(10, 5).upgrades.shop.why, "service db")
+    world:deploy("shop", "v2", shop())
+    same(world:run(12).upgrades.shop, { from = "v2", to = "v2" })
+end
+
+function tests.a_long_job_survives_a_leader_change_and_a_newer_job_waits_for_it()
+    local world = running()
+    world.job_seconds, world.leader = 300, "c"
+    world:deploy("shop", "v2", shop "shop.2")
+    world:run(4)
+    world:power_off "c"
+    world.leader = "b"
+    world:deploy("shop", "v3", shop "shop.3")
+    world:run(9, 30)
+    same({ status(world).preparing, status(world).jobs.migrate.version }, { "v3", "v2" })
+    same(select(2, world:take_starts():gsub("migrate", "")), 1)
+    world.job_seconds = 2
+    same(world:run(16).upgrades.shop.from, "v3")
+    same(status(world).results.v2.result, "superseded")
+end
+
+function tests.a_job_starts_only_when_a_majority_knows_its_node()
+    local world = running()
+    world.is_replication_stalled = true
+    world:deploy("shop", "v2", shop "shop.2")
+    world:run(4)
+    same({ world:take_starts(), status(world).jobs.migrate.state }, { "", "waiting" })
+end
+
+function tests.a_job_is_never_repeated_after_its_node_fails()
+    for _, outcome in ipairs { "reboot", "off", "reinstall" } do
+        local world = running()
+        world.job_seconds, world.leader = 300, "b"
+        world:deploy("shop", "v2", shop "shop.2")
+        world:run(3)
+        contains(world:take_starts(), "migrate on a")
+        world:power_off "a"
+        contains(world:run(3, 600).problems["shop/migrate"], "verwalter action shop off host=a")
+        assert(role(world, "a").entries.migrate, "the returning node must not forget the run")
+        if outcome == "reinstall" then world:reinstall "a" end
+        world.down.a = outcome == "off"
+        world:step(outcome == "off" and { role = "shop", action = "off", host = "a" } or nil)
+        contains(world:run(4).upgrades.shop.why, "migrate was interrupted on a")
+        assert(not world:take_starts():find "migrate")
+    end
+end
+
+function tests.a_crashing_release_is_rolled_back_and_stays_so_after_a_failed_job()
+    local world = running()
+    world:deploy("shop", "v2", shop(nil, { web = { image = "shop.broken" } }))
+    world:run(16)
+    same({ world:take_starts(), status(world).results.v2.result }, { "shop/web on b, shop/web on b", "rolled back" })
+    world:deploy("shop", "v3", shop "shop.broken")
+    world:run(10)
+    same(world:take_starts(), "shop/migrate on a")
+end
+
+function tests.a_secret_or_a_restart_token_restarts_only_its_service_node_by_node()
+    local world = running()
+    for number, web in ipairs { { secrets = { KEY = "v2:a" } }, { secrets = { KEY = "v2:a" }, restart = "1" } } do
+        world:deploy("shop", "v" .. number + 1, shop(nil, { web = web }))
+        for _, host in ipairs { "b", "a", "c" } do
+            world:run(3)
+            same(world:take_starts(), "shop/web on " .. host)
+        end
+        world:run(2)
+    end
+    world:deploy("shop", "v4", shop(nil, { web = { secrets = { KEY = "v2:a" } } }))
+    same(world:step().upgrades.shop.from, "v4")
+    same({ world:take_starts(), status(world).jobs.migrate.state }, { "", "skipped" })
+end
+
+function tests.scaling_fails_no_request_and_restarts_nothing()
+    local world = running()
+    for version, case in ipairs { { 5, "shop/web on a, shop/web on c" }, { 2, "" } } do
+        world:deploy("shop", "v" .. version + 1, shop(nil, { web = { instances = case[1] } }))
+        for _ = 1, 6 do step_without_failed_requests(world) end
+        same({ func.sum(weights(world, "web")), world:take_starts() }, case)
+    end
+    same(func.count_keys(weights(world, "web")), 3)
+    world:run(2, 10)
+    same(func.count_keys(weights(world, "web")), 2)
+end
+
+function tests.a_rollback_runs_no_job_and_holds_on_a_leader_that_lacks_it()
+    local world = running()
+    world:deploy("shop", "v2", shop "shop.2")
+    world:run(16)
+    world:take_starts()
+    world:deploy("shop", "v3", shop(), { rollback_of = "v1" })
+    world:run(2)
+    world.leader, world.runtime.shop.v3, world.releases.shop.v3 = "c", nil, nil
+    same(world:run(12).upgrades.shop, { from = "v3", to = "v3" })
+    same(world:take_starts(), ROLLOUT)
+end
+
+function tests.a_node_gets_a_version_only_with_its_images()
+    local world = running { web = { instances = 1 } }
+    world.images["shop.2"] = { a = 1, b = 1, c = 0.5 }
+    world:deploy("shop", "v2", shop("shop.2", { web = { instances = 1 } }))
+    world:run(14)
+    same({ role(world, "a").version, role(world, "c").version }, { "v2", "v1" })
+    world.images["shop.2"].c = 1
+    world:run(4)
+    same({ role(world, "c").version, status(world).results.v2.result }, { "v2", "deployed" })
+end
+
+function tests.a_failing_application_does_not_hold_up_another()
+    local world = running()
+    local too_many = {}
+    for number = 1, 100 do too_many["s" .. number] = { kind = "service", image = "staging.broken", instances = 3, is_web = true } end
+    world:deploy("staging", "v1", { web = too_many.s1 })
+    world:deploy("shop", "v2", shop "shop.2")
+    same(world:run(16).upgrades.shop, { from = "v2", to = "v2" })
+    world.allows_errors = true
+    world:deploy("staging", "v2", too_many)
+    contains(world:run(14).problems.staging, "no free address")
+    same(status(world).problems, nil)
+end
+
+function tests.a_scheduled_command_runs_once_and_its_failure_stays_until_a_success()
+    local world = running()
+    same(status(world).jobs.report.next_run_at % 86400000, 12600000)
+    same(world.schedule.application_state.next_run_at, status(world).jobs.report.next_run_at)
+    world.do_jobs_fail = true
+    world:step(nil, 3 * 86400)
+    world.leader = "b"
+    world:run(6)
+    same(world:take_starts(), "shop/report-scheduled on a")
+    contains(status(world).problems[1], "report failed on a with exit code 3")
+    world.do_jobs_fail = false
+    world:step(nil, 86400)
+    assert(world:run(2).problems["shop/report"])
+    same(world:run(3).problems, nil)
+end
+
+function tests.the_database_never_leaves_its_node()
+    local world = running()
+    step_without_failed_requests(world, { action = "drain", host = "b" })
+    for _ = 1, 5 do step_without_failed_requests(world) end
+    same(func.keys(world.schedule.drained.b.left), { "shop/db" })
+    contains(world.schedule.problems["shop/db"], "drained")
+    world:step { action = "drain", host = "b", undo = true }
+    world:step { action = "balance" }
+    world:run(5)
+    world:power_off "b"
+    contains(world:run(12, 300).problems["shop/db"], "b is unreachable")
+    same({ network(world).members.b.is_unreachable, weights(world, "db"), func.sum(weights(world, "web")) }, { true, { b = 0 }, 3 })
+    assert(not world:take_starts():find "db")
+    world.down.b = nil
+    same(world:run(3).problems, nil)
+    same(world:take_starts(), "shop/db on b")
+end
+
+function tests.a_reinstalled_or_changed_data_node_needs_a_confirmation()
+    for _, host in ipairs { "b", "c" } do
+        local world = running()
+        if host == "b" then world:reinstall "b" else world.applications.shop.data = "c" end
+        contains(world:run(4).problems["shop/db"], "verwalter action shop data host=" .. host)
+        world:step { role = "shop", action = "data", host = "a" }
+        assert(not world:take_starts():find "db")
+        world:step { role = "shop", action = "data", host = host }
+        same(world:take_starts(), "shop/db on " .. host)
+    end
+end
+
+function tests.a_partition_moves_a_single_service_but_not_a_once_service()
+    for _, once in ipairs { false, true } do
+        local world = running { worker = { once = once } }
+        world:run(2)
+        local hosts = world.schedule.roles.shop.hosts
+        world:take_starts()
+        world.leader, world.down.a = "b", true
+        world:run(3)
+        same(world:take_starts():find "worker" ~= nil, not once)
+        world.down.a = nil
+        world:run(4)
+        same({ func.sum(weights(world, "worker")), world.schedule.roles.shop.hosts }, { 1, hosts })
+    end
+end
+
+function tests.a_domain_needs_exactly_one_web_service()
+    local world = running { worker = { is_web = true, port = 9000 } }
+    contains(status(world).problems[1], "several web services (web, worker)")
+    same(network(world).networks.shop.domains, { ["shop.test"] = "" })
+end
+
+function tests.only_a_removed_sandbox_removes_an_application()
+    local world = running()
+    world.applications.shop, world.applications_unknown = nil, true
+    world:run(2, 600)
+    assert(role(world, "b").entries.db)
+    world.applications_unknown = nil
+    world:step()
+    same({ role(world, "b") == nil, func.keys(network(world).networks) }, { true, { "staging" } })
+    world.applications = nil
+    same(func.keys(world:step().nodes.b.roles), {})
+end
+
+-- Returns a scheduler with the operator's own role mail, whose versions are in the table `versions`.
+local function custom_scheduler(versions)
+    return function(state)
+        local plan = cluster.plan(state)
+        plan:spread("mail", "smtp", 3)
+        plan:upgrade("mail", versions)
+        applications.place(plan)
+        return plan:schedule()
+    end
+end
+
+local function mail(world, variable)
+    return table.concat(func.map(function(host) return world.schedule.nodes[host].roles.mail[variable] or "-" end, { "a", "b", "c" }), " ")
+end
+
+function tests.applications_run_beside_custom_roles_which_a_missing_main_file_does_not_stop()
+    local world = running(nil, custom_scheduler { v1 = {} })
+    same({ mail(world, "version"), role(world, "a").version }, { "v1 v1 v1", "v1" })
+    world.scheduler = applications.scheduler
+    contains(select(2, pcall(world.step, world)), "its role mail is still scheduled")
+end
+
+function tests.a_custom_role_is_rolled_back_node_by_node_until_the_next_version()
+    local versions = { v1 = {} }
+    local world = running(nil, custom_scheduler(versions))
+    versions.v2 = {}
+    world:run(4)
+    world:step { role = "mail", action = "rollback" }
+    same(mail(world, "version"), "v1 v2 v2")
+    world.leader = "b"
+    same(world:run(5).upgrades.mail.failed, "v2")
+    same(mail(world, "version"), "v1 v1 v1")
+    world:step { role = "mail", action = "retry", version = "v2" }
+    world:run(4)
+    same(mail(world, "version"), "v2 v2 v2")
+    world:step { role = "mail", action = "rollback" }
+    versions.v3 = {}
+    world:run(5)
+    same(mail(world, "version"), "v3 v3 v3")
+end
+
+function tests.a_custom_role_is_restarted_node_by_node()
+    local world = running(nil, custom_scheduler { v1 = {} })
+    world:step { role = "mail", action = "restart" }
+    local revision = "restart-" .. world.now
+    same(mail(world, "revision"), revision .. " - -")
+    world:run(5)
+    same(mail(world, "revision"), (revision .. " "):rep(2) .. revision)
+    same(world:step { role = "shop", action = "restart" }.restarts.shop, nil)
+end
+
+return tests
