@@ -60,6 +60,9 @@ pub struct DaemonToDistributionUpdate {
     /// The image usage and health of each role (application) whose template variables refer to images,
     /// indexed by role name.
     pub roles: BTreeMap<String, RoleImagesAndHealth>,
+    /// All roles on this node, including those whose removal has not finished.
+    #[serde(default)]
+    pub local_roles: BTreeSet<String>,
     /// The rollout of each role, indexed by role name.
     #[serde(rename = "upgrades")]
     pub rollouts: BTreeMap<String, RolloutSummary>,

@@ -371,11 +371,8 @@ fn collect_inputs(
         .map(|(name, variables)| (name.clone(), RoleImagesAndHealth::from_variables([variables])))
         .collect();
     roles.retain(|_, role| !role.images.is_empty());
-    let statuses = if roles.is_empty() {
-        Vec::new()
-    } else {
-        active_schedule.status(now)
-    };
+    let statuses = active_schedule.status(now);
+    let local_roles = statuses.iter().map(|status| status.role.clone()).collect();
     for status in statuses {
         if let Some(role) = roles.get_mut(&status.role) {
             role.state = role_state(
@@ -401,6 +398,7 @@ fn collect_inputs(
             .map(String::from)
             .collect(),
         needed_images: needed,
+        local_roles,
         roles,
         // Skip each role (application) whose rollout state in the schedule cannot be decoded. `/v1/status`
         // shows a warning for these roles.

@@ -379,10 +379,6 @@ impl RolloutMonitor {
         }
         let (healthy, all) = count_running(status, &self.version);
         let is_unused = all == 0 && status.rollout.is_none() && status.application.is_none();
-        has_problem |= status
-            .application
-            .iter()
-            .any(|application| !application.problems.is_empty());
         lines.push(match &status.no_leader_reason {
             _ if self.application == CONFIGURATION => format!("{name} is not yet applied on all nodes"),
             Some(reason) => format!("{name} is waiting: {reason}"),

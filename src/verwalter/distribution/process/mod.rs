@@ -6,20 +6,24 @@
 //! | `routes`, `deploy_api` | handlers for requests from peers and from deployment clients |
 //! | `peer_requests` | sends requests to peers and processes the responses |
 //! | `configuration` | the status of a configuration deployment on all nodes |
+//! | `removal` | stops and deletes the applications that a configuration drops |
 //! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
 
 mod application_report;
 mod configuration;
 mod deploy_api;
 mod peer_requests;
+mod removal;
 mod reports;
 mod routes;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::time::Duration;
 
+use self::removal::ApplicationRemovalTracker;
 use super::accept::DeployAcceptanceRules;
 use super::exchange::{ImageTransferPeerRequest, ImageTransferStateMachine};
 use super::ipc::{
@@ -75,6 +79,7 @@ struct ImageDistributionProcess {
     inputs: DaemonToDistributionUpdate,
     store: ImageStore,
     applications: LocalApplicationCatalog,
+    removals: ApplicationRemovalTracker,
     installer: ConfigInstaller,
     retention: ImageRetentionTracker,
     revocations: PendingDeployKeyRevocations,
@@ -100,6 +105,10 @@ struct ImageDistributionProcess {
 /// Runs the distribution process until the verwalter daemon exits. Returns the exit code.
 pub fn main() -> i32 {
     let settings = std::env::args().nth(1).unwrap_or_default();
+    if let (removal::DELETE_IMAGES_ARG, Some(dir)) = (&*settings, std::env::args_os().nth(2)) {
+        removal::delete_renamed_images(dir.as_ref());
+        return 0;
+    }
     let process = serde_json::from_str(&settings)
         .map_err(|e| format!("this internal process must be started by the verwalter daemon (invalid settings argument: {e})"))
         .and_then(ImageDistributionProcess::start);
@@ -152,6 +161,7 @@ impl ImageDistributionProcess {
         Ok(ImageDistributionProcess {
             store: ImageStore::open(&dir)?,
             applications: LocalApplicationCatalog::open(&dir.join("applications.json")),
+            removals: ApplicationRemovalTracker::open(&dir.join("removed.json")),
             installer: ConfigInstaller::open(&dir.join("installed.json")),
             retention: ImageRetentionTracker::open(&dir.join("good.json")),
             revocations: PendingDeployKeyRevocations::open(&dir.join("revoked.json")),
@@ -284,8 +294,14 @@ impl ImageDistributionProcess {
     /// Recomputes which images this node should store.
     fn reconcile(&mut self, now: ClockReading) {
         self.needs_reconcile = false;
-        self.applications.refresh();
+        self.refresh_applications();
         self.store.reconcile(&self.rules, &self.inputs, now);
+    }
+
+    fn refresh_applications(&mut self) {
+        self.applications.refresh();
+        self.removals
+            .clean_up(&self.applications.settings, &mut self.store, &self.inputs);
     }
 
     /// Advances downloads, retention and configuration installation, then sends requests and reports.
@@ -317,14 +333,18 @@ impl ImageDistributionProcess {
         if must_reconcile || has_finished {
             volumes::update(&mut self.persistent_configs, &self.store);
         }
+        let may_replace_sandboxes = |incoming: &Path| {
+            self.removals
+                .prepare(incoming, &self.applications.settings, &self.inputs, now.monotonic)
+        };
         if !self.exchange.is_fetching_manifests()
             && self
                 .installer
-                .install_pending(&self.store, &self.rules, now.monotonic)
+                .install_pending(&self.store, &self.rules, now.monotonic, may_replace_sandboxes)
         {
             self.reload_rules_and_keys();
             // The report that announces the configuration must already contain its applications.
-            self.applications.refresh();
+            self.refresh_applications();
             self.needs_reconcile = true;
         }
         // Read the clock again, because the disk operations above can be slow.
@@ -349,6 +369,7 @@ impl ImageDistributionProcess {
             self.exchange.deadline(),
             self.store.deadline(),
             self.retention.deadline(),
+            self.removals.deadline().filter(|at| *at > now.monotonic),
             self.installer.deadline().filter(|at| *at > now.monotonic),
         ];
         times.into_iter().flatten().min()

@@ -210,12 +210,12 @@ fn scheduled_applications(
 ) -> ApplicationSettingsByName {
     let mut applications = ApplicationSettingsByName::new();
     // A node that has just joined may become the leader before it has received the sandbox files.
-    let configuration = process.installer.status(&process.store);
-    if configuration.is_none_or(|active| active.state != RoleHealthLevel::Running) {
+    if !process.installer.has_installed_sandboxes() {
         let peers = nodes.iter().filter(|peer| peer.node != process.settings.hostname);
         applications.extend(peers.filter_map(|peer| peer.applications.clone()).flatten());
     }
     applications.extend(process.applications.settings.clone());
+    applications.retain(|name, _| !process.removals.is_stopping(name));
     applications
 }
 

@@ -20,6 +20,7 @@ use crate::sys::fs::{copy_tree, DirTreeCopyOptions, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::accept::{check_replaceable, DeployAcceptanceRules};
+use crate::verwalter::distribution::application_sandboxes::SANDBOXES_DIR;
 use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
@@ -33,7 +34,7 @@ use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 fn install_order(name: &str) -> usize {
     match name {
         "keys" => 0,
-        "sandboxes" => 1,
+        SANDBOXES_DIR => 1,
         "scheduler" => 3,
         _ => 2,
     }
@@ -98,11 +99,15 @@ impl ConfigInstaller {
 
     /// Installs newly deployed configuration directories once all of them are downloaded. Returns whether an
     /// installation was attempted.
+    ///
+    /// `may_replace_sandboxes` receives the directory with the new sandbox files. While it returns `false`,
+    /// only the deploy keys are installed.
     pub fn install_pending(
         &mut self,
         store: &ImageStore,
         rules: &DeployAcceptanceRules,
         now: MonotonicTime,
+        mut may_replace_sandboxes: impl FnMut(&Path) -> bool,
     ) -> bool {
         self.failure.take_if(|(_, retry_at)| *retry_at <= now);
         let due = self.pending_directories(store);
@@ -110,6 +115,14 @@ impl ConfigInstaller {
             store.path(&release.image().name).is_some()
         };
         if self.failure.is_some() || due.is_empty() || !due.iter().all(is_downloaded) {
+            return false;
+        }
+        let is_ready = |(name, release): &(&String, &Rc<SignedReleaseManifest>)| {
+            let received = store.path(&release.image().name).unwrap_or_default();
+            *name != SANDBOXES_DIR || may_replace_sandboxes(&received.join(name))
+        };
+        let due: Vec<_> = due.into_iter().take_while(is_ready).collect();
+        if due.is_empty() {
             return false;
         }
         let done = due.into_iter().try_for_each(|(name, release)| {
@@ -143,6 +156,11 @@ impl ConfigInstaller {
             state,
             is_observed: false,
         })
+    }
+
+    /// Returns whether any deployment has provided this node's sandbox files.
+    pub fn has_installed_sandboxes(&self) -> bool {
+        self.installed.contains_key(SANDBOXES_DIR)
     }
 
     /// Returns the error of the last failed installation.

@@ -6,6 +6,7 @@
 //! STORAGE/carry/configuration/IMAGE/             received configuration
 //! STORAGE/carry/installed.json                   installed configuration versions
 //! STORAGE/carry/applications.json                last valid settings of each application
+//! STORAGE/carry/removed.json                     removed applications, whose releases must not return
 //! STORAGE/carry/good.json                        last known good images
 //! STORAGE/carry/revoked.json                     revoked deploy keys that other nodes may still accept
 //! IMAGE-DIR/.carry.IMAGE/                        partially downloaded image
@@ -616,7 +617,7 @@ fn list_directory(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Loads a JSON state file. Returns the default value if the file is missing or corrupt.
-fn load_state<T: DeserializeOwned + Default>(file: &Path) -> T {
+pub fn load_state<T: DeserializeOwned + Default>(file: &Path) -> T {
     let value = fs::read(file).ok().map(|text| serde_json::from_slice(&text));
     let value = value.transpose().inspect_err(|e| {
         log::warn!(
@@ -628,7 +629,7 @@ fn load_state<T: DeserializeOwned + Default>(file: &Path) -> T {
     value.ok().flatten().unwrap_or_default()
 }
 
-fn save_state(file: &Path, value: &impl Serialize) -> Result<(), String> {
+pub fn save_state(file: &Path, value: &impl Serialize) -> Result<(), String> {
     let text = serde_json::to_vec(value).map_err(|e| e.to_string())?;
     replace(file, &text, 0o600).map_err(|e| format!("{}: {e}", file.display()))
 }

@@ -152,7 +152,18 @@ impl ReleaseManifestStore {
         });
         let old: Vec<Rc<SignedReleaseManifest>> =
             old.filter(|release| !must_keep(release)).cloned().collect();
-        for release in old {
+        self.remove(old);
+    }
+
+    /// Deletes the releases of `application` that were signed at or before `signed_at_secs`.
+    pub fn remove_until(&mut self, application: &str, signed_at_secs: u64) {
+        let releases = self.for_application(application).into_iter();
+        let old = releases.filter(|release| release.manifest.signed_at_secs <= signed_at_secs);
+        self.remove(old.cloned().collect());
+    }
+
+    fn remove(&mut self, releases: Vec<Rc<SignedReleaseManifest>>) {
+        for release in releases {
             self.decline(&release);
             self.by_name.remove(&release.name());
             self.precedence_by_name.remove(&release.name());
