@@ -15,6 +15,7 @@ use serde_json::{Map, Value};
 
 use super::manifest::is_image_name;
 use super::volumes::StatefulContainerConfigPaths;
+use crate::sys::time::UnixTime;
 use crate::verwalter::applications::input::ApplicationSettings;
 use crate::verwalter::applications::status::ApplicationStatus;
 
@@ -195,6 +196,9 @@ pub struct ImageDistributionReport {
     /// The version of the newest deployed configuration. `None` until that configuration is installed on this
     /// node.
     pub configuration: Option<String>,
+    /// The time from which that configuration may have affected this node.
+    #[serde(default)]
+    pub configuration_deployed_at: UnixTime,
     /// Further metadata of the releases: their deployment order, whether an owner key signed them, and their
     /// persistent volumes.
     pub deployments: DeployedReleaseCatalog,

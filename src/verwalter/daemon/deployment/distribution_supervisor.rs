@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde_json::{json, Map, Value};
 
-use super::activation::ConfigActivationTracker;
+use super::activation::{ConfigActivationTracker, RoleFailureTimes};
 use super::active_schedule::ActiveScheduleManager;
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::poller::{EpollInterest, EpollPoller};
@@ -66,6 +66,7 @@ pub struct ImageDistributionSupervisor {
     update_pending: bool,
     report: ImageDistributionReport,
     configuration: Option<ConfigActivationTracker>,
+    role_failures: RoleFailureTimes,
     /// The reason why the image distribution process is not running although its configuration file
     /// `accept.yaml` exists.
     error: Option<String>,
@@ -103,6 +104,7 @@ impl ImageDistributionSupervisor {
             update_pending: false,
             report: ImageDistributionReport::default(),
             configuration: None,
+            role_failures: RoleFailureTimes::default(),
             error: None,
             start_at: MonotonicTime::ZERO,
             failures: 0,
@@ -171,8 +173,8 @@ impl ImageDistributionSupervisor {
     /// Reads the latest report from the image distribution process, and sends the process the current cluster
     /// state.
     ///
-    /// Returns `true` if the deployed releases have changed, or if the set of complete images on any node has
-    /// changed.
+    /// Returns `true` if the scheduler must run, because the deployed releases, the configuration or the set of
+    /// complete images on any node has changed.
     pub fn turn(
         &mut self,
         (network, active_schedule, instances, scheduling): (
@@ -184,6 +186,8 @@ impl ImageDistributionSupervisor {
         is_readable: bool,
         now: MonotonicTime,
     ) -> bool {
+        self.role_failures
+            .update(&active_schedule.failed(), UnixTime::now());
         let Some(running) = &mut self.process else {
             return false;
         };
@@ -210,6 +214,7 @@ impl ImageDistributionSupervisor {
                 }
             }
         }
+        let scheduler = scheduling.scheduler();
         let watched = self.configuration.as_ref().map(|installed| &installed.version);
         if let Some(version) = self
             .report
@@ -221,9 +226,14 @@ impl ImageDistributionSupervisor {
             self.configuration = Some(ConfigActivationTracker::new(
                 version.clone(),
                 previous,
-                active_schedule,
+                self.role_failures
+                    .failing_before(self.report.configuration_deployed_at),
+                scheduler.stats().succeeded,
                 now,
             ));
+        }
+        if let Some(installed) = &mut self.configuration {
+            has_changed |= installed.observe_scheduler(scheduler.stats().succeeded, scheduler.is_running());
         }
         self.update_pending = now < self.next_update_at;
         if !self.update_pending {

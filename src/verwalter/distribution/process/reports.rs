@@ -200,6 +200,9 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
     report.configuration = configuration
         .filter(|active| active.state == RoleHealthLevel::Running)
         .map(|active| active.version);
+    if let Some(newest) = store.releases.for_application(CONFIGURATION).first() {
+        report.configuration_deployed_at = store.releases.deployed_at(newest);
+    }
     report
 }
 

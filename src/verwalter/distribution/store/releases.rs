@@ -4,12 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 use super::list_directory;
 use crate::sys::fs::replace;
+use crate::sys::time::{millis, UnixTime};
 use crate::verwalter::distribution::accept::MAX_RETAINED_RELEASES;
 use crate::verwalter::distribution::ipc::RoleImagesAndHealth;
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+
+/// The longest time that a manifest is assumed to need to reach a busy node.
+const MAX_MANIFEST_DELAY: Duration = Duration::from_secs(30);
 
 /// The signed manifests of all releases known to this node.
 #[derive(Debug)]
@@ -73,6 +78,16 @@ impl ReleaseManifestStore {
     /// Looks up a release by its name, `APPLICATION/VERSION`.
     pub fn get(&self, name: &str) -> Option<&Rc<SignedReleaseManifest>> {
         self.by_name.get(name)
+    }
+
+    /// Estimates when the deployment of `release` began, by this node's clock.
+    pub fn deployed_at(&self, release: &SignedReleaseManifest) -> UnixTime {
+        let modified = fs::metadata(self.dir.join(release.name())).and_then(|stat| stat.modified());
+        let received_at = modified.map_or(UnixTime::ZERO, UnixTime::from);
+        // The signing time is rounded down, and comes from a clock that may be wrong.
+        let signed_at = UnixTime::from_secs(release.manifest.signed_at_secs.saturating_add(1));
+        let delay = received_at.duration_since(signed_at).min(MAX_MANIFEST_DELAY);
+        UnixTime::from_millis(received_at.as_millis() - millis(delay))
     }
 
     /// Returns all known releases.
