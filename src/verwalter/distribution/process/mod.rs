@@ -61,7 +61,7 @@ const MAX_BODY_BYTES: usize = 2 * MAX_BATCH_BYTES;
 
 /// Amount of freed memory that the allocator keeps for reuse while the process is busy.
 const RETAINED_HEAP_BYTES: i32 = 16 << 20;
-/// Idle time after which caches are dropped and free memory is returned to the kernel.
+/// Time without image transfers after which caches are dropped and free memory is returned to the kernel.
 const IDLE_TRIM_DELAY: Duration = Duration::from_secs(3);
 
 /// The state of the distribution process.
@@ -195,7 +195,7 @@ impl ImageDistributionProcess {
         let mut events = EpollEventBuffer::new();
         // The next time at which `tick` must run even if no event occurs.
         let mut due = None;
-        let mut trim_at = None;
+        let mut trim_at: Option<MonotonicTime> = None;
         loop {
             let flush_at =
                 (!self.daemon_channel.flush()).then(|| self.clock.read().monotonic + FLUSH_RETRY_INTERVAL);
@@ -230,8 +230,16 @@ impl ImageDistributionProcess {
                 || self.needs_reconcile
                 || due.is_some_and(|at| at <= now.monotonic)
             {
-                (due, trim_at) = (self.tick(now), Some(now.monotonic + IDLE_TRIM_DELAY));
-            } else if trim_at.take_if(|at| *at <= now.monotonic).is_some() {
+                due = self.tick(now);
+                // Status requests and announcements never stop, so only a transfer postpones the trim.
+                let after_transfer = self.store.last_transfer_at + IDLE_TRIM_DELAY;
+                trim_at = Some(
+                    trim_at
+                        .unwrap_or(now.monotonic + IDLE_TRIM_DELAY)
+                        .max(after_transfer),
+                );
+            }
+            if trim_at.take_if(|at| *at <= now.monotonic).is_some() {
                 self.store.indexes.clear_cache();
                 // Ignore a failure to return memory to the kernel. The process then keeps the memory.
                 let _ = memory::release_unused();

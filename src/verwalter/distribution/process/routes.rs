@@ -175,6 +175,7 @@ fn serve_blocks(
         process
             .send_limiter
             .record_transfer(body.len(), rate, now.monotonic);
+        process.store.last_transfer_at = now.monotonic;
         process.active_block_responses.push((id, is_cross_zone));
     }
     Ok(body)

@@ -82,6 +82,8 @@ pub struct ImageStore {
     effective_config: BTreeMap<String, Rc<SignedReleaseManifest>>,
     /// Time of the last call to `reconcile`.
     reconciled_at: MonotonicTime,
+    /// Time at which blocks were last received, sent or searched for.
+    pub last_transfer_at: MonotonicTime,
 }
 
 impl MissingImagePartsLookup for ImageStore {
@@ -120,6 +122,7 @@ impl ImageStore {
             needed: BTreeSet::new(),
             effective_config: BTreeMap::new(),
             reconciled_at: MonotonicTime::ZERO,
+            last_transfer_at: MonotonicTime::ZERO,
         })
     }
 
@@ -431,7 +434,7 @@ impl ImageStore {
             if assembly.is_search_complete() && assembly.missing_count() > 0 {
                 continue;
             }
-            image.last_progress_at = now;
+            (image.last_progress_at, self.last_transfer_at) = (now, now);
             match assembly.search_local_blocks() {
                 Ok(true) if assembly.missing_count() == 0 => match assembly.finish() {
                     Ok(()) => (image.state, image.last_upload_at) = (ImageDownloadPhase::Complete, None),
@@ -485,7 +488,7 @@ impl ImageStore {
             // the sender later asks again which blocks are missing.
             _ => return Ok(true),
         };
-        image.last_progress_at = now;
+        (image.last_progress_at, self.last_transfer_at) = (now, now);
         assembly
             .write_batch(body)
             .inspect_err(|error| image.fail(error.clone(), now))
