@@ -123,7 +123,7 @@ impl ApplicationLogReader {
                 .query
                 .process
                 .as_ref()
-                .is_none_or(|process| process == line.process())
+                .is_none_or(|process| line.belongs_to(process))
             {
                 messages.push_back(ApplicationLogMessage {
                     cursor: *cursor,

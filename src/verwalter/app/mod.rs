@@ -23,8 +23,9 @@ use self::cluster::ApplicationTarget;
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
 use self::protocol::ApplicationLogQuery;
-use super::ctl::resolve_addresses;
+use super::ctl::{resolve_addresses, rollout_timeout};
 use super::distribution::application_report::SECRETS_PUBLIC_KEY_FILE;
+use super::distribution::client::redeploy;
 use super::distribution::manifest::is_application_name;
 use crate::cli::output::{print, stdout_error};
 use crate::cli::ParsedArgs;
@@ -76,7 +77,7 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
         "logs" => print_logs(parsed, &target),
         "run" => run::run(&target, parsed.positional(2), parsed.positionals_from(3)),
         "encrypt" => encrypt(&target),
-        other => Err(format!("{other} is not available yet")),
+        _ => repeat_release(parsed, &target),
     }
 }
 
@@ -107,6 +108,30 @@ fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarge
         after: None,
     };
     logs::print(target, &query)
+}
+
+/// Runs `rollback` or `restart`.
+fn repeat_release(
+    parsed: &ParsedArgs<VerwalterAppOption>,
+    target: &ApplicationTarget,
+) -> Result<i32, String> {
+    let wait = match rollout_timeout(parsed.last(VerwalterAppOption::Wait)) {
+        Ok(wait) => wait,
+        Err(reason) => return Ok(TOOL.usage_error(&reason)),
+    };
+    let deploy = match parsed.positional(0) {
+        "rollback" => redeploy::rollback,
+        _ => redeploy::restart,
+    };
+    let addresses = Vec::from_iter(target.addresses.iter().map(|(address, _)| *address));
+    let version_or_service = parsed.positionals.get(2).map(String::as_str);
+    deploy(
+        &addresses,
+        &target.key_file,
+        &target.application,
+        version_or_service,
+        wait,
+    )
 }
 
 fn encrypt(target: &ApplicationTarget) -> Result<i32, String> {

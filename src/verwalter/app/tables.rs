@@ -61,10 +61,18 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
         .iter()
         .filter(|_| incoming_version(report).is_some());
     let waiting = waiting.map(|reason| format!("the rollout is waiting: {reason}"));
+    let failed = report.releases.first().and_then(|newest| {
+        Some(format!(
+            "the newest release, {}, is not running: {}",
+            newest.version,
+            newest.reason.as_ref()?
+        ))
+    });
     let scheduler = report.status.problems.iter().cloned();
     unreachable
         .chain(no_leader)
         .chain(waiting)
+        .chain(failed)
         .chain(scheduler)
         .collect()
 }

@@ -52,8 +52,14 @@ impl ApplicationLogLine {
         })
     }
 
+    /// Returns whether the line belongs to the process `name` or to one of its scheduled runs.
+    pub fn belongs_to(&self, name: &str) -> bool {
+        // `toolbox/applications` derives the entry name of a scheduled run in the same way.
+        self.process() == name || self.process() == format!("{name:.38}-scheduled")
+    }
+
     /// Returns the name of the service, job or command that the line belongs to.
-    pub fn process(&self) -> &str {
+    fn process(&self) -> &str {
         let (entry, _number) = self.instance.rsplit_once('.').unwrap_or_default();
         entry.strip_prefix("cmd.").unwrap_or(entry)
     }
@@ -146,6 +152,8 @@ mod tests {
             assert_eq!((line.process(), &*line.text), (process, text));
             assert!(line.time > UnixTime::ZERO);
         }
+        let scheduled = ApplicationLogLine::parse(&format!("{TIME} shop/report-scheduled.0: x"), "shop");
+        assert!(scheduled.belongs_to("report") && !scheduled.belongs_to("rep"));
         assert_eq!(ApplicationLogLine::parse("error: x", "shop").text, "error: x");
     }
 

@@ -134,10 +134,6 @@ fn parse_deployment(
             "--set {text}: expected NAME=VALUE, or NAME/NAME=VALUE for a nested variable"
         ))?;
     }
-    let wait = parsed.last(VerwalterCtlOption::Wait).map(|text| match text {
-        "0" => Ok(Duration::ZERO),
-        _ => duration::parse(text).map_err(|reason| format!("--wait: {reason}")),
-    });
     let rate = parsed.last(VerwalterCtlOption::Rate).map(|text| {
         let rate = number::parse(text)
             .ok()
@@ -156,11 +152,20 @@ fn parse_deployment(
         sign_key: parsed.last(VerwalterCtlOption::SignKey).map(Into::into),
         version: parsed.last(VerwalterCtlOption::Version).map(String::from),
         variables,
-        wait: wait.transpose()?.unwrap_or(DEFAULT_ROLLOUT_TIMEOUT),
+        wait: rollout_timeout(parsed.last(VerwalterCtlOption::Wait))?,
         rate: rate.transpose()?,
         is_dry_run: parsed.has(VerwalterCtlOption::DryRun),
         is_partial: parsed.has(VerwalterCtlOption::Partial),
     })
+}
+
+/// Parses the value of `--wait`.
+pub fn rollout_timeout(text: Option<&str>) -> Result<Duration, String> {
+    match text {
+        None => Ok(DEFAULT_ROLLOUT_TIMEOUT),
+        Some("0") => Ok(Duration::ZERO),
+        Some(text) => duration::parse(text).map_err(|reason| format!("--wait: {reason}")),
+    }
 }
 
 /// Sets a variable from `NAME=VALUE`. Slashes in the name create nested objects, as in

@@ -11,7 +11,7 @@ mod rotate;
 mod setup;
 mod show;
 
-pub(super) use self::deploy::resolve_addresses;
+pub(super) use self::deploy::{resolve_addresses, rollout_timeout};
 
 use std::net::SocketAddr;
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
 use super::routes::DistributionApiRejection;
 use super::{deploy_api, reports, ImageDistributionProcess};
-use crate::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
+use crate::application::process::ReleaseProcessKind;
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::sys::time::UnixTime;
@@ -48,8 +47,7 @@ pub(super) fn handle_request(
     let data = &schedule["data"];
     let status = ApplicationStatus::for_application(data.as_object().unwrap_or(&Map::new()), application)
         .unwrap_or_default();
-    let deployments = process.last_report.as_ref().map(|report| &report.deployments);
-    let settings = deployments.and_then(|catalog| catalog.applications.get(application));
+    let settings = process.applications.get(application);
     let mut lithos = LithosInstanceStatusReader::new(DEFAULT_METRICS_PREFIX.into());
     let mut instances = lithos.poll(|_| true, now);
     let releases = process.store.releases.for_application(application).into_iter();
@@ -83,6 +81,13 @@ pub(super) fn handle_request(
         if let Some(release) = process.store.releases.get(&format!("{application}/{version}")) {
             report.processes.extend(describe_processes(release, data));
         }
+    }
+    // After a failed first release, no version is current, but its database may be running.
+    if let (true, Some(newest)) = (
+        report.processes.is_empty(),
+        process.store.releases.for_application(application).first(),
+    ) {
+        report.processes = describe_processes(newest, data);
     }
     report.job_output = job_output(&report, application);
     Ok(HttpResponse::json(&report))
@@ -129,8 +134,6 @@ fn describe_processes(
     release: &SignedReleaseManifest,
     schedule: &Value,
 ) -> BTreeMap<String, ApplicationReportProcess> {
-    let processes = release.manifest.variables.get(PROCESSES_VARIABLE);
-    let processes = processes.and_then(|value| ReleaseProcesses::deserialize(value).ok());
     let placement = |name: &str| {
         let nodes = schedule["nodes"].as_object().into_iter().flatten();
         let counts = nodes.filter_map(|(node, variables)| {
@@ -139,15 +142,15 @@ fn describe_processes(
         });
         counts.filter(|(_, count)| *count > 0).collect()
     };
-    let described = processes.into_iter().flatten().map(|(name, process)| {
+    let described = release.processes().into_iter().flatten().map(|(name, process)| {
         let description = ApplicationReportProcess {
             kind: process.kind,
             instances: process.instances,
             has_volume: process.has_volume,
-            schedule: process.schedule,
-            placement: placement(&name),
+            schedule: process.schedule.clone(),
+            placement: placement(name),
         };
-        (name, description)
+        (name.clone(), description)
     });
     described.collect()
 }
