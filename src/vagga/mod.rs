@@ -8,6 +8,7 @@
 //! | Error messages | [`failure`] |
 
 pub mod account;
+pub mod application;
 pub mod archive;
 pub mod build;
 pub mod check;

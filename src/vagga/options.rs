@@ -33,5 +33,7 @@ pub struct VaggaGlobalOptions {
     pub isolate_network: bool,
     /// Show the output of builds.
     pub verbose: bool,
+    /// The deployed application that `--on` selects.
+    pub application: Option<String>,
     pub build_mode: ContainerRebuildPolicy,
 }

@@ -125,6 +125,9 @@ pub fn version() -> String {
 /// Runs the command selected by a successfully parsed command line.
 fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let globals = globals::read(parsed);
+    if let Some(application) = &globals.application {
+        return commands::application::run_on(application, &globals, parsed);
+    }
     let multi_commands = parsed.values(RUN_MULTI.key);
     let Some((command_name, args)) = parsed.positionals.split_first() else {
         let project = checked_project(&globals)?;

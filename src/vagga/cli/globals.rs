@@ -3,7 +3,7 @@
 use super::parser::ParsedVaggaArgs;
 use super::table::{
     CONTAINERS_ONLY, ENV, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD, NO_PREREQUISITES,
-    NO_VERSION_CHECK, USE_ENV, VERBOSE,
+    NO_VERSION_CHECK, ON, USE_ENV, VERBOSE,
 };
 use crate::vagga::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
 
@@ -21,6 +21,7 @@ pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
         containers_only: parsed.has(CONTAINERS_ONLY.key),
         isolate_network: parsed.has(ISOLATE_NETWORK.key),
         verbose: parsed.has(VERBOSE.key),
+        application: parsed.last(ON.key).map(String::from),
         build_mode: build_mode(parsed).unwrap_or_default(),
     }
 }

@@ -13,6 +13,7 @@ pub const MANUAL: ManPageContent = ManPageContent {
         "A project is a directory with a vagga.yaml file. The file declares containers, which describe how to build a root file system, and commands, which run in those containers.",
         "vagga COMMAND builds any missing or outdated containers that the command needs, and then runs the command. Without a command, vagga lists the project's commands on standard error and exits with code 127.",
         "Options for vagga go before COMMAND. All arguments after COMMAND are passed to the command. The names of built-in commands start with an underscore.",
+        "vagga --on APP _deploy deploys the project's service group to a cluster, with the production settings in APP.deploy.yaml. With --on APP, the commands _ps, _logs, _run and _restart and the project's own commands act on that application. The settings deploy-to and deploy-key select the cluster.",
     ],
     lists: &[("EXIT STATUS", EXIT_CODES), ("ENVIRONMENT", ENVIRONMENT)],
     see_also: &[],

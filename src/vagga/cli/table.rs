@@ -90,6 +90,13 @@ pub const RUN_MULTI: VaggaCliOptionSpec = flag(
 )
 .takes_many("CMD")
 .suggest_first(0);
+pub const ON: VaggaCliOptionSpec = flag(
+    &["--on"],
+    "Act on a deployed application: works with _deploy, _secret, _ps, _logs, _run, _restart, _releases, _rollback and project commands",
+)
+.takes("APP")
+.once()
+.suggest_first(0);
 
 /// The global options, which precede the command name.
 pub const GLOBAL: &[VaggaCliOptionSpec] = &[
@@ -105,6 +112,7 @@ pub const GLOBAL: &[VaggaCliOptionSpec] = &[
     CONTAINERS_ONLY,
     VERBOSE,
     RUN_MULTI,
+    ON,
 ];
 
 /// The positional arguments that follow the global options.

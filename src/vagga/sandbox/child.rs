@@ -98,6 +98,12 @@ fn termination_signals() -> impl Iterator<Item = i32> {
         .filter(|signal| !poll::is_ignored(*signal))
 }
 
+/// Blocks the termination signals, so that the caller can remove its temporary files. The next [`run`] reports
+/// a pending signal as an interruption, and unblocks the signals when it returns.
+pub fn hold_termination_signals() {
+    let _ = SignalReceiver::new(&termination_signals().collect::<Vec<_>>());
+}
+
 /// Default time that processes get to exit after SIGTERM before they are killed.
 pub const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 

@@ -8,7 +8,7 @@ use std::io;
 
 use super::failure::VaggaError;
 
-pub use child::{is_interrupted, run, DEFAULT_GRACE_PERIOD};
+pub use child::{hold_termination_signals, is_interrupted, run, DEFAULT_GRACE_PERIOD};
 pub use hints::ContainerSetupStage;
 
 /// Converts an error from clone(2) into a `VaggaError` with the message `CONTEXT: ERROR` and exit code 121.

@@ -18,8 +18,10 @@
 //!
 //! An export never overwrites existing files and leaves nothing behind if it fails.
 
+mod health_checks;
 mod image_volumes;
 mod processes;
+pub mod release;
 #[cfg(test)]
 mod schema_tests;
 mod times;
@@ -33,14 +35,18 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+pub use processes::{is_test_name, LithosExportableCommand};
+pub use translate::ExportedProcessKind;
+pub use volume_init::{persistent_volumes, shell_quote};
+
 use translate::{
-    processes_file, translate, ExportedProcessKind, GeneratedLithosConfig, LithosExportContainer,
-    ProcessExportedToLithos, CONFIG_DIR,
+    processes_file, translate, GeneratedLithosConfig, LithosExportContainer, ProcessExportedToLithos,
+    CONFIG_DIR,
 };
 
 use super::build::{self, reproducibility};
 use super::config::command::ContainerCommandConfig;
-use super::config::{VaggaContainerConfig, VaggaProject};
+use super::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject};
 use super::failure::VaggaError;
 use super::ids::{self, ContainerIdMaps};
 use super::options::ContainerRebuildPolicy;
@@ -108,30 +114,36 @@ pub fn export(
     let _image_lock = storage.use_image(&image);
     let ids = ids::maps_for(&container.uids, &container.gids)?;
     let root = ConfinedRootDir::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;
-    let environ = base_environ(&image, &root, container)?;
+    let environ = base_environ(&image, container.environ_file.as_deref())?;
     let resolved = commands.iter().map(|command| {
         let (mut info, _) = image_command::resolve(command.info, &image, &ids, &[])
             .map_err(|e| e.with_context(&command.name))?;
         let warnings = image_volumes::add_volumes(command, &mut info, container, &image, &ids)?;
         notes.extend(warnings.iter().map(|text| format!("{}: {text}", command.name)));
+        if let Some(ready) = &mut info.ready {
+            // lithos 0.10 would refuse a container file with a `command` check.
+            ready.command = None;
+        }
         Ok(info)
     });
     let resolved: Vec<ContainerCommandConfig> = resolved.collect::<Result<_, VaggaError>>()?;
     let build_argv =
         |name: &str, info: &ContainerCommandConfig| resolve_argv(name, container, info, &environ, &root);
-    let processes = processes_with_init_commands(
-        (project, container, &root),
-        &commands,
-        &resolved,
-        &build_argv,
-        &mut notes,
-    )?;
+    let has_daemon = commands
+        .iter()
+        .any(|command| command.kind == ExportedProcessKind::Daemon);
+    let processes = commands.iter().zip(&resolved).map(|(command, info)| {
+        let context = (project, container, &root);
+        process_with_init_commands(context, command, info, has_daemon, &build_argv, &mut notes)
+    });
+    let processes = processes.collect::<Result<_, VaggaError>>()?;
     let output = translate(&LithosExportContainer {
         name,
         container,
         environ,
         ids: &ids,
         can_populate_tmpfs: tmpfs::can_populate(&root),
+        is_release: false,
         processes,
     });
     let epoch = project.settings.source_date_epoch;
@@ -153,46 +165,50 @@ pub fn export(
     })
 }
 
-/// Builds the list of processes to export to lithos. `build_argv` computes the command line of each process.
-/// If a process has volumes with an `init-command`, its command line is extended to run those commands first.
-fn processes_with_init_commands<'a>(
+/// Prepares a process for translation. `build_argv` computes its command lines. If the process has volumes
+/// with an `init-command`, its command line is extended to run those commands first.
+fn process_with_init_commands<'a>(
     (project, container, root): (&VaggaProject, &VaggaContainerConfig, &ConfinedRootDir),
-    commands: &[processes::LithosExportableCommand<'a>],
-    resolved: &'a [ContainerCommandConfig],
+    command: &LithosExportableCommand<'a>,
+    info: &'a ContainerCommandConfig,
+    has_daemon: bool,
     build_argv: &impl Fn(&str, &ContainerCommandConfig) -> Result<Vec<String>, VaggaError>,
     notes: &mut Vec<String>,
-) -> Result<Vec<ProcessExportedToLithos<'a>>, VaggaError> {
-    let has_daemon = commands
-        .iter()
-        .any(|command| command.kind == ExportedProcessKind::Daemon);
-    let mut processes = Vec::new();
-    for (command, info) in commands.iter().zip(resolved) {
-        let argv_for = |info: &ContainerCommandConfig| build_argv(&command.name, info);
-        let mut init_commands = Vec::new();
-        for init in volume_init::init_commands(&project.config, container, info, root) {
-            match (command.kind, init.info) {
-                (ExportedProcessKind::Daemon, Some(init_info)) => {
-                    init_commands.push((init.mount_point, argv_for(init_info)?))
-                }
-                (ExportedProcessKind::Command, _) if has_daemon || init.command == command.name => {}
-                _ => notes.push(format!(
-                    "{}: volume {}: the init command {} is not run automatically; initialize the volume \
-                     before the first start",
-                    command.name,
-                    init.mount_point.display(),
-                    init.command
-                )),
+) -> Result<ProcessExportedToLithos<'a>, VaggaError> {
+    let argv_for = |info: &ContainerCommandConfig| build_argv(&command.name, info);
+    let mut init_commands = Vec::new();
+    for init in volume_init::init_commands(&project.config, container, info, root) {
+        match (command.kind, init.info) {
+            (ExportedProcessKind::Daemon | ExportedProcessKind::Job, Some(init_info)) => {
+                init_commands.push((init.mount_point, argv_for(init_info)?))
             }
+            (ExportedProcessKind::Command, _) if has_daemon || init.command == command.name => {}
+            _ => notes.push(format!(
+                "{}: volume {}: the init command {} is not run automatically; initialize the volume \
+                 before the first start",
+                command.name,
+                init.mount_point.display(),
+                init.command
+            )),
         }
-        processes.push(ProcessExportedToLithos {
-            name: command.name.clone(),
-            kind: command.kind,
-            info,
-            group: command.group,
-            argv: volume_init::wrap_with_init_commands(&init_commands, argv_for(info)?),
-        });
     }
-    Ok(processes)
+    let check_argv = |run: Option<&CommandScriptOrArgv>| match run {
+        Some(run) if command.kind == ExportedProcessKind::Daemon => argv_for(&ContainerCommandConfig {
+            run: run.clone(),
+            ..info.clone()
+        }),
+        _ => Ok(Vec::new()),
+    };
+    Ok(ProcessExportedToLithos {
+        name: command.name.clone(),
+        kind: command.kind,
+        info,
+        group: command.group,
+        argv: volume_init::wrap_with_init_commands(&init_commands, argv_for(info)?),
+        ready_argv: check_argv(info.ready.as_ref().and_then(|check| check.command.as_ref()))?,
+        health_argv: check_argv(info.health.as_ref().and_then(|check| check.command.as_ref()))?,
+        stop_signal: None,
+    })
 }
 
 fn daemon_config_paths(output: &GeneratedLithosConfig) -> BTreeMap<String, String> {
@@ -217,7 +233,7 @@ fn check_does_not_exist(dir: &Path) -> Result<(), VaggaError> {
 
 /// Merges warnings that differ only in the name before the colon. For example, `A: text` and `B: text` become
 /// `A, B: text`.
-fn merge_notes(notes: Vec<String>) -> Vec<String> {
+pub fn merge_notes(notes: Vec<String>) -> Vec<String> {
     let mut merged: Vec<(String, String)> = Vec::new();
     for note in notes {
         let (subject, text) = note.split_once(": ").unwrap_or(("", &note));
@@ -234,31 +250,33 @@ fn merge_notes(notes: Vec<String>) -> Vec<String> {
 
 /// Returns the base environment variables of exported processes: the default `PATH`, the image's variables
 /// and the contents of `environ-file`. The `environ` keys in `vagga.yaml` override these variables.
-fn base_environ(
+pub fn base_environ(
     image: &ContainerImage,
-    root: &ConfinedRootDir,
-    container: &VaggaContainerConfig,
+    environ_file: Option<&Path>,
 ) -> Result<BTreeMap<String, String>, VaggaError> {
     let mut environ = BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
     let image_environ =
         metadata::read_environ(&image.dir).map_err(|e| fail(format!("{:?}: {e}", image.dir)))?;
     environ.extend(image_environ);
-    if let Some(path) = &container.environ_file {
-        let file_error =
-            |reason: &dyn std::fmt::Display| fail(format!("environ-file {}: {reason}", path.display()));
+    if let Some(path) = environ_file {
         let mut text = Vec::new();
-        root.open_read(path)
-            .and_then(|file| {
-                io::Read::read_to_end(&mut io::Read::take(file, MAX_ENVIRON_FILE_BYTES), &mut text)
-            })
-            .map_err(|e| file_error(&e))?;
-        let variables = environ_file::parse(&text)
-            .map_err(|(line, reason)| file_error(&format!("line {line}: {reason}")))?;
-        for (name, value) in variables {
-            environ.insert(utf8(name)?, utf8(value)?);
-        }
+        ConfinedRootDir::open(image.root())
+            .and_then(|root| root.open_read(path))
+            .and_then(|file| file.take(MAX_ENVIRON_FILE_BYTES).read_to_end(&mut text))
+            .map_err(|e| fail(format!("environ-file {}: {e}", path.display())))?;
+        environ.extend(parse_environ_file(path, &text)?);
     }
     Ok(environ)
+}
+
+/// Parses `text`, the contents of the `environ-file` at `path`.
+pub fn parse_environ_file(path: &Path, text: &[u8]) -> Result<BTreeMap<String, String>, VaggaError> {
+    let variables = environ_file::parse(text)
+        .map_err(|(line, reason)| fail(format!("environ-file {}: line {line}: {reason}", path.display())))?;
+    variables
+        .into_iter()
+        .map(|(name, value)| Ok((utf8(name)?, utf8(value)?)))
+        .collect()
 }
 
 fn utf8(text: OsString) -> Result<String, VaggaError> {
@@ -366,6 +384,20 @@ impl LithosExportWriter<'_> {
     /// Writes the image into `target` and returns an abbreviated hash of its content, which becomes the
     /// suffix of the image name.
     fn write_image(&self, target: &Path) -> Result<String, VaggaError> {
+        self.run_as_image_owner(target, || {
+            let image = self.populate_image(target, &|_| Ok(()))?;
+            let outside = |map: &UserNamespaceIdMap, id| map.to_outside(id).unwrap_or(id);
+            let owner = |uid, gid| (outside(&self.ids.uid, uid), outside(&self.ids.gid, gid));
+            Ok(describe(&image, &owner)?.short_id())
+        })
+    }
+
+    /// Runs `work`, which writes to `target`, as the container's root user, and returns its short result.
+    fn run_as_image_owner(
+        &self,
+        target: &Path,
+        work: impl FnOnce() -> io::Result<String>,
+    ) -> Result<String, VaggaError> {
         let (read, write) = process::pipe().map_err(|e| {
             fail(format!(
                 "cannot create a pipe: {e}; check the open file limit (`ulimit -n`)"
@@ -373,10 +405,7 @@ impl LithosExportWriter<'_> {
         })?;
         let mut write = fs::File::from(write);
         let status = sandbox::run(self.ids, || {
-            match self
-                .populate_image(target)
-                .and_then(|id| write.write_all(id.as_bytes()))
-            {
+            match work().and_then(|id| write.write_all(id.as_bytes())) {
                 Ok(()) => 0,
                 Err(e) => {
                     crate::report!("{}: {e}", target.display());
@@ -395,9 +424,13 @@ impl LithosExportWriter<'_> {
         }
     }
 
-    /// Copies the image to `target`, adds the process configurations and mount points, and returns an
-    /// abbreviated hash of the resulting content. Runs as the container's root user.
-    fn populate_image(&self, target: &Path) -> io::Result<String> {
+    /// Copies the image to `target`, calls `add_files`, and adds the process configurations and mount points.
+    /// Runs as the container's root user.
+    fn populate_image(
+        &self,
+        target: &Path,
+        add_files: &dyn Fn(&ConfinedRootDir) -> io::Result<()>,
+    ) -> io::Result<ConfinedRootDir> {
         let (from, to) = (
             ConfinedRootDir::open(self.image.root())?,
             ConfinedRootDir::open(target)?,
@@ -408,6 +441,7 @@ impl LithosExportWriter<'_> {
             ..DirTreeCopyOptions::default()
         };
         copy_tree(&from, "/", &to, "/", &options)?;
+        add_files(&to)?;
         to.mkdir_all(CONFIG_DIR, 0o755)?;
         for (process, text) in &self.output.configs {
             let path = Path::new(CONFIG_DIR).join(format!("{process}.yaml"));
@@ -425,9 +459,7 @@ impl LithosExportWriter<'_> {
         }
         reproducibility::clamp(&to, self.epoch)?;
         times::set_content_based_times(&to, self.epoch)?;
-        let outside = |map: &UserNamespaceIdMap, id| map.to_outside(id).unwrap_or(id);
-        let owner = |uid, gid| (outside(&self.ids.uid, uid), outside(&self.ids.gid, gid));
-        Ok(describe(&to, &owner)?.short_id())
+        Ok(to)
     }
 }
 

@@ -26,9 +26,11 @@ pub struct LithosExportableCommand<'a> {
     /// The service group, if this is a service.
     pub group: Option<&'a ServiceGroupConfig>,
     /// Name of the command, or of the service group if this is a service.
-    command: &'a str,
+    pub command: &'a str,
+    /// Name of the service, if this is a service.
+    pub service: Option<&'a str>,
     /// If set, the reason why this process is not exported unless the user selects it by name.
-    skip_reason: Option<String>,
+    pub skip_reason: Option<String>,
 }
 
 /// Returns the processes to export from `container`, and a one-line note for each skipped command.
@@ -89,9 +91,7 @@ impl LithosExportableCommand<'_> {
     /// Returns the command or service that this process comes from. The names of the process's anonymous
     /// volumes are derived from that command or service.
     pub fn volume_owner(&self) -> AnonymousVolumeOwner<'_> {
-        // The process name of a service is `GROUP-SERVICE`. The process name of a command is the command's
-        // name without a suffix.
-        match self.name.get(self.command.len() + 1..) {
+        match self.service {
             Some(service) => AnonymousVolumeOwner::service(self.command, service),
             None => AnonymousVolumeOwner::command(self.command),
         }
@@ -140,6 +140,7 @@ fn find_candidates<'a>(
                     info,
                     group: None,
                     command,
+                    service: None,
                     skip_reason: None,
                 })
             }
@@ -156,6 +157,7 @@ fn find_candidates<'a>(
                                 info,
                                 group: Some(group),
                                 command,
+                                service: Some(child),
                                 skip_reason,
                             });
                         }
@@ -196,6 +198,7 @@ fn is_long_running(info: &ContainerCommandConfig) -> bool {
     is_imported
         || info.restart == ServiceRestartPolicy::always
         || info.ready.is_some()
+        || info.health.is_some()
         || info.common.pass_tcp_socket.is_some()
 }
 
@@ -231,7 +234,7 @@ fn skip_reason(
 }
 
 /// Returns whether `name` contains the word `test` or `tests`, as in `unit-tests`.
-fn is_test_name(name: &str) -> bool {
+pub fn is_test_name(name: &str) -> bool {
     name.split(|c: char| !c.is_alphanumeric())
         .any(|word| ["test", "tests"].contains(&word))
 }

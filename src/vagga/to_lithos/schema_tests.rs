@@ -82,6 +82,14 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!Command.ready.timeout", Translated, "tcp: 80", "tcp: 80, timeout: 9s"),
     ("!Command.ready.command", Reported, "tcp: 80", "command: [x]"),
     ("!Command.ready.interval", DevelopmentOnly, "tcp: 80", "tcp: 80, interval: 1s"),
+    ("!Command.ready.http", Translated, "tcp: 80", "http: 80/health"),
+    ("!Command.health", Translated, "#child", "health: { tcp: 81 }"),
+    ("!Command.health.tcp", Translated, "#child", "health: { tcp: 81 }"),
+    ("!Command.health.http", Translated, "#child", "health: { http: 81/health }"),
+    ("!Command.health.command", Translated, "#child", "health: { command: [x] }"),
+    ("!Command.health.interval", Translated, "#child", "health: { tcp: 81, interval: 1s }"),
+    ("!Command.health.timeout", Translated, "#child", "health: { tcp: 81, timeout: 1s }"),
+    ("!Command.health.failures", Translated, "#child", "health: { tcp: 81, failures: 1 }"),
     ("!Command.job", Reported, "#child", "job: true"),
     ("!Command.restart", Reported, "#child", "restart: on-failure"),
     ("!Command.after", Reported, "#child", "after: [db]"),
@@ -159,6 +167,16 @@ fn export(text: &str) -> GeneratedLithosConfig {
             kind: candidate.kind,
             info: candidate.info,
             group: candidate.group,
+            ready_argv: Vec::new(),
+            health_argv: Vec::from_iter(
+                candidate
+                    .info
+                    .health
+                    .iter()
+                    .flat_map(|check| &check.command)
+                    .map(|run| format!("{run:?}")),
+            ),
+            stop_signal: None,
             argv: program
                 .argv
                 .iter()
@@ -176,6 +194,7 @@ fn export(text: &str) -> GeneratedLithosConfig {
             method: IdMapWriteMethod::Direct,
         },
         can_populate_tmpfs: true,
+        is_release: false,
         processes: processes.collect(),
     });
     output.notes.extend(notes);
@@ -263,6 +282,7 @@ fn services_of_a_group_that_waits_for_all_children_are_daemons() {
         ("run: !Image {}", ConfiguredProcessKind::Command),
         ("run: [x], restart: always", ConfiguredProcessKind::Daemon),
         ("run: [x], ready: { tcp: 80 }", ConfiguredProcessKind::Daemon),
+        ("run: [x], health: { tcp: 80 }", ConfiguredProcessKind::Daemon),
         ("run: [x], pass-tcp-socket: '80'", ConfiguredProcessKind::Daemon),
         (
             "run: !Image {}, network: { ip: 172.23.0.2 }",

@@ -1,8 +1,7 @@
 //! Exports the initial contents of tmpfs volumes (their `subdirs` and `files` keys) to lithos.
 //!
-//! lithos can mount only an empty tmpfs. The exported command line therefore starts a shell, which creates
-//! the contents and then executes the program. Adding a lithos configuration key for the contents instead
-//! would make the export unusable on nodes that run an older lithos.
+//! The exported command line starts a shell, which creates the contents and then executes the program. This
+//! also works with lithos 0.10, which has no `subdirs`. An application's release needs the shell only for files.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,7 +9,6 @@ use std::path::Path;
 use super::volume_init::{shell_quote, SHELL};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::config::command::ContainerCommandConfig;
-use crate::vagga::config::volume::TmpfsVolumeOptions;
 use crate::vagga::config::{VaggaContainerConfig, VaggaVolumeConfig};
 
 const MKDIR: &str = "/bin/mkdir";
@@ -20,16 +18,12 @@ pub fn can_populate(image: &ConfinedRootDir) -> bool {
     image.exists(SHELL) && image.exists(MKDIR)
 }
 
-/// Returns whether the tmpfs volume declares initial directories or files.
-pub fn has_contents(tmpfs: &TmpfsVolumeOptions) -> bool {
-    !tmpfs.subdirs.is_empty() || !tmpfs.files.is_empty()
-}
-
 /// Returns a command line that populates the process's tmpfs volumes and then executes `argv`.
 pub fn populate_first(
     container: &VaggaContainerConfig,
     info: &ContainerCommandConfig,
     argv: &[String],
+    creates_subdirs: bool,
 ) -> Vec<String> {
     let volumes: BTreeMap<_, _> = container.volumes.iter().chain(&info.volumes).collect();
     let mut steps = Vec::new();
@@ -38,7 +32,7 @@ pub fn populate_first(
             continue;
         };
         let shell_path = |path: &Path| shell_quote(&mount_point.join(path).display().to_string());
-        for (path, subdir) in &tmpfs.subdirs {
+        for (path, subdir) in tmpfs.subdirs.iter().filter(|_| creates_subdirs) {
             steps.push(format!("{MKDIR} -p -m {:o} {}", subdir.mode, shell_path(path)));
         }
         for (path, text) in &tmpfs.files {

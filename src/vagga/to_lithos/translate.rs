@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use super::{tmpfs, volume_init};
+use super::{health_checks, tmpfs, volume_init};
 use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use crate::vagga::config::command::{
     CommonCommandOptions, ContainerCommandConfig, Pid1Mode, RootfsWriteMode, ServiceGroupConfig,
@@ -29,6 +29,8 @@ const MIN_TMPFS_BYTES: u64 = 1;
 /// terminal. If a command uses the default, the timeout is not exported, and lithos applies its own, longer
 /// default.
 const DEFAULT_STOP_TIMEOUT_SECS: u32 = 2;
+/// Stop timeout of an application's processes, unless their group sets `kill-unresponsive-after`.
+const RELEASE_STOP_TIMEOUT_SECS: u32 = 30;
 
 /// The lithos `kind` of an exported process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,13 +39,15 @@ pub enum ExportedProcessKind {
     Daemon,
     /// A command that runs on demand.
     Command,
+    /// A command that runs before each rollout of an application.
+    Job,
 }
 
 impl ExportedProcessKind {
     fn as_str(self) -> &'static str {
         match self {
             ExportedProcessKind::Daemon => "Daemon",
-            ExportedProcessKind::Command => "Command",
+            ExportedProcessKind::Command | ExportedProcessKind::Job => "Command",
         }
     }
 }
@@ -58,6 +62,11 @@ pub struct ProcessExportedToLithos<'a> {
     pub group: Option<&'a ServiceGroupConfig>,
     /// The command line. The first element is an absolute path.
     pub argv: Vec<String>,
+    /// The command line of the readiness check. It is empty unless a `command` check is exported.
+    pub ready_argv: Vec<String>,
+    /// Like `ready_argv`, for the liveness check.
+    pub health_argv: Vec<String>,
+    pub stop_signal: Option<&'static str>,
 }
 
 /// The container and the processes to translate into lithos configuration.
@@ -72,6 +81,9 @@ pub struct LithosExportContainer<'a> {
     pub ids: &'a ContainerIdMaps,
     /// Whether the image has the shell and `mkdir` that are needed to create the initial contents of a tmpfs.
     pub can_populate_tmpfs: bool,
+    /// Whether the export is part of an application's release. verwalter then provides the network, the start
+    /// order and the jobs, and the nodes run a current lithos.
+    pub is_release: bool,
     pub processes: Vec<ProcessExportedToLithos<'a>>,
 }
 
@@ -145,17 +157,22 @@ fn container_file(
 ) -> String {
     let info = process.info;
     let mut note = |message: &str| out.notes.push(format!("{}: {message}", process.name));
-    for message in unsupported_key_warnings(process)
-        .chain(group_warnings(process))
+    unsupported_key_warnings(process)
         .chain(container_warnings(input.container))
-    {
-        note(message);
+        .for_each(&mut note);
+    if !input.is_release {
+        release_only_key_warnings(process)
+            .chain(group_warnings(process))
+            .for_each(&mut note);
     }
-    let ready = readiness_check(info, &mut note);
-    let work_dir = work_dir(info, &mut note);
+    let checks = health_checks::translate(process, &mut note);
+    let work_dir = match &info.work_dir {
+        Some(dir) if input.is_release => dir.display().to_string(),
+        _ => work_dir(info, &mut note),
+    };
     let volumes = volumes(input, process, requirements, &mut out.mount_points, &mut note);
     let argv = if input.can_populate_tmpfs {
-        tmpfs::populate_first(input.container, info, &process.argv)
+        tmpfs::populate_first(input.container, info, &process.argv, !input.is_release)
     } else {
         process.argv.clone()
     };
@@ -172,20 +189,29 @@ fn container_file(
         ("executable", GeneratedYamlValue::Text(program)),
         (
             "arguments",
-            GeneratedYamlValue::texts(arguments.iter().map(|a| check_variable_syntax(a, &mut note))),
+            GeneratedYamlValue::texts(arguments.iter().map(|a| escape_variable_syntax(a))),
         ),
         ("workdir", GeneratedYamlValue::Text(work_dir)),
-        ("environ", environ(input, info, &mut note)),
+        ("environ", environ(input, info)),
         ("volumes", GeneratedYamlValue::map(volumes)),
     ];
     if process.kind == ExportedProcessKind::Command {
         keys.push(("interactive", GeneratedYamlValue::boolean(true)));
     }
     let stop_timeout = process.group.map(|group| group.kill_unresponsive_after);
-    if let Some(seconds) = stop_timeout.filter(|seconds| *seconds != DEFAULT_STOP_TIMEOUT_SECS) {
+    let stop_timeout = stop_timeout.filter(|seconds| *seconds != DEFAULT_STOP_TIMEOUT_SECS);
+    if let Some(seconds) = stop_timeout.or(input.is_release.then_some(RELEASE_STOP_TIMEOUT_SECS)) {
         keys.push(("kill-timeout", GeneratedYamlValue::number(seconds.into())));
     }
-    keys.extend(ready.map(|ready| ("ready", ready)));
+    keys.extend(
+        process
+            .stop_signal
+            .map(|signal| ("stop-signal", GeneratedYamlValue::plain(signal))),
+    );
+    if input.is_release && info.write_mode != RootfsWriteMode::read_only {
+        keys.push(("writable-root", GeneratedYamlValue::boolean(true)));
+    }
+    keys.extend(checks);
     if let Some((mut host, port)) = info.common.pass_tcp_socket.as_deref().and_then(parse_address) {
         requirements.ports.insert(port);
         if host.parse::<IpAddr>().is_err() {
@@ -209,18 +235,10 @@ fn container_file(
 /// Returns warnings about the keys of `process` that lithos does not support.
 fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<Item = &'static str> {
     let info = process.info;
-    let any_level = |is_set: fn(&CommonCommandOptions) -> bool| {
-        is_set(&info.common) || process.group.is_some_and(|group| is_set(&group.common))
-    };
     let keys = [
         (
             info.supplementary_gids.iter().any(|gid| *gid != info.group_id),
             "supplementary-gids is ignored: lithos processes have only one group",
-        ),
-        (
-            info.write_mode != RootfsWriteMode::read_only,
-            "write-mode is ignored: lithos images are read-only, so add volumes for the paths that must \
-             be writable",
         ),
         (
             info.pid1mode == Pid1Mode::wait_all_children,
@@ -231,12 +249,30 @@ fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<
             "pid1mode exec is ignored: lithos runs as PID 1 of the container",
         ),
         (
-            any_level(|common| !common.prerequisites.is_empty()),
-            "prerequisites are not run: deploy their results, or run them with `lithos cmd` first",
+            info.common.options.is_some()
+                || process.group.is_some_and(|group| group.common.options.is_some()),
+            "options is ignored: arguments are passed unchanged, and VAGGAOPT_… and VAGGACLI_… are not set",
+        ),
+    ];
+    keys.into_iter()
+        .filter_map(|(set, message)| set.then_some(message))
+}
+
+/// Returns warnings about the keys of `process` that only an application's release supports.
+fn release_only_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<Item = &'static str> {
+    let info = process.info;
+    let any_level = |is_set: fn(&CommonCommandOptions) -> bool| {
+        is_set(&info.common) || process.group.is_some_and(|group| is_set(&group.common))
+    };
+    let keys = [
+        (
+            info.write_mode != RootfsWriteMode::read_only,
+            "write-mode is ignored: lithos images are read-only, so add volumes for the paths that must \
+             be writable",
         ),
         (
-            any_level(|common| common.options.is_some()),
-            "options is ignored: arguments are passed unchanged, and VAGGAOPT_… and VAGGACLI_… are not set",
+            any_level(|common| !common.prerequisites.is_empty()),
+            "prerequisites are not run: deploy their results, or run them with `lithos cmd` first",
         ),
         (
             any_level(|common| common.isolate_network),
@@ -303,62 +339,19 @@ fn container_warnings(container: &VaggaContainerConfig) -> impl Iterator<Item = 
         .filter_map(|(set, message)| set.then_some(message))
 }
 
-/// Translates the readiness check. lithos supports TCP and file checks, but not command checks.
-fn readiness_check(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -> Option<GeneratedYamlValue> {
-    let ready = info.ready.as_ref()?;
-    let passed_port = info
-        .common
-        .pass_tcp_socket
-        .as_deref()
-        .and_then(parse_address)
-        .map(|(_, port)| port);
-    let condition = match (ready.tcp.as_deref().and_then(parse_address), &ready.file) {
-        (Some((_, port)), _) if Some(port) == passed_port => {
-            note(
-                "ready is not exported, because lithos itself listens on the pass-tcp-socket port; \
-                 report readiness with sd_notify instead",
-            );
-            return None;
-        }
-        (Some((_, port)), _) => ("tcp", GeneratedYamlValue::Text(port.to_string())),
-        (None, Some(path)) => ("file", GeneratedYamlValue::Text(path.display().to_string())),
-        (None, None) => {
-            note(
-                "the `ready` command is not exported; use a `tcp` check, or report readiness with sd_notify",
-            );
-            return None;
-        }
-    };
-    let keys = [
-        condition,
-        (
-            "timeout",
-            GeneratedYamlValue::number(crate::sys::time::millis(ready.timeout).div_ceil(1000)),
-        ),
-    ];
-    Some(GeneratedYamlValue::map(keys))
+/// Escapes each `@{` that lithos would interpret as the start of a template variable.
+pub fn escape_variable_syntax(text: &str) -> String {
+    let (closed, rest) = text.split_at(text.rfind('}').unwrap_or(0));
+    closed.replace("@{", "@{lithos:at}{") + rest
 }
 
-/// Returns `text` unchanged and warns if it contains `@{`. In lithos configuration, this sequence starts a
-/// variable reference and cannot be escaped.
-fn check_variable_syntax(text: &str, note: &mut impl FnMut(&str)) -> String {
-    if text.contains("@{") {
-        note("lithos interprets `@{` as the start of a variable; remove it from the command");
-    }
-    text.to_owned()
-}
-
-fn environ(
-    input: &LithosExportContainer,
-    info: &ContainerCommandConfig,
-    note: &mut impl FnMut(&str),
-) -> GeneratedYamlValue {
+fn environ(input: &LithosExportContainer, info: &ContainerCommandConfig) -> GeneratedYamlValue {
     let mut all = input.environ.clone();
     all.extend(input.container.environ.clone());
     all.extend(info.environ.clone());
     GeneratedYamlValue::map(
         all.into_iter()
-            .map(|(k, v)| (k, GeneratedYamlValue::Text(check_variable_syntax(&v, note)))),
+            .map(|(k, v)| (k, GeneratedYamlValue::Text(escape_variable_syntax(&v)))),
     )
 }
 
@@ -378,7 +371,7 @@ fn work_dir(info: &ContainerCommandConfig, note: &mut impl FnMut(&str)) -> Strin
 }
 
 /// Parses `PORT`, `HOST:PORT` or `*:PORT` into a host and a port.
-fn parse_address(text: &str) -> Option<(String, u16)> {
+pub fn parse_address(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':').unwrap_or(("127.0.0.1", text));
     let host = match host.trim_matches(['[', ']']) {
         "*" | "" => "0.0.0.0",
@@ -461,9 +454,24 @@ fn translate_volume(
                 ("mode", GeneratedYamlValue::octal(t.mode)),
             ];
             let is_writable = info.user_id == 0 || t.mode & 0o003 == 0o003;
-            if tmpfs::has_contents(t) && !input.can_populate_tmpfs {
-                note("subdirs and files are not created, because the image has no /bin/sh or /bin/mkdir; the tmpfs starts empty");
-            } else if tmpfs::has_contents(t) && !is_writable {
+            let needs_shell = !t.files.is_empty() || !(t.subdirs.is_empty() || input.is_release);
+            if input.is_release && !t.subdirs.is_empty() {
+                let subdirs = t.subdirs.iter().map(|(path, subdir)| {
+                    let mode = [("mode", GeneratedYamlValue::octal(subdir.mode))];
+                    (path.display().to_string(), GeneratedYamlValue::map(mode))
+                });
+                keys.push(("subdirs", GeneratedYamlValue::map(subdirs)));
+            }
+            if needs_shell && !input.can_populate_tmpfs {
+                let missing = if input.is_release {
+                    "files"
+                } else {
+                    "subdirs and files"
+                };
+                note(&format!(
+                    "{missing} are not created, because the image has no /bin/sh or /bin/mkdir"
+                ));
+            } else if needs_shell && !is_writable {
                 // The process creates the initial contents of the tmpfs itself, so it must own the tmpfs.
                 keys.push(("user", GeneratedYamlValue::number(info.user_id.into())));
             }

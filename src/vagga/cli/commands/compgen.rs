@@ -9,8 +9,11 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_compgen",
     "Print completion candidates (used by the shell completion scripts)",
     BuiltinCommandHandler::RawArgs(|_, args| {
-        let config = dispatch::project().map(|p| p.config).unwrap_or_default();
-        output::out(&completion::candidates(&config, args))
+        let project = dispatch::project().unwrap_or_default();
+        output::out(
+            &completion::application_candidates(&project, args)
+                .unwrap_or_else(|| completion::candidates(&project.config, args)),
+        )
     }),
 )
 .examples(&["vagga _compgen _build -- ap"])

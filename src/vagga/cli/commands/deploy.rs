@@ -5,8 +5,6 @@
 //! file owners as the container.
 
 use std::ffi::OsString;
-use std::io;
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -15,9 +13,9 @@ use super::{
     ProjectStorage, VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::daemon::executable;
-use crate::sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::application::verwalter::run_with_image_ids;
 use crate::vagga::clean::remove_trees;
-use crate::vagga::sandbox;
 use crate::vagga::storage::lock::lock_path;
 use crate::vagga::to_lithos::{self, LithosExportResult};
 
@@ -38,7 +36,7 @@ const APPLICATION: VaggaCliOptionSpec = flag(
 )
 .takes("NAME")
 .once();
-const VERSION: VaggaCliOptionSpec = flag(
+pub(super) const VERSION: VaggaCliOptionSpec = flag(
     &["--version"],
     "Version name, starting with v and a digit (default: v followed by a timestamp)",
 )
@@ -49,19 +47,19 @@ const SET: VaggaCliOptionSpec = flag(
     "Pass a variable to the scheduler, in addition to image, daemons and commit",
 )
 .takes("NAME=VALUE");
-const SIGN_KEY: VaggaCliOptionSpec = flag(
+pub(super) const SIGN_KEY: VaggaCliOptionSpec = flag(
     &["--sign-key"],
     "Sign the image with this key, for sandboxes that set image-keys",
 )
 .takes("FILE")
 .once();
-const WAIT: VaggaCliOptionSpec = flag(
+pub(super) const WAIT: VaggaCliOptionSpec = flag(
     &["--wait"],
     "How long to wait for the rollout (default: 15m); 0 waits only until a second node has the image",
 )
 .takes("DURATION")
 .once();
-const RATE: VaggaCliOptionSpec = flag(
+pub(super) const RATE: VaggaCliOptionSpec = flag(
     &["--rate"],
     "Limit the upload to this many bytes per second, such as 2M",
 )
@@ -74,10 +72,11 @@ const VERWALTER_USAGE_EXIT_CODE: u8 = 2;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_deploy",
-    "Deploy a container to a cluster and wait for the rollout or rollback",
+    "Deploy a container to a cluster, or a whole application with --on, and wait for the rollout or rollback",
     BuiltinCommandHandler::Project(run),
 )
 .examples(&[
+    "vagga --on shop _deploy",
     "vagga _deploy app --to alpha --key ~/.ssh/deploy",
     "vagga _deploy app run-web --version v1.4.0",
 ])
@@ -124,10 +123,15 @@ fn run(
     });
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
-    match (status?, removed?) {
-        (ChildWaitStatus::Exited(VERWALTER_USAGE_EXIT_CODE), ()) => Ok(COMMAND.usage_failure("").exit),
-        (ChildWaitStatus::Exited(code), ()) => Ok(code),
-        (status, ()) => Err(VaggaError::new(format!(
+    exit_code(status.and_then(|status| removed.map(|()| status))?)
+}
+
+/// Converts the exit status of `verwalter deploy` to vagga's exit code.
+pub(super) fn exit_code(status: ChildWaitStatus) -> Result<u8, VaggaError> {
+    match status {
+        ChildWaitStatus::Exited(VERWALTER_USAGE_EXIT_CODE) => Ok(COMMAND.usage_failure("").exit),
+        ChildWaitStatus::Exited(code) => Ok(code),
+        status => Err(VaggaError::new(format!(
             "_deploy: the rollout may still be running, but `verwalter deploy` was killed ({status:?}); \
              before you deploy again, check `verwalter status --node ADDRESS`, where ADDRESS is the host \
              name or IP address of a cluster node"
@@ -199,25 +203,5 @@ fn run_verwalter_ctl(
     let daemons = exported.daemons.iter();
     argv.extend(daemons.map(|(name, file)| format!("--set=daemons/{name}/config={file}").into()));
     argv.push(exported.image.clone().into());
-    // Duplicate stdout now, because it is redirected to stderr in the namespaced child process that runs
-    // `verwalter_ctl`.
-    let out = io::stdout().as_fd().try_clone_to_owned();
-    let out = out.map_err(|e| VaggaError::new(format!("cannot use stdout: {e}")))?;
-    let start = ProcessSpawnOptions {
-        program,
-        argv: &argv,
-        env: &Vec::from_iter(std::env::vars_os()),
-        descriptors: &[(out.as_fd(), 1)],
-        signals_to_reset: 0,
-    };
-    sandbox::run(&exported.ids, || {
-        match spawn(&start).and_then(|child| wait(Some(child.pid), ChildWaitOptions::default())) {
-            Ok(Some((_, ChildWaitStatus::Exited(code)))) => code,
-            Ok(_) => 1,
-            Err(e) => {
-                crate::report!("{}: {e}", program.display());
-                1
-            }
-        }
-    })
+    run_with_image_ids(program, &argv, &exported.ids)
 }

@@ -19,13 +19,14 @@ use crate::vagga::run::supervision::control::{self, ServiceGroupControlRequest};
 use crate::vagga::run::supervision::line_prefix::ServiceLinePrefixer;
 use crate::vagga::run::supervision::log::{ServiceLogLine, ServiceLogQuery};
 
-const FOLLOW: VaggaCliOptionSpec = flag(
+pub(super) const FOLLOW: VaggaCliOptionSpec = flag(
     &["-f", "--follow"],
     "Keep printing new output until the groups exit",
 );
-const TAIL: VaggaCliOptionSpec = flag(&["-n", "--tail"], "Show only the last NUMBER lines of each group")
-    .takes("NUMBER")
-    .once();
+pub(super) const TAIL: VaggaCliOptionSpec =
+    flag(&["-n", "--tail"], "Show only the last NUMBER lines of each group")
+        .takes("NUMBER")
+        .once();
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_logs",

@@ -16,6 +16,7 @@ use crate::vagga::failure::VaggaError;
 use crate::vagga::options::VaggaGlobalOptions;
 use crate::vagga::storage::ProjectStorage;
 
+pub mod application;
 mod base_dir;
 mod build;
 mod build_shell;
@@ -85,6 +86,9 @@ pub const ALL: &[BuiltinCommand] = &[
     export_oci::COMMAND,
     to_lithos::COMMAND,
     deploy::COMMAND,
+    application::SECRET,
+    application::RELEASES,
+    application::ROLLBACK,
     layers::COMMAND,
     check::COMMAND,
     import::COMMAND,
@@ -129,6 +133,9 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
         "Commands for deploying and exporting",
         &[
             deploy::COMMAND,
+            application::SECRET,
+            application::RELEASES,
+            application::ROLLBACK,
             to_lithos::COMMAND,
             export_oci::COMMAND,
             pack_image::COMMAND,
@@ -225,10 +232,22 @@ mod tests {
     fn examples_are_valid_command_lines() {
         // Skip `_compgen`, because its arguments are the words of another command line and it has no options
         // of its own.
-        for builtin in ALL.iter().filter(|builtin| builtin.name != compgen::COMMAND.name) {
+        for builtin in ALL
+            .iter()
+            .chain(application::WITH_ON)
+            .filter(|builtin| builtin.name != compgen::COMMAND.name)
+        {
             for example in builtin.examples {
                 let words = example.split(' ').take_while(|word| !["|", ">"].contains(word));
-                let words: Vec<String> = words.map(String::from).collect();
+                let mut words: Vec<String> = words.map(String::from).collect();
+                let mut builtin = builtin;
+                if words[1] == "--on" {
+                    words.drain(1..3);
+                    builtin = application::WITH_ON
+                        .iter()
+                        .find(|other| other.name == builtin.name)
+                        .unwrap();
+                }
                 assert_eq!(words[..2], ["vagga", builtin.name]);
                 assert!(
                     matches!(builtin.parse(&words[2..]), VaggaCliParseResult::Success(_)),

@@ -4,13 +4,14 @@
 mod tests;
 
 use super::builtin::BuiltinCommand;
-use super::commands;
+use super::commands::{self, application::WITH_ON};
 use super::names;
 use super::table::{
-    VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, GLOBAL, RUNNABLE, RUNNING, SUPERVISE,
+    VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, GLOBAL, ON, RUNNABLE, RUNNING, SUPERVISE,
 };
 use crate::cli::{OptionValueKind, PositionalArg, ShellCompletionKind};
-use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig};
+use crate::vagga::application::deploy_file::application_names;
+use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaProject};
 use crate::vagga::docopt::DocoptSpec;
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
@@ -42,6 +43,20 @@ pub fn candidates(config: &ProjectConfig, args: &[String]) -> String {
             .map(|c| c + "\n")
             .collect(),
     }
+}
+
+/// Returns the project's applications, one per line, if the word being typed is the value of `--on`.
+pub fn application_candidates(project: &VaggaProject, args: &[String]) -> Option<String> {
+    let (words, current) = split(args);
+    let mut scan = CompletionOptionScanner::new();
+    let is_global = words.iter().all(|word| scan.consume(GLOBAL, word));
+    (is_global && scan.open_flag?.key == ON.key).then(|| {
+        let names = application_names(project).into_iter();
+        names
+            .filter(|name| name.starts_with(current))
+            .map(|name| name + "\n")
+            .collect()
+    })
 }
 
 fn matching_candidates(config: &ProjectConfig, args: &[String]) -> Vec<String> {
@@ -168,7 +183,10 @@ impl<'a> CommandLineCompleter<'a> {
             if scan.consume(GLOBAL, word) {
                 continue;
             }
-            if let Some(builtin) = BuiltinCommand::find(word) {
+            let remote = WITH_ON
+                .iter()
+                .find(|b| b.name == word && scan.seen_flags.contains(&ON.key));
+            if let Some(builtin) = remote.or(BuiltinCommand::find(word)) {
                 return self.complete_builtin(builtin, rest);
             }
             if let Some((name, command)) = self.config.command(word) {
@@ -179,7 +197,9 @@ impl<'a> CommandLineCompleter<'a> {
             return Vec::new();
         }
         let mut matches = self.commands();
-        if scan.open_flag.is_none() && self.current.starts_with('_') {
+        if scan.seen_flags.contains(&ON.key) {
+            matches.extend(WITH_ON.iter().map(|builtin| builtin.name.to_string()));
+        } else if scan.open_flag.is_none() && self.current.starts_with('_') {
             matches.extend(self.builtins());
         }
         if self.current.starts_with('-') {

@@ -1,0 +1,172 @@
+//! The file `APP.deploy.yaml`, which lists how production differs from `vagga.yaml`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::problem::ConfigErrorStage;
+use crate::config::schema::RELATIVE;
+use crate::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
+use crate::vagga::config::load::problems_to_failure;
+use crate::vagga::config::{CommandScriptOrArgv, VaggaProject};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
+
+/// The part of a deploy file's name that follows the application's name.
+pub const SUFFIX: &str = ".deploy.yaml";
+const RELATIVE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&RELATIVE);
+
+keys! {
+    /// The differences between an application in production and its service group in `vagga.yaml`.
+    #[derive(Default)]
+    pub struct ApplicationDeployConfig {
+        /// The `!Supervise` group or the `!Command` to deploy, together with the services of its `prerequisites`.
+        /// Defaults to the project's only group.
+        group: Option<String>,
+        /// Number of instances by service. The default is 1, and 0 leaves the service out.
+        instances: BTreeMap<String, u32>,
+        /// Production values of environment variables. Each value reaches only the processes that define the variable.
+        environ: BTreeMap<String, String>,
+        /// Like `environ`, with values that `vagga --on APP _secret` has encrypted.
+        secrets: BTreeMap<String, String>,
+        /// Production command lines by service, job or command, such as a replacement for a development server.
+        run: BTreeMap<String, CommandScriptOrArgv>,
+        /// Commands or services to run once before each rollout, in this order. Arguments may follow a command's name.
+        jobs: Vec<String>,
+        /// Times at which commands run, in UTC: `03:30`, `sun 03:30` or `every 10m`.
+        schedule: BTreeMap<String, String>,
+        /// TCP port by service. Defaults to the port of the service's health check or command line.
+        ports: BTreeMap<String, u16>,
+        /// Services that must never run twice at the same time.
+        once: Vec<String>,
+        /// Memory limit of one instance by service, job or command, such as `512Mi`.
+        memory: BTreeMap<String, u64>,
+        /// Project files and directories to copy into the images although git does not track them.
+        include: Vec<PathBuf> as RELATIVE_PATHS,
+        /// Project directories that are writable. Each instance gets an empty tmpfs there.
+        writable: Vec<PathBuf> as RELATIVE_PATHS,
+    }
+}
+
+/// An application's deploy file. A missing file has the default settings.
+pub struct ApplicationDeployFile {
+    pub application: String,
+    /// The file's name in the project directory.
+    pub name: String,
+    /// The file's contents, or `None` if the file does not exist.
+    pub text: Option<String>,
+    pub config: ApplicationDeployConfig,
+    path: PathBuf,
+}
+
+impl ApplicationDeployFile {
+    pub fn load(project: &VaggaProject, application: &str) -> Result<ApplicationDeployFile, VaggaError> {
+        let name = format!("{application}{SUFFIX}");
+        let mut file = ApplicationDeployFile {
+            application: application.into(),
+            path: project.resolve_path(Path::new("."))?.join(&name),
+            name,
+            text: None,
+            config: ApplicationDeployConfig::default(),
+        };
+        if file.path.symlink_metadata().is_ok() {
+            file.path = project.resolve_path(Path::new(&file.name))?;
+            let bytes = project.read(Path::new(&file.name))?;
+            file.config = file.parse(&bytes)?;
+            file.text = Some(String::from_utf8_lossy(&bytes).into());
+        }
+        Ok(file)
+    }
+
+    /// Validates `bytes` as the contents of this file.
+    pub fn parse(&self, bytes: &[u8]) -> Result<ApplicationDeployConfig, VaggaError> {
+        YamlDocument::parse_bytes(&self.name, bytes)
+            .decode(&ApplicationDeployConfig::KIND)
+            .map_err(|problems| problems_to_failure(&problems))
+    }
+
+    /// Replaces the file atomically and keeps its permissions.
+    pub fn write(&self, text: &str) -> Result<(), VaggaError> {
+        let mode = fs::metadata(&self.path).map_or(0o644, |meta| std::os::unix::fs::MetadataExt::mode(&meta));
+        crate::sys::fs::replace(&self.path, text.as_bytes(), mode & 0o777).with_path("write", &self.path)
+    }
+
+    /// Returns an error that shows the line of the value at `path`, which consists of keys and list indices.
+    pub fn error(&self, path: &[&str], message: &str) -> VaggaError {
+        let document = YamlDocument::parse(&self.name, self.text.as_deref().unwrap_or_default());
+        let path: Vec<String> = path.iter().map(ToString::to_string).collect();
+        let text = match document.location_of(&path).filter(|_| self.text.is_some()) {
+            Some(location) => {
+                let stage = ConfigErrorStage::Consistency { error: true };
+                let problems = ConfigDiagnosticList {
+                    sources: document.sources().clone(),
+                    list: vec![ConfigDiagnostic::new(stage, location, message)],
+                };
+                problems.to_string()
+            }
+            None => format!("{}: {message}", self.name),
+        };
+        VaggaError::new(text).with_exit(exit::CONFIG)
+    }
+
+    /// Fails unless `name`, which is written at `path`, is one of the `known` names of a `noun`.
+    pub fn check_name(
+        &self,
+        path: &[&str],
+        noun: &str,
+        name: &str,
+        known: &[&str],
+    ) -> Result<(), VaggaError> {
+        if known.contains(&name) {
+            return Ok(());
+        }
+        let hint = match suggest::closest(name, known.iter().copied()) {
+            Some(suggestion) => format!("Did you mean {suggestion:?}?"),
+            None if known.is_empty() => format!("define the {noun} in vagga.yaml"),
+            None => format!("choose from: {}", known.join(", ")),
+        };
+        Err(self
+            .error(path, &format!("unknown {noun} {name:?}"))
+            .with_hint(hint))
+    }
+
+    /// Returns an error about a decision that the user must make. If the file does not exist, first writes a
+    /// draft that contains the lines `decision`.
+    pub fn undecided(&self, message: &str, hint: &str, decision: &str) -> VaggaError {
+        let mut message = format!("cannot deploy {}: {message}", self.application);
+        if self.text.is_none() {
+            let application = &self.application;
+            let draft = format!(
+                "# The differences between production and vagga.yaml. Deploy with: vagga --on {application} _deploy\n\n\
+                 {decision}\n{DRAFT_EXAMPLES}"
+            );
+            if let Err(failure) = self.write(&draft) {
+                return failure;
+            }
+            message = format!("wrote a draft of {}\n{message}", self.name);
+        }
+        VaggaError::new(message).with_exit(exit::CONFIG).with_hint(hint)
+    }
+}
+
+const DRAFT_EXAMPLES: &str = "\
+# Examples of other keys:
+# instances: {web: 3}
+# environ: {DEBUG: 0}                       # replaces variables that vagga.yaml defines
+# run: {web: [gunicorn, shop.wsgi]}         # replaces a development server
+# jobs: [manage migrate]                    # commands to run before each rollout
+# schedule: {report: \"03:30\"}               # in UTC
+# memory: {web: 512Mi}
+# include: [dist]                           # files to copy although git ignores them
+# writable: [tmp]                           # all other project directories are read-only
+";
+
+/// Returns the names of the applications that have a deploy file in the project, for shell completion.
+pub fn application_names(project: &VaggaProject) -> Vec<String> {
+    let entries = fs::read_dir(&project.root).into_iter().flatten().flatten();
+    let mut names: Vec<String> = entries
+        .filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(SUFFIX)?.to_owned()))
+        .collect();
+    names.sort();
+    names
+}

@@ -1,0 +1,212 @@
+//! Decides which project files go into which image, and describes the checkout from which they come.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
+
+use serde_json::{Map, Value};
+
+use super::deploy_file::{self, ApplicationDeployFile};
+use super::plan::PlannedReleaseProcess;
+use super::servers;
+use crate::vagga::build::step::repositories::git_command::read_only_git;
+use crate::vagga::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
+use crate::vagga::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::to_lithos::release::ExportedProjectFileSelection;
+
+const PROJECT_DIR: &str = "/work";
+/// Files that only keep an empty directory in git.
+const PLACEHOLDER_FILES: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+
+/// Returns the output of a git command, or `None` if git is missing or fails.
+fn git(project: &VaggaProject, arguments: &[&str]) -> Option<Vec<u8>> {
+    let output = read_only_git(&project.root).args(arguments).output().ok()?;
+    output.status.success().then_some(output.stdout)
+}
+
+/// Lists files with `git ls-files`. Deploy files are left out, so that editing one changes no image.
+fn list_files(project: &VaggaProject, options: &[&str]) -> Option<Vec<PathBuf>> {
+    let output = git(project, &[&["ls-files", "-z"], options].concat())?;
+    let names = output.split(|byte| *byte == 0);
+    let names = names.filter(|name| !name.is_empty() && !name.ends_with(deploy_file::SUFFIX.as_bytes()));
+    let paths = names.map(|name| PathBuf::from(OsStr::from_bytes(name)));
+    Some(paths.filter(|path| !path.starts_with(".vagga")).collect())
+}
+
+/// Returns the release variables `commit`, `dirty` and `author`.
+pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
+    let text = |arguments: &[&str]| {
+        Some(
+            String::from_utf8_lossy(&git(project, arguments)?)
+                .trim()
+                .to_owned(),
+        )
+    };
+    let mut variables = Map::new();
+    if let Some(commit) = text(&["rev-parse", "--verify", "--quiet", "HEAD"]) {
+        let changes = text(&["status", "--porcelain", "--untracked-files=no", "."]);
+        variables.insert("commit".into(), commit.into());
+        variables.insert("dirty".into(), (changes.as_deref() != Some("")).into());
+    }
+    let author = text(&["config", "user.name"]).or_else(|| std::env::var("USER").ok());
+    variables.extend(author.map(|author| ("author".into(), author.into())));
+    variables
+}
+
+/// The project files that a release may contain.
+pub struct DeployedProjectFiles {
+    pub selection: ExportedProjectFileSelection,
+    is_repository: bool,
+}
+
+impl DeployedProjectFiles {
+    pub fn list(project: &VaggaProject, file: &ApplicationDeployFile) -> Result<Self, VaggaError> {
+        let tracked = list_files(project, &["--recurse-submodules"]);
+        let mut included = Vec::new();
+        for (index, path) in file.config.include.iter().enumerate() {
+            let path: PathBuf = path
+                .components()
+                .filter(|part| *part != Component::CurDir)
+                .collect();
+            if let Err(failure) = project.resolve_path(&path) {
+                let error = file.error(&["include", &index.to_string()], &failure.message);
+                return Err(error.with_hint("create the path before you deploy, or remove it from `include`"));
+            }
+            included.push(path);
+        }
+        Ok(DeployedProjectFiles {
+            is_repository: tracked.is_some(),
+            selection: ExportedProjectFileSelection {
+                files: tracked.into_iter().flatten().collect(),
+                trees: included,
+            },
+        })
+    }
+
+    /// Returns whether the image of `container` needs the project at `/work`.
+    ///
+    /// Every command starts in `/work` by default, even a database. The images of data stores must not get the
+    /// project, or each release would restart them.
+    pub fn is_needed_by(&self, container: &str, processes: &[PlannedReleaseProcess]) -> bool {
+        let all = processes
+            .iter()
+            .filter(|process| process.info.container == container);
+        let has_data_store = all.clone().any(|p| p.is_service() && servers::is_data_store(p));
+        all.filter(|process| !process.is_on_demand()).any(|process| {
+            let info = &process.info;
+            let words = servers::words(&info.run);
+            let values = info.environ.values().chain(process.release.environ.values());
+            let mut paths = values
+                .flat_map(|value| value.split(':'))
+                .chain(words.iter().copied());
+            let starts_in_project = match (&info.work_dir, &info.run) {
+                (Some(dir), _) => dir.is_relative() || dir.starts_with(PROJECT_DIR),
+                (None, CommandScriptOrArgv::Image(_)) => false,
+                (None, _) if !has_data_store => true,
+                (None, _) if process.is_service() && !servers::is_data_store(process) => true,
+                (None, _) => words.iter().any(|word| {
+                    let path = Path::new(word.trim_start_matches("./"));
+                    self.selection.files.contains(path)
+                }),
+            };
+            starts_in_project || paths.any(|path| Path::new(path).starts_with(PROJECT_DIR))
+        })
+    }
+
+    /// Checks that the files of `container` can be listed.
+    pub fn require_repository(
+        &self,
+        container: &str,
+        file: &ApplicationDeployFile,
+    ) -> Result<(), VaggaError> {
+        if self.is_repository || !self.selection.trees.is_empty() {
+            return Ok(());
+        }
+        Err(VaggaError::new(format!(
+            "container {container:?} needs the project's files, but `git ls-files` cannot list them"
+        ))
+        .with_hint(format!(
+            "install git and run `git init` and `git add .`, or list the files under `include` in {}",
+            file.name
+        )))
+    }
+
+    /// Warns about files that the user has probably forgotten to add to git.
+    pub fn warn_about_untracked(&self, project: &VaggaProject) {
+        let mut untracked = list_files(project, &["--others", "--exclude-standard"]).unwrap_or_default();
+        untracked.retain(|path| !self.selection.contains(path));
+        if let Some(first) = untracked.first() {
+            let others = match untracked.len() - 1 {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            log::warn!(
+                "untracked files are not deployed: {}{others}; add them with `git add`",
+                first.display()
+            );
+        }
+    }
+
+    /// Prepares the bind mounts of project paths, which the export replaces with copies. A writable directory
+    /// without source files holds data, so it becomes a persistent volume instead.
+    pub fn adapt_bind_mounts(&self, project: &VaggaProject, process: &mut PlannedReleaseProcess, file: &str) {
+        let is_reported = !process.is_on_demand();
+        for (mount_point, volume) in &mut process.info.volumes {
+            let (VaggaVolumeConfig::BindRO(source) | VaggaVolumeConfig::BindRW(source)) = volume.clone()
+            else {
+                continue;
+            };
+            let Ok(path) = source.strip_prefix(PROJECT_DIR) else {
+                continue;
+            };
+            let is_source = |file: &&PathBuf| !PLACEHOLDER_FILES.iter().any(|name| file.ends_with(name));
+            let mut sources = self
+                .selection
+                .files
+                .iter()
+                .filter(is_source)
+                .chain(&self.selection.trees);
+            if self.selection.contains(path) || sources.any(|file| file.starts_with(path)) {
+                continue;
+            }
+            let is_file = project.resolve_path(path).is_ok_and(|path| path.is_file());
+            let is_subdirectory = path.file_name().is_some() && !is_file;
+            let outcome = if matches!(volume, VaggaVolumeConfig::BindRW(_)) && is_subdirectory {
+                let is_invalid = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+                *volume = VaggaVolumeConfig::Persistent(PersistentVolumeOptions {
+                    name: format!("work-{}", path.to_string_lossy().replace(is_invalid, "-")),
+                    init_command: None,
+                    owner_uid: process.info.user_id,
+                    owner_gid: process.info.group_id,
+                });
+                "becomes a persistent volume"
+            } else {
+                "is missing in production"
+            };
+            if is_reported {
+                log::warn!(
+                    "{}: {} {outcome}, because git does not track {}; to copy the files, list that path under \
+                     `include` in {file}",
+                    process.name,
+                    mount_point.display(),
+                    path.display()
+                );
+            }
+        }
+    }
+}
+
+/// Mounts a tmpfs at each of the project directories `writable`.
+pub fn add_writable_dirs(process: &mut PlannedReleaseProcess, writable: &[PathBuf]) {
+    for dir in writable {
+        let tmpfs = VaggaVolumeConfig::Tmpfs(TmpfsVolumeOptions {
+            size: None,
+            mode: 0o1777,
+            subdirs: Default::default(),
+            files: Default::default(),
+        });
+        let mount_point = Path::new(PROJECT_DIR).join(dir).components().collect();
+        process.info.volumes.entry(mount_point).or_insert(tmpfs);
+    }
+}

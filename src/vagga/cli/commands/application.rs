@@ -1,0 +1,246 @@
+//! The commands that act on a deployed application, which `--on APP` selects. Except for `_deploy` and
+//! `_secret`, they replace vagga with `verwalter app`.
+
+use super::{
+    deploy, flag, logs, names, run, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
+    VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
+};
+use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use crate::vagga::application::verwalter::VerwalterInvocation;
+use crate::vagga::application::{plan, release, secret};
+use crate::vagga::cli::dispatch;
+use crate::vagga::cli::table::{CONTAINERS_ONLY, ENV, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
+use crate::vagga::config::ProjectCommandConfig;
+use crate::vagga::failure::exit;
+
+const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON instead of a table");
+const RANDOM: VaggaCliOptionSpec = flag(&["--random"], "Generate a random value of 64 hexadecimal digits");
+
+const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
+    PositionalArg {
+        name,
+        arity: PositionalArgArity::Optional,
+        help,
+        completion: ShellCompletionKind::Nothing,
+    }
+}
+
+pub const SECRET: BuiltinCommand = BuiltinCommand::new(
+    "_secret",
+    "Encrypt a secret and store it in the deploy file (needs --on)",
+    BuiltinCommandHandler::Project(|project, globals, parsed| {
+        let application = application(globals, "_secret")?;
+        secret::set(project, application, parsed.positional(0), parsed.has(RANDOM.key))
+    }),
+)
+.examples(&[
+    "vagga --on shop _secret API_TOKEN",
+    "vagga --on shop _secret SECRET_KEY --random",
+])
+.flags(&[RANDOM])
+.positionals(&[PositionalArg {
+    arity: PositionalArgArity::Required,
+    ..optional(
+        "name",
+        "Environment variable; its value comes from a prompt or from standard input",
+    )
+}])
+.uncommon()
+.overridable();
+
+pub const RELEASES: BuiltinCommand = BuiltinCommand::new(
+    "_releases",
+    "List the releases of an application (needs --on)",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&RELEASES, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _releases"])
+.flags(&[JSON])
+.uncommon()
+.overridable();
+
+pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
+    "_rollback",
+    "Roll an application back to an earlier release (needs --on)",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&ROLLBACK, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _rollback", "vagga --on shop _rollback v11"])
+.flags(&[WAIT])
+.positionals(&[optional(
+    "version",
+    "Release to restore (default: the previous one)",
+)])
+.uncommon()
+.overridable();
+
+const WAIT: VaggaCliOptionSpec = flag(&["--wait"], "How long to wait for the rollout")
+    .takes("DURATION")
+    .once();
+
+const PS: BuiltinCommand = BuiltinCommand::new(
+    "_ps",
+    "List the services and jobs of an application with their state",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&PS, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _ps"])
+.flags(&[JSON])
+.overridable();
+
+const LOGS: BuiltinCommand = BuiltinCommand::new(
+    "_logs",
+    "Show the output of an application's instances on all nodes",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&LOGS, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _logs -f web"])
+.flags(&[
+    flag(logs::FOLLOW.names, "Keep printing new output"),
+    flag(logs::TAIL.names, "Show only the last NUMBER lines")
+        .takes("NUMBER")
+        .once(),
+])
+.positionals(&[optional("name", "Service, job or command (default: all)")])
+.overridable();
+
+const RESTART: BuiltinCommand = BuiltinCommand::new(
+    "_restart",
+    "Restart an application's instances with a rolling update",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&RESTART, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _restart web"])
+.flags(&[WAIT])
+.positionals(&[optional("service", "Service to restart (default: all)")])
+.overridable();
+
+const RUN: BuiltinCommand = BuiltinCommand::new(
+    "_run",
+    "Run a program in a new container of the running release",
+    BuiltinCommandHandler::Project(|project, globals, parsed| {
+        names::check_container(&project.config, parsed.positional(0))?;
+        let command = plan::run_command_name(parsed.positional(0));
+        run_remotely(
+            project,
+            application(globals, "_run")?,
+            &command,
+            parsed.positionals_from(1),
+        )
+    }),
+)
+.examples(&["vagga --on shop _run app sh"])
+.positionals(run::POSITIONALS)
+.stop_at_positional();
+
+const DEPLOY: BuiltinCommand = BuiltinCommand::new(
+    "_deploy",
+    "Deploy the project's service group with the settings of APP.deploy.yaml, and wait for the rollout",
+    BuiltinCommandHandler::Project(deploy_application),
+)
+.examples(&[
+    "vagga --on shop _deploy",
+    "vagga --on shop _deploy --version v1.4.0",
+])
+.flags(&[deploy::VERSION, deploy::SIGN_KEY, deploy::WAIT, deploy::RATE]);
+
+/// The built-in commands as they work with `--on`.
+pub const WITH_ON: &[BuiltinCommand] = &[DEPLOY, SECRET, PS, LOGS, RUN, RESTART, RELEASES, ROLLBACK];
+
+/// Runs a command line that has the option `--on`.
+pub fn run_on(
+    application: &str,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let usage =
+        |message: String, hint: String| Err(VaggaError::new(message).with_exit(exit::USAGE).with_hint(hint));
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    if !application.starts_with(|c: char| c.is_ascii_alphanumeric()) || !application.chars().all(is_name_char)
+    {
+        let hint = "write `vagga --on APP COMMAND` with the name that `verwalter new` was given";
+        return usage(format!("invalid application name {application:?}"), hint.into());
+    }
+    let local_options = [ENV, USE_ENV, ISOLATE_NETWORK, CONTAINERS_ONLY, RUN_MULTI];
+    if let Some(option) = local_options.iter().find(|option| parsed.has(option.key)) {
+        let hint = format!("remove the option; production settings belong in {application}.deploy.yaml");
+        return usage(format!("{} cannot be used with --on", option.names[0]), hint);
+    }
+    let supported = Vec::from_iter(WITH_ON.iter().map(|builtin| builtin.name)).join(", ");
+    let hint = format!("--on works with {supported} and the project's !Command entries");
+    let Some((name, args)) = parsed.positionals.split_first() else {
+        return usage(format!("--on {application} needs a command"), hint);
+    };
+    // Deployed commands cannot start with an underscore, so a project command never hides a built-in one.
+    if let Some(builtin) = WITH_ON.iter().find(|builtin| builtin.name == name) {
+        return builtin.run(globals, args);
+    }
+    if BuiltinCommand::find(name).is_some() {
+        return usage(format!("{name} cannot be used with --on"), hint);
+    }
+    let project = dispatch::checked_project(globals)?;
+    match names::find(&project.config, name)? {
+        (name, ProjectCommandConfig::Command(_)) => run_remotely(&project, application, name, args),
+        (name, _) => usage(
+            format!("{name} cannot be used with --on, because it is not a !Command"),
+            hint,
+        ),
+    }
+}
+
+fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) -> Result<&'a str, VaggaError> {
+    globals.application.as_deref().ok_or_else(|| {
+        VaggaError::new(format!("{command} needs the name of an application"))
+            .with_exit(exit::USAGE)
+            .with_hint(format!("write `vagga --on APP {command}`"))
+    })
+}
+
+/// Returns the options of `command` that the user has given, spelled with their long names.
+fn given_options(command: &BuiltinCommand, parsed: &ParsedVaggaArgs) -> Vec<String> {
+    let mut options = Vec::new();
+    for flag in command.flags.iter().filter(|flag| parsed.has(flag.key)) {
+        options.extend(flag.names.last().map(ToString::to_string));
+        options.extend(parsed.last(flag.key).map(String::from));
+    }
+    options
+}
+
+/// Executes the subcommand of `verwalter app` that has the name of `command`.
+fn forward(
+    command: &BuiltinCommand,
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let mut arguments = given_options(command, parsed);
+    arguments.push(application(globals, command.name)?.into());
+    arguments.extend_from_slice(&parsed.positionals);
+    let subcommand = command.name.trim_start_matches('_');
+    Err(VerwalterInvocation::new(&project.settings)?.exec_app(subcommand, &arguments))
+}
+
+fn run_remotely(
+    project: &VaggaProject,
+    application: &str,
+    command: &str,
+    args: &[String],
+) -> Result<u8, VaggaError> {
+    let arguments = [&[application.into(), command.into()], args].concat();
+    Err(VerwalterInvocation::new(&project.settings)?.exec_app("run", &arguments))
+}
+
+fn deploy_application(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    let application = application(globals, DEPLOY.name)?;
+    let verwalter = VerwalterInvocation::new(&project.settings)?;
+    let options = given_options(&DEPLOY, parsed)
+        .into_iter()
+        .map(Into::into)
+        .collect();
+    deploy::exit_code(release::deploy(
+        project,
+        application,
+        globals.build_mode,
+        &verwalter,
+        options,
+    )?)
+}
