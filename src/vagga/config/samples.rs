@@ -27,6 +27,7 @@ pub fn command() -> ContainerCommandConfig {
         network: None,
         after: Vec::new(),
         ready: None,
+        health: None,
         job: false,
         restart: Default::default(),
     }
