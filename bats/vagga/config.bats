@@ -105,7 +105,7 @@ YAML
     write_project <<'YAML'
 commands: { x: { container: c, run: [a] } }
 YAML
-    refused 'expected one of the tags'
+    refused 'must start with a YAML tag'
     contains "$stderr" 'Supervise'
     contains "$stderr" 'CapsuleCommand'
 }

@@ -131,7 +131,7 @@ YAML
     fails base 'requires a Linux distribution'
     fails npm 'npm-exe'
     fails composer 'put composer.phar at /usr/local/bin/composer'
-    fails gemfile 'cannot compute the version hash of step !GemBundle'
+    fails gemfile 'step !GemBundle: '
     rm yarn.lock
     run vagga _version_hash yarn
     [ "$status" -eq 29 ]

@@ -129,7 +129,7 @@ impl MonitoringAgent {
                     )
                 })?,
                 scan: MetricScanner::new(Path::new("/"), raise_fd_limit() / 3)
-                    .map_err(|e| format!("cannot read /proc: {e}"))?,
+                    .map_err(|e| format!("cannot read /proc: {e}; check that /proc is mounted"))?,
                 history: MetricHistory::new(history::MetricHistoryLimits {
                     max_age: options.history,
                     max_series: MAX_SERIES,

@@ -13,6 +13,7 @@ use super::{
     PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 use crate::config::suggest;
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::startup;
 
 /// The declaration of a subcommand, such as `lithos_crypt encrypt`.
@@ -143,6 +144,7 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
 
     /// Prints a fatal error and returns exit code 1.
     pub fn fatal(&self, error: &dyn Display) -> i32 {
+        let error = with_os_error_hint(&error.to_string());
         print_stderr(&format!("Fatal error: {error}\n"));
         1
     }

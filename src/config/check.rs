@@ -79,7 +79,7 @@ impl<'a> SchemaValidator<'a> {
                 Ast::Scalar(pos, _, _, text) => self.scalar(text, &pos, scalar),
                 other => {
                     let text = match scalar {
-                        ConfigValueSchema::Path(_) => "expected a path",
+                        ConfigValueSchema::Path(_) => "expected a path, written as a single string",
                         // YAML parses an unquoted value that contains `: `, such as `run: echo "Error:
                         // none"`, as a mapping. Suggest quoting the value.
                         _ if matches!(other, Ast::Map(..)) => {
@@ -200,7 +200,7 @@ impl<'a> SchemaValidator<'a> {
                 }
             }
             ConfigValueSchema::IpAddress if text.parse::<IpAddr>().is_err() => {
-                self.invalid(pos, format!("{text:?} is not an IP address"))
+                self.invalid(pos, format!("{text:?} is not an IP address, such as 10.0.0.1"))
             }
             ConfigValueSchema::IpNetwork if !is_network(&text) => self.invalid(
                 pos,
@@ -302,7 +302,12 @@ impl<'a> SchemaValidator<'a> {
                 let advice = suggest_list(&text).map_or(String::new(), |list| format!(": write {list}"));
                 return self.invalid_at(location, format!("expected a list{advice}"));
             }
-            _ => return self.invalid_at(location, "expected a list"),
+            _ => {
+                return self.invalid_at(
+                    location,
+                    "expected a list; write [a, b], or one `- item` per line",
+                )
+            }
         };
         if non_empty && items.is_empty() {
             return self.invalid_at(location, "expected a list with at least one item");
@@ -337,7 +342,7 @@ impl<'a> SchemaValidator<'a> {
         if !is_null(&ast) {
             return self.invalid(
                 &ast.pos(),
-                format!("expected no value, found {}", kind_name(&ast)),
+                format!("expected no value, found a {}; remove it", kind_name(&ast)),
             );
         }
         ValidatedConfigValue::Null
@@ -352,7 +357,12 @@ impl<'a> SchemaValidator<'a> {
         let (pos, items) = match ast {
             Ast::Map(pos, _, items) => (pos, items),
             Ast::Null(pos, _, NullKind::Implicit) => (pos, BTreeMap::new()),
-            other => return self.invalid_at(self.location_of(&other), "expected a mapping"),
+            other => {
+                return self.invalid_at(
+                    self.location_of(&other),
+                    "expected a mapping; write `key: value` entries",
+                )
+            }
         };
         let mut values = Vec::with_capacity(items.len());
         for (key, item) in items {
@@ -458,7 +468,7 @@ impl<'a> SchemaValidator<'a> {
         let lines = [
             (
                 ConfigErrorStage::Validation,
-                format!("required key {} is missing", key.name),
+                format!("required key {} is missing; add it", key.name.replace('_', "-")),
             ),
             (
                 ConfigErrorStage::MissingKeyDetail(self.path_text()),
@@ -493,6 +503,9 @@ impl<'a> SchemaValidator<'a> {
             let doc = structure.find(suggestion).map_or("", |k| k.doc);
             text.push_str(&format!(" (did you mean {suggestion:?}?)"));
             note = Some(format!("{suggestion}: {doc}"));
+        } else {
+            text.push_str("; remove it or correct its name");
+            note = (!keys.is_empty()).then(|| format!("the valid keys are {}", keys.join(", ")));
         }
         self.invalid_with_note(location, text, note);
     }
@@ -508,9 +521,14 @@ impl<'a> SchemaValidator<'a> {
             (_, Some(default)) => default,
             _ => {
                 let tags: Vec<&str> = variants.iter().map(|v| v.tag).collect();
-                let advice = missing_tag_hint(&ast, &tags).unwrap_or_default();
-                let text = format!("expected one of the tags {tags:?}{advice}");
-                return self.invalid_at(self.location_of(&ast), text);
+                let (text, note) = match missing_tag_hint(&ast, &tags) {
+                    Some(advice) => (format!("this value must start with a YAML tag{advice}"), None),
+                    None => (
+                        "this value must start with a YAML tag; add one".into(),
+                        Some(valid_tags_note(variants)),
+                    ),
+                };
+                return self.invalid_with_note(self.location_of(&ast), text, note);
             }
         };
         let Some(variant) = variants.iter().find(|v| v.tag == tag) else {
@@ -525,6 +543,8 @@ impl<'a> SchemaValidator<'a> {
                     .map_or("", |v| v.doc);
                 text.push_str(&format!(" (did you mean !{suggestion}?)"));
                 note = Some(format!("!{suggestion}: {doc}"));
+            } else {
+                note = Some(valid_tags_note(variants));
             }
             let location = self.sources.tag_location(tag, self.sources.location(&ast.pos()));
             return self.invalid_with_note(location, text, note);
@@ -548,6 +568,11 @@ impl<'a> SchemaValidator<'a> {
             _ => ValidatedConfigValue::Tagged(variant.tag, Box::new(value)),
         }
     }
+}
+
+fn valid_tags_note(variants: &[YamlTagSchema]) -> String {
+    let tags: Vec<String> = variants.iter().map(|v| format!("!{}", v.tag)).collect();
+    format!("the valid tags are {}", tags.join(", "))
 }
 
 /// Returns whether `ast` is null: an empty value, `~`, `null`, `Null` or `NULL`.

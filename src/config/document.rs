@@ -486,7 +486,7 @@ impl YamlDocumentLoader {
         };
         let path = base.join(relative);
         if self.include_stack.borrow().contains(&path) {
-            return reject(format!("{name:?} includes itself"));
+            return reject(format!("{name:?} includes itself; remove the circular include"));
         }
         self.includes.set(self.includes.get() + 1);
         if self.includes.get() > MAX_INCLUDES {

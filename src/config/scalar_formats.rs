@@ -12,11 +12,15 @@ use super::schema::{ConfigPathConstraint, YamlTagSchema};
 pub fn path_error(text: &str, rule: ConfigPathConstraint) -> Option<String> {
     let absolute = text.starts_with('/');
     match rule {
-        ConfigPathConstraint::Absolute if !absolute => Some(format!("path must be absolute: {text:?}")),
-        ConfigPathConstraint::Home if !absolute && text != "~" && !text.starts_with("~/") => {
-            Some(format!("path must be absolute: {text:?}"))
+        ConfigPathConstraint::Absolute if !absolute => {
+            Some(format!("path must be absolute: {text:?}; start it with /"))
         }
-        ConfigPathConstraint::Relative if absolute => Some(format!("path must be relative: {text:?}")),
+        ConfigPathConstraint::Home if !absolute && text != "~" && !text.starts_with("~/") => {
+            Some(format!("path must be absolute: {text:?}; start it with /"))
+        }
+        ConfigPathConstraint::Relative if absolute => {
+            Some(format!("path must be relative: {text:?}; remove the leading /"))
+        }
         ConfigPathConstraint::Relative if text.split('/').any(|part| part == "..") => {
             Some(format!("path must not contain `..`: {text:?}"))
         }

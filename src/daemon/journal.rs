@@ -12,6 +12,7 @@ use log::{Level, LevelFilter};
 use super::syslog::SyslogClient;
 use crate::cli::output::print_stderr;
 use crate::sys::calendar::UtcDateTime;
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::poll;
 
 /// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF` in pipe(7)).
@@ -95,7 +96,8 @@ impl DaemonLogger {
         if level > self.level {
             return;
         }
-        let text = sanitize(text);
+        let text = with_os_error_hint(text);
+        let text = sanitize(&text);
         if self.syslog.is_none() || !self.send_to_syslog(level, &text) {
             self.append(level, &text);
         }

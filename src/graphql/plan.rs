@@ -134,7 +134,7 @@ fn parse(text: &str) -> Result<GraphqlQueryDocument<'_>, GraphqlError> {
 }
 
 fn too_deep() -> GraphqlError {
-    format!("the query is nested deeper than {MAX_QUERY_DEPTH} levels").into()
+    format!("the query is nested deeper than {MAX_QUERY_DEPTH} levels; flatten it").into()
 }
 
 /// Returns the maximum nesting depth of brackets in the query `text`. Brackets inside string literals are

@@ -58,7 +58,11 @@ impl fmt::Display for SecretDecryptError {
                  output of `lithos crypt encrypt`"
             ),
             SecretDecryptError::UnsupportedVersion(version) => {
-                write!(f, "unsupported format version {version:?}; only v2 is supported")
+                write!(
+                    f,
+                    "unsupported format version {version:?}; only v2 is supported, so encrypt the secret \
+                     again with `lithos crypt encrypt`"
+                )
             }
             SecretDecryptError::InvalidBase64 => write!(
                 f,
@@ -69,7 +73,11 @@ impl fmt::Display for SecretDecryptError {
                 "the payload is too short; copy the whole output of lithos crypt encrypt"
             ),
             SecretDecryptError::KeyMismatch(hash) => {
-                write!(f, "it was encrypted for a different key (key hash {hash})")
+                write!(
+                    f,
+                    "it was encrypted for a different key (key hash {hash}); encrypt it again with the \
+                     right public key"
+                )
             }
             SecretDecryptError::Tampered => write!(
                 f,
@@ -87,7 +95,11 @@ impl fmt::Display for SecretDecryptError {
                 "its namespace {name:?} is not allowed; add it to secrets-namespaces in the sandbox"
             ),
             SecretDecryptError::InvalidText => {
-                write!(f, "the value contains a NUL byte or is not valid UTF-8")
+                write!(
+                    f,
+                    "the value contains a NUL byte or is not valid UTF-8; encode it, for example with \
+                     base64, and encrypt it again"
+                )
             }
             SecretDecryptError::MissingInput => write!(f, "no encrypted value or no private key was given"),
         }

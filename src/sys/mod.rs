@@ -13,6 +13,7 @@ pub mod clock;
 pub mod connect;
 pub mod crash;
 pub mod descriptors;
+pub mod error_hint;
 pub mod fd_passing;
 pub mod fs;
 pub mod handover;

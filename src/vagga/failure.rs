@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::config::problem::sanitize_for_terminal;
+use crate::sys::error_hint::with_os_error_hint;
 
 /// Exit codes of vagga's own errors. The exit status of the user's program is passed through unchanged.
 pub mod exit {
@@ -100,9 +101,14 @@ impl VaggaError {
         }
     }
 
-    /// Prefixes the message with `context`, as in `CONTEXT: MESSAGE`.
+    /// Prefixes the message with `context`, as in `CONTEXT: MESSAGE`. If both state what cannot be done, they
+    /// are joined into one sentence instead.
     pub fn with_context(mut self, context: impl fmt::Display) -> VaggaError {
-        self.message = format!("{context}: {}", self.message);
+        let context = context.to_string();
+        let is_failure = |text: &str| text.starts_with("cannot ");
+        let is_chain = is_failure(&self.message) && context.rsplit(": ").next().is_some_and(is_failure);
+        let separator = if is_chain { " because vagga " } else { ": " };
+        self.message = format!("{context}{separator}{}", self.message);
         self.format = VaggaErrorFormat::Message;
         self
     }
@@ -112,7 +118,7 @@ impl VaggaError {
         // The message and the hint may quote untrusted project content, so sanitize both.
         match &self.hint {
             Some(hint) => sanitize_for_terminal(&format!("{}\nhint: {hint}", self.message)),
-            None => sanitize_for_terminal(&self.message),
+            None => sanitize_for_terminal(&with_os_error_hint(&self.message)),
         }
     }
 }
@@ -183,6 +189,16 @@ mod tests {
             report.ends_with("\nhint: raise the open file limit (`ulimit -n`)"),
             "{report}"
         );
+    }
+
+    #[test]
+    fn two_failures_form_one_sentence() {
+        let e = VaggaError::new("cannot write x").with_context("cannot pack");
+        assert_eq!(e.message, "cannot pack because vagga cannot write x");
+        assert!(e
+            .with_context("step 1")
+            .message
+            .starts_with("step 1: cannot pack"));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use log::{Level, LevelFilter, Log, Metadata, Record};
 
 use crate::cli::output::print_stderr_colored;
 use crate::config::problem::sanitize_for_terminal;
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::tty;
 
 /// The crate's prefix in log targets. Users may omit it in `RUST_LOG`.
@@ -103,7 +104,7 @@ impl Log for StderrLogger {
         if self.enabled(record.metadata()) {
             let line = format_line(
                 record.level(),
-                &record.args().to_string(),
+                &with_os_error_hint(&record.args().to_string()),
                 self.style.use_colour(),
             );
             print_stderr_colored(&line);

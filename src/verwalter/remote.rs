@@ -16,13 +16,14 @@ pub fn parse_address(text: &str) -> Option<SocketAddr> {
     text.parse().or_else(|_| ip()).ok()
 }
 
-/// Returns the message for a failed request, with a hint if no daemon is listening.
+/// Returns the message for a failed request, with a hint if the connection failed.
 pub fn explain_error(error: DaemonApiError) -> String {
     match error {
         DaemonApiError::ConnectionRefused(message) => {
-            message + "; check that verwalter is running at that address"
-        }
-        DaemonApiError::ConnectionFailed(message) | DaemonApiError::Other(message) => message,
+            format!("verwalter is unreachable at {message}; check that it is running there")
+ }
+ DaemonApiError::ConnectionFailed(message) => format!("the request to verwalter failed: {message}; check the address, the firewall and that the node is up"),
+ DaemonApiError::Other(message) => message,
     }
 }
 
@@ -33,7 +34,7 @@ mod tests {
     #[test]
     fn connection_error_gets_only_one_hint() {
         let refused = "10.1.0.2:22682: Connection refused (os error 111)";
-        let expected = format!("{refused}; check that verwalter is running at that address");
+        let expected = format!("verwalter is unreachable at {refused}; check that it is running there");
         assert_eq!(
             explain_error(DaemonApiError::ConnectionRefused(refused.into())),
             expected

@@ -89,7 +89,8 @@ pub fn missing_templates(data: &Map<String, Value>, config: &Path) -> BTreeSet<S
     missing
         .map(|(role, template)| {
             format!(
-                "warning: role {role:?} uses template {template:?}, which does not exist in {}",
+                "warning: role {role:?} uses template {template:?}, which does not exist in {}; add the \
+                 template there, or correct its name in the scheduler",
                 templates.display()
             )
         })

@@ -149,7 +149,7 @@ fn missing_key_is_reported_in_last_two_lines() {
     assert_eq!(
         lines,
         [
-            "vagga.yaml:5:5: Validation Error: required key run is missing",
+            "vagga.yaml:5:5: Validation Error: required key run is missing; add it",
             "vagga.yaml:5:5: Decode error at .commands.test: missing field `run`",
         ]
     );
@@ -183,7 +183,7 @@ fn rejects_invalid_configurations() {
     let c = "containers: {c: {}}\ncommands:\n  x: ";
     let cases = [
         ("commands: {x: !Comand {container: c, run: y}}", "unknown tag !Comand (did you mean !Command?)"),
-        ("commands: {x: {container: c, run: y}}", "expected one of the tags [\"Command\", \"Supervise\", \"CapsuleCommand\"]"),
+        ("commands: {x: {container: c, run: y}}", "the valid tags are !Command, !Supervise, !CapsuleCommand"),
         ("_foo: 1\nfoo: 2", "1: Validation Error: unknown key \"foo\""),
         ("commands:\n  x: !Command\n    run: y\n    container: c\n    isolate-network: yes", "Decode error at .commands.x.isolate_network: invalid boolean \"yes\""),
         ("commands: {x: !Command {container: c, run: []}}", "`run` is an empty list"),
@@ -199,8 +199,8 @@ fn rejects_invalid_configurations() {
         ("containers: {a: {setup: [!Frobnicate x]}}", "unknown tag !Frobnicate"),
         ("containers: {a: {setup: [!Install foo]}}", "expected a list: write [foo]\n"),
         ("containers: {a: {setup: [!Install foo bar]}}", "expected a list: write [foo, bar]\n"),
-        ("containers:\n  a:\n    setup:\n    - Alpine: v3.22", "]; write !Alpine, without a colon\n"),
-        ("containers: {a: {setup: [alpine v3.22]}}", "]; write !Alpine\n"),
+        ("containers:\n  a:\n    setup:\n    - Alpine: v3.22", "YAML tag; write !Alpine, without a colon\n"),
+        ("containers: {a: {setup: [alpine v3.22]}}", "YAML tag; write !Alpine\n"),
         ("containers:\n  a:\n    setup: []\n    auto-clean\n\n", "vagga.yaml:4:5: Parse Error: Expected colon"),
         ("containers: {a: {setup: [!Cmd []]}}", "at least one item"),
         ("containers: {a: {setup: [!Copy {source: /work/a, path: /b, colour: red}]}}", "unknown key \"colour\""),

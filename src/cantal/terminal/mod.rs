@@ -21,6 +21,7 @@ use crate::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, ParsedArgs, PositionalArg,
     PositionalArgArity, ShellCompletionKind,
 };
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::tty;
 use chart::{chart, format_bytes, format_number, sanitize_text, sparkline};
 use client::CantalAgentClient;
@@ -186,7 +187,7 @@ pub fn main() -> i32 {
         .and_then(|agent| run(name, &agent, &parsed)),
     };
     result.unwrap_or_else(|e| {
-        print_stderr(&format!("cantal: {e}\n"));
+        print_stderr(&format!("cantal: {}\n", with_os_error_hint(&e)));
         if name == "alerts" {
             NAGIOS_EXIT_UNKNOWN
         } else {

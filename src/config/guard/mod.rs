@@ -121,7 +121,7 @@ fn normalize(bytes: &[u8]) -> (String, Option<YamlPrecheckError>) {
             ConfigErrorStage::Tokenizer,
             line,
             column,
-            "the file is not valid UTF-8",
+            "the file is not valid UTF-8; convert it to UTF-8",
         )
     });
     if !text.contains('\r') {
@@ -148,7 +148,10 @@ fn find_forbidden_char(text: &str) -> Option<YamlPrecheckError> {
     let before = text.get(..offset).unwrap_or("");
     let line = before.matches('\n').count() + 1;
     let column = before.rsplit('\n').next().unwrap_or("").chars().count() + 1;
-    let message = format!("character U+{:04X} is not allowed in YAML", u32::from(bad));
+    let message = format!(
+        "character U+{:04X} is not allowed in YAML; remove it",
+        u32::from(bad)
+    );
     Some(precheck_error(ConfigErrorStage::Tokenizer, line, column, message))
 }
 

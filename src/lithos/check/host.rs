@@ -28,8 +28,8 @@ pub fn check_host(master: &LithosMasterConfig, report: &mut ConfigCheckReport) {
     if !mount::has_mount_setattr() {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         report.error(format!(
-            "cannot run containers on this host: lithos needs Linux 5.12 or later for mount_setattr(2), but \
-             the kernel is {}",
+            "cannot run containers on this host: lithos needs Linux 5.12 or later for mount_setattr(2), \
+             but the kernel is {}; upgrade the kernel",
             release.trim_end()
         ));
     }
@@ -49,7 +49,7 @@ pub fn check_host(master: &LithosMasterConfig, report: &mut ConfigCheckReport) {
         {
             let (dir, parent) = (dir.display(), parent.display());
             report.error(format!(
-                "cannot create {dir}: the parent directory {parent} does not exist"
+                "cannot create {dir}: the parent directory {parent} does not exist; create it first"
             ));
         }
         earlier_dirs.push(dir);

@@ -30,6 +30,7 @@ use crate::cli::output::{print, print_stderr};
 use crate::cli::ParsedArgs;
 use crate::daemon::syslog;
 use crate::sys::calendar::UtcDateTime;
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::netlink::NetlinkSocket;
 
 /// Warning for a configuration key that is still accepted but has no effect.
@@ -99,6 +100,7 @@ impl ConfigCheckReport {
             return self.warning(&text);
         }
         self.errors += 1;
+        let text = with_os_error_hint(&text);
         print_stderr(&format!("ERROR {}: lithos_check: {text}\n", UtcDateTime::now()));
     }
 
@@ -111,6 +113,7 @@ impl ConfigCheckReport {
 
     /// Prints a warning. Warnings do not affect the exit code.
     fn warning(&self, text: &str) {
+        let text = with_os_error_hint(text);
         print_stderr(&format!(" WARN {}: lithos_check: {text}\n", UtcDateTime::now()));
     }
 
@@ -193,7 +196,10 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
     files.sort_by_key(|file| only.is_some() && is_selected(&file.name));
     let named = alternates.keys().map(String::as_str).chain(only);
     for name in named.filter(|name| !files.iter().any(|f| f.name == *name)) {
-        report.error(format!("sandbox {name:?} not found in {}", dir.display()));
+        report.error(format!(
+            "sandbox {name:?} not found in {}; check the name, or add a sandbox file there",
+            dir.display()
+        ));
     }
     let mut claims = SandboxAddressLogClaims::default();
     for file in &files {

@@ -335,7 +335,8 @@ impl<'a> SimulatedRootfs<'a> {
             )
         } else {
             format!(
-                "{path} in {} is not executable for user {uid} (mode {mode:o})",
+                "{path} in {} is not executable for user {uid} (mode {mode:o}); add the execute \
+                 permission",
                 resolved.mount_name()
             )
         }
@@ -346,7 +347,9 @@ impl<'a> SimulatedRootfs<'a> {
 fn lookup_problem(path: &Path, mount_name: &str, error: &io::Error) -> ContainerSetupProblem {
     let path = path.display();
     match error.kind() {
-        io::ErrorKind::NotFound => ContainerSetupProblem::Error(format!("{path} is missing in {mount_name}")),
+        io::ErrorKind::NotFound => ContainerSetupProblem::Error(format!(
+            "{path} is missing in {mount_name}; add it there, or correct the path in the container file"
+        )),
         io::ErrorKind::PermissionDenied => {
             ContainerSetupProblem::Inaccessible(format!("{path} in {mount_name}: {error}"))
         }

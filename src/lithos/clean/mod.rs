@@ -23,6 +23,7 @@ use crate::cli::ParsedArgs;
 use crate::config::duration;
 use crate::lithos::config::master;
 use crate::sys::calendar::UtcDateTime;
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::path::ConfinedRootDir;
 
 /// Temporary name of an image while it is being deleted.
@@ -122,6 +123,7 @@ fn run(options: &ImageCleanupOptions) -> Result<i32, String> {
             Ok(true) => clean(options, image_dir, &protected),
             Ok(false) => 0,
             Err(reason) => {
+                let reason = with_os_error_hint(&reason);
                 print_stderr(&format!("skipping {:?}: {reason}\n", image_dir.dir));
                 1
             }

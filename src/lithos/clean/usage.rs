@@ -103,7 +103,8 @@ fn find_containers(
     runtime: &Path,
     protected: &mut CleanupProtectedPaths,
 ) -> Result<Vec<ContainerImageRef>, String> {
-    let snapshot = running::scan(Path::new("/proc")).map_err(|e| format!("cannot read /proc: {e}"))?;
+    let snapshot = running::scan(Path::new("/proc"))
+        .map_err(|e| format!("cannot read /proc: {e}; check that /proc is mounted"))?;
     running::knot_pids(&snapshot).for_each(|pid| protected.add_root(pid));
     let from_process = |(sandbox, json): (String, String)| ContainerImageRef {
         image: parse_image_name(&json).map_err(|e| {
@@ -121,9 +122,8 @@ fn find_containers(
     all.extend(read_records(&runtime.join("knots"))?);
     let last_good_entries = last_good::read(runtime).map_err(|e| {
         format!(
-            "cannot determine which images are in use: cannot read the configuration that lithos saved in \
-             {runtime:?}: {e}; if permission is denied, run `lithos clean` as root; otherwise run \
-              `systemctl reload lithos` to save it again"
+            "cannot read the list of images in use from {runtime:?}: {e}; run `lithos clean` as root, or \
+             run `systemctl reload lithos` to save the list again"
         )
     })?;
     all.extend(last_good_entries.iter().filter_map(|(key, entry)| {
@@ -255,8 +255,11 @@ impl InUseImageFinder<'_> {
         };
         let history = match history::read(dir, name) {
             Ok(history) if history.files.is_empty() => {
-                let reason = format!("cannot determine which images sandbox {name} uses: it has no deployment history in {dir:?} \
-                 and no used-images-list");
+                let reason = format!(
+                    "cannot determine which images sandbox {name} uses: it has no deployment history in \
+                     {dir:?} and no used-images-list; deploy the sandbox once, or set used-images-list in \
+                     its sandbox file"
+                );
                 return image_dir.missing.push(reason);
             }
             Ok(history) => history,

@@ -28,6 +28,7 @@ use super::tree::containers::cleanup::ContainerCleaner;
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
 use crate::daemon::executable;
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::fs::FileLock;
 use crate::sys::poll::{self, SignalReceiver};
@@ -60,7 +61,7 @@ pub fn main() -> i32 {
     match OneOffCommand::from_args(&parsed).and_then(|command| command.run()) {
         Ok(code) => code,
         Err(e) => {
-            print_stderr(&format!("Fatal error: {e}\n"));
+            print_stderr(&format!("Fatal error: {}\n", with_os_error_hint(&e)));
             EXIT_FAILURE
         }
     }
@@ -196,7 +197,7 @@ impl OneOffCommand {
         match result? {
             OneOffCommandResult::Exited(outcome) => Ok(exit_code(&outcome)),
             OneOffCommandResult::Failed(reason) => {
-                print_stderr(&format!("Fatal error: {reason}\n"));
+                print_stderr(&format!("Fatal error: {}\n", with_os_error_hint(&reason)));
                 Ok(EXIT_FAILURE)
             }
             OneOffCommandResult::Unknown if was_oom_killed => Err(

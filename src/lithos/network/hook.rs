@@ -77,11 +77,12 @@ pub fn run(command: &[String], netns: BorrowedFd<'_>, stderr: BorrowedFd<'_>) ->
     let child = with_netns(netns, || spawn(&start)).map_err(with_context)?;
     match wait(Some(child.pid), ChildWaitOptions::default()).map_err(with_context)? {
         Some((_, ChildWaitStatus::Exited(0))) => Ok(()),
-        Some((_, ChildWaitStatus::Exited(code))) => {
-            Err(with_context(io::Error::other(format!("exited with code {code}"))))
-        }
+        Some((_, ChildWaitStatus::Exited(code))) => Err(with_context(io::Error::other(format!(
+            "exited with code {code}; run this command from the sandbox file by hand, or see its \
+                 output in the sandbox's log"
+        )))),
         Some((_, ChildWaitStatus::Signaled(signal))) => Err(with_context(io::Error::other(format!(
-            "killed by signal {signal}"
+            "killed by signal {signal}; see its output in the sandbox's log"
         )))),
         _ => Err(with_context(io::Error::other(
             "cannot determine its exit status; this is a bug, please report it",

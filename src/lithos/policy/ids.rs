@@ -128,7 +128,9 @@ pub fn to_kernel_id_map(map: &[IdMappingConfig]) -> namespace::UserNamespaceIdMa
 
 fn check_map(key: &str, map: &[IdMappingConfig]) -> Option<SandboxPolicyViolation> {
     if !to_kernel_id_map(map).fits_kernel_limits() {
-        let text = "is too long: the kernel accepts at most 340 ranges, in less than one memory page of text";
+        let text =
+            "is too long: the kernel accepts at most 340 ranges, in less than one memory page of text; \
+             merge or remove some ranges";
         return Some(SandboxPolicyViolation::new(key, text));
     }
     let has_invalid_range = map
@@ -144,7 +146,8 @@ fn check_map(key: &str, map: &[IdMappingConfig]) -> Option<SandboxPolicyViolatio
     }
     Some(SandboxPolicyViolation::new(
         key,
-        "contains a range that is empty, overlaps another, or is too large",
+        "contains a range that is empty, overlaps another, or is too large; correct its `inside`, \
+         `outside` and `count`",
     ))
 }
 
@@ -175,14 +178,18 @@ fn check_id(
     if !is_container_map && !is_within(allowed, id) {
         violations.push(SandboxPolicyViolation::new(
             key,
-            format!("{id} is not in `{rule}` of the sandbox"),
+            format!(
+                "{id} is not in `{rule}` of the sandbox; use an allowed ID, or add this one in the \
+                 sandbox file"
+            ),
         ));
     }
     if is_container_map {
         let disallowed = map.iter().filter(|m| !is_allowed(m, allowed));
         violations.extend(disallowed.map(|m| {
             let text = format!(
-                "the range that starts at host ID {} is not within `{rule}` of the sandbox",
+                "the range that starts at host ID {} is not within `{rule}` of the sandbox; change the \
+                 range, or allow it in the sandbox file",
                 m.outside
             );
             SandboxPolicyViolation::new(key, text)

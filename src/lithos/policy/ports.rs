@@ -30,7 +30,10 @@ pub(super) fn check(
             fd if u64::from(fd) >= container.fileno_limit.unwrap_or(DEFAULT_SOFT_FILENO_LIMIT) => {
                 violations.push(SandboxPolicyViolation::new(
                     &object,
-                    format!("file descriptor {fd} must be less than fileno-limit"),
+                    format!(
+                        "file descriptor {fd} must be less than fileno-limit; lower `fd` or raise the \
+                         limit"
+                    ),
                 ));
             }
             fd if !used_fds.insert(fd) => {
@@ -43,7 +46,10 @@ pub(super) fn check(
         }
         let on_host = sandbox.bridged_network.is_none() || socket.external;
         if on_host && !is_within(&sandbox.allow_tcp_ports, u32::from(*port)) {
-            let text = format!("port {port} is not in `allow-tcp-ports` of the sandbox");
+            let text = format!(
+                "port {port} is not in `allow-tcp-ports` of the sandbox; use an allowed port, or add this \
+                 one in the sandbox file"
+            );
             violations.push(SandboxPolicyViolation::new(object, text));
         }
     }
@@ -65,7 +71,11 @@ pub(super) fn check_address(
             format!("no address for {name}; list one address per instance in the processes file")
         }
         Some(ip) if !bridged.network.contains(ip) => {
-            format!("{ip} (for {name}) is not in the network {}", bridged.network)
+            format!(
+                "{ip} (for {name}) is not in the network {}; choose an address from the sandbox's \
+                 bridged-network",
+                bridged.network
+            )
         }
         Some(ip) if bridged.default_gateway == Some(ip) => {
             format!("{ip} (for {name}) is the address of the default-gateway; choose another address")

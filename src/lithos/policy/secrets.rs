@@ -20,7 +20,7 @@ pub(super) fn check(
     let in_file = container.secret_environ_file.is_some();
     let encrypted = !container.secret_environ.is_empty();
     if encrypted && in_file {
-        let text = "and secret-environ-file cannot be used together";
+        let text = "cannot be used together with secret-environ-file; remove one of them";
         violations.push(SandboxPolicyViolation::new("secret-environ", text));
     }
     let secret_settings = [

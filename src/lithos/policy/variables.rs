@@ -32,7 +32,7 @@ pub(super) fn check_values(
         match instance.variables.get(name) {
             None => violations.push(SandboxPolicyViolation::new(
                 object,
-                "has no value in the processes file",
+                "has no value in the processes file; set it there under `variables`",
             )),
             Some(value) => {
                 let error = value_error(sandbox, kind, value);
@@ -140,7 +140,11 @@ fn port_error(sandbox: &SandboxConfig, value: &str) -> Option<String> {
         return Some("is not a port (0 to 65535)".into());
     };
     let is_allowed = sandbox.bridged_network.is_some() || is_within(&sandbox.allow_tcp_ports, port.into());
-    (!is_allowed).then(|| "is not in `allow-tcp-ports` of the sandbox".into())
+    (!is_allowed).then(|| {
+        "is not in `allow-tcp-ports` of the sandbox; use an allowed port, or add this one in the sandbox \
+         file"
+            .into()
+    })
 }
 
 fn is_name_char(c: char) -> bool {

@@ -72,5 +72,6 @@ fn use_color(parsed: &ParsedArgs<LithosPsFlag>, terminal: bool) -> bool {
 }
 
 fn scan_processes() -> Result<ProcessTableSnapshot, String> {
-    running::scan(Path::new("/proc")).map_err(|e| format!("cannot read /proc: {e}"))
+    running::scan(Path::new("/proc"))
+        .map_err(|e| format!("cannot read /proc: {e}; check that /proc is mounted"))
 }

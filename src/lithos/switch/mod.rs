@@ -244,7 +244,8 @@ fn run_lithos_check(master: &Path, sandbox: &str, file: &Path) -> Result<(), Str
         Ok(())
     } else {
         Err(format!(
-            "the configuration check failed ({status}); nothing was changed"
+            "the configuration check failed ({status}); nothing was changed, so fix the errors above and \
+             try again"
         ))
     }
 }

@@ -28,7 +28,7 @@ pub fn reload(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), String> {
     // Wait before signalling, so that the reload report gets a later timestamp than this request.
     std::thread::sleep(Duration::from_millis(2));
     pidfd::send_signal(tree.as_fd(), libc::SIGQUIT)
-        .map_err(|e| format!("cannot signal {TREE_PROCESS_NAME}: {e}"))?;
+        .map_err(|e| format!("cannot signal {TREE_PROCESS_NAME}: {e}; run this command as root"))?;
     let report = report::wait_for_next(
         runtime_dir,
         &tree,

@@ -30,6 +30,7 @@ use crate::cli::ParsedArgs;
 use crate::daemon::executable;
 use crate::lithos::init;
 use crate::lithos::knot::setup::inherited;
+use crate::sys::error_hint::with_os_error_hint;
 
 /// The process name of forked helper processes, which distinguishes them from a real `lithos_tree`.
 const HELPER_PROCESS_NAME: &CStr = c"lithos_helper";
@@ -61,7 +62,7 @@ pub fn main() -> i32 {
     match result {
         Ok(code) => code,
         Err((code, text)) => {
-            print_stderr(&format!("Fatal error: {text}\n"));
+            print_stderr(&format!("Fatal error: {}\n", with_os_error_hint(&text)));
             code
         }
     }

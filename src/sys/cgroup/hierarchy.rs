@@ -82,7 +82,8 @@ fn validate_selection(
     }
     if let ([_, ..], Some(missing)) = (options.controllers, remaining.first()) {
         return Err(invalid_input(format!(
-            "the cgroup controller {missing:?} is not available on this host; remove it from cgroup-controllers"
+            "the cgroup controller {missing:?} is not available on this host; remove it from \
+             cgroup-controllers in the master file"
         )));
     }
     Ok((hierarchies, remaining))

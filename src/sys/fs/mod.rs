@@ -212,8 +212,8 @@ pub(crate) fn with_path_context(error: io::Error, verb: &str, path: &Path) -> io
         .checked_sub(MAX_SHOWN_PATH_BYTES)
         .and_then(|start| bytes.get(start..))
     {
-        Some(end) => format!("{verb} …{:?}: {error}", OsStr::from_bytes(end)),
-        None => format!("{verb} {path:?}: {error}"),
+        Some(end) => format!("failed to {verb} …{:?}: {error}", OsStr::from_bytes(end)),
+        None => format!("failed to {verb} {path:?}: {error}"),
     };
     io::Error::new(error.kind(), text)
 }

@@ -90,7 +90,8 @@ fn check_header(block: &[u8]) -> Result<(), ArchiveError> {
             "this is a zip archive, not a tar archive; use !Unzip",
         )),
         false => Err(ArchiveError::new(
-            "not a tar archive, or unsupported compression (supported: gzip, xz, bzip2, zstd and plain tar)",
+            "not a tar archive, or unsupported compression (supported: gzip, xz, bzip2, zstd and plain \
+             tar); check that the URL or path names the archive itself",
         )),
     }
 }

@@ -184,7 +184,6 @@ impl<'a> ImageBuilder<'a> {
             external_volumes: &self.project.settings.external_volumes,
         };
         let proxies = fetch::ProxySettingsSource::from_setting(self.project.settings.proxy_env_vars);
-        let to_failure = |e: fetch::FileFetchError| VaggaError::new(e.to_string());
         let client = || fetch::DownloadClient::new(&proxies);
         let progress = &mut self.progress;
         if self.force_rebuild && sha256.is_none() {
@@ -193,11 +192,11 @@ impl<'a> ImageBuilder<'a> {
                 Err(e) if fetch::is_cached(&request) => {
                     progress.warn(&format!("{e}; using the cached file from an earlier build"));
                 }
-                result => return result.map_err(to_failure),
+                result => return result.map_err(VaggaError::from),
             }
         }
         let mut on_progress = |done, total| progress.report_bytes("downloaded", done, total);
-        fetch::fetch(&mut self.client, &request, client, &mut on_progress).map_err(to_failure)
+        fetch::fetch(&mut self.client, &request, client, &mut on_progress).map_err(VaggaError::from)
     }
 
     /// Returns the host directory that `url` refers to if it is a local path (`./x`, `/volumes/NAME/x`).

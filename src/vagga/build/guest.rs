@@ -143,15 +143,17 @@ impl BuildCommandLauncher<'_> {
     }
 
     fn enter_and_start(&self, streams: BuildCommandOutputStreams, errors: &OwnedFd) -> Result<i32, String> {
-        let what = |what: &'static str| move |e: io::Error| format!("{what}: {e}");
+        let what =
+            |what: &'static str, advice: &'static str| move |e: io::Error| format!("{what}: {e}; {advice}");
+        const RUN_DOCTOR: &str = "run `vagga _doctor` to check whether this host can run containers";
         process::set_parent_death_signal(libc::SIGKILL).map_err(what(
-            "cannot start the build command: prctl(PR_SET_PDEATHSIG) failed (if vagga runs under a seccomp \
-             policy, allow prctl in that policy)",
+            "cannot make the build command exit together with vagga",
+            "if vagga runs under a seccomp policy, allow prctl(2) in that policy",
         ))?;
         if let Some(fd) = self.network {
             namespace::setns(fd, NamespaceFlags::NET).map_err(what(
-                "cannot enter the isolated network for this build command (`vagga _doctor` checks \
-                 network namespace support)",
+                "cannot enter the isolated network for this build command",
+                RUN_DOCTOR,
             ))?;
         }
         let mut plan = self.plan.clone();
@@ -171,10 +173,13 @@ impl BuildCommandLauncher<'_> {
             .extend(repository.iter().flat_map(GitRepositoryMounts::ops));
         plan.enter().map_err(|e| e.to_string())?;
         lock_mounts(self.ids, true).map_err(what(
-            "cannot protect the mounts from changes by the build command (run `vagga _doctor` to check \
-             whether this host can run containers)",
+            "cannot protect the mounts from changes by the build command",
+            RUN_DOCTOR,
         ))?;
-        match privileges::fork().map_err(what("cannot fork"))? {
+        match privileges::fork().map_err(what(
+            "cannot start the build command",
+            "check the process limit (`ulimit -u`) and free memory",
+        ))? {
             ForkParentOrChild::Child => {
                 let reason = self.exec(streams);
                 let _ = errors

@@ -114,13 +114,9 @@ impl ContainerBuildJob<'_> {
         umask(Mode::from_bits_truncate(0o022));
         let with_context =
             |context: &str, e: VaggaError| e.with_context(format!("container {:?}: {context}", self.name));
-        let mut timings = self.prepare().map_err(|e| {
-            with_context(
-                "cannot prepare the build directory (check its owner, its permissions \
-             and the free disk space)",
-                e,
-            )
-        })?;
+        let mut timings = self
+            .prepare()
+            .map_err(|e| with_context("cannot prepare the build directory", e))?;
         let mut b =
             ImageBuilder::start(self).map_err(|e| with_context("cannot set up the root file system", e))?;
         timings.mark("Prepare");
@@ -164,7 +160,14 @@ impl ContainerBuildJob<'_> {
                         b.commit_step_layer(n, s, &title)
                     }
                 })
-                .map_err(|e| with_context(&format!("step {} of {total} failed: {title}", n + 1), e))?;
+                .map_err(|e| {
+                    let step = format!("step {} of {total}", n + 1);
+                    if s.is_source_named_in(&e.message) {
+                        with_context(&format!("{step} (!{}) failed", s.name()), e)
+                    } else {
+                        with_context(&format!("{step} failed: {title}"), e)
+                    }
+                })?;
             b.progress.finish_step();
             timings.mark(&format!("Step: {title}"));
         }

@@ -126,8 +126,8 @@ fn lint_default_shell(config: &ProjectConfig, findings: &mut Vec<ConfigValidatio
         let shell = &container.default_shell;
         if !shell.is_empty() && !shell.iter().any(|word| word == CMDLINE_PLACEHOLDER) {
             let text = format!(
-                "`default-shell` of container {name:?} does not contain `{CMDLINE_PLACEHOLDER}`, so the script in \
-                 `run` is ignored"
+                "`default-shell` of container {name:?} does not contain `{CMDLINE_PLACEHOLDER}`, so the \
+                 script in `run` is ignored; add it as the shell's script argument"
             );
             let key_path = ConfigKeyPath::new("containers", name).join("default_shell");
             findings.push(key_path.finding(ConfigProblemSeverity::FailsOnUse, text));
@@ -148,7 +148,8 @@ fn lint_process(
     let container = config.containers.get(&info.container);
     if container.is_some_and(VaggaContainerConfig::is_data_container) {
         let text = format!(
-            "container {:?} of {subject} sets `data-dirs`, so it cannot run commands",
+            "container {:?} of {subject} sets `data-dirs`, so it cannot run commands; use another \
+             container",
             info.container
         );
         findings.push(
@@ -244,7 +245,10 @@ fn lint_unused_containers(config: &ProjectConfig, findings: &mut Vec<ConfigValid
             .keys()
             .filter(|name| !used.contains(name.as_str()))
         {
-            let text = format!("container {name:?} is not used by any command, volume or container");
+            let text = format!(
+                "container {name:?} is not used by any command, volume or container; remove it if you do \
+                 not need it"
+            );
             findings.push(
                 ConfigKeyPath::new("containers", name).finding(ConfigProblemSeverity::Suspicious, text),
             );

@@ -45,7 +45,7 @@ pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<Config
                 add(
                     key_path,
                     ConfigProblemSeverity::Suspicious,
-                    format!("{subject}: {path:?} does not exist"),
+                    format!("{subject}: {path:?} does not exist; create it or correct the path"),
                 );
             }
         }

@@ -85,7 +85,7 @@ commands:
         "vagga.yaml:16:18: Warning: alias \"test\" of command \"other\" has no effect: another command has this name",
     ];
     for line in expected {
-        assert!(lines.contains(&line.to_string()), "{line}\n{lines:#?}");
+        assert!(lines.iter().any(|l| l.starts_with(line)), "{line}\n{lines:#?}");
     }
     let has = |part: &str| lines.iter().any(|l| l.contains(part));
     assert!(has("unknown key \"rum\" (did you mean \"run\"?)"), "{lines:#?}");

@@ -195,7 +195,9 @@ fn run_multi(
 ) -> Result<u8, VaggaError> {
     for command_name in &multi_commands {
         if BuiltinCommand::find(command_name).is_some() && project.config.command(command_name).is_none() {
-            let message = format!("built-in command {command_name:?} cannot be used with --run-multi");
+            let message = format!(
+                "built-in command {command_name:?} cannot be used with --run-multi; run it separately"
+            );
             return Err(VaggaError::new(message));
         }
     }

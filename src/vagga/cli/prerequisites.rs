@@ -66,8 +66,10 @@ impl PrerequisiteExpander<'_> {
         depth: usize,
     ) -> Result<(), VaggaError> {
         if depth > MAX_DEPTH {
-            let message =
-                format!("the prerequisites of {name:?} are nested more than {MAX_DEPTH} levels deep");
+            let message = format!(
+                "the prerequisites of {name:?} are nested more than {MAX_DEPTH} levels deep; shorten \
+                     the chain of `prerequisites` in vagga.yaml"
+            );
             return Err(VaggaError::new(message));
         }
         let (name, command) = names::find(self.config, name)?;

@@ -33,7 +33,10 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
         };
         let info = child.info();
         for dependency in info.after.iter().filter(|o| !group.children.contains_key(*o)) {
-            add_error("after", format!("{dependency:?} is not a service of this group"));
+            add_error(
+                "after",
+                format!("{dependency:?} is not a service of this group; use a name from its `children`"),
+            );
         }
         if let Some(text) = info.ready.as_deref().and_then(validate_readiness_check) {
             add_error("ready", text);

@@ -98,7 +98,10 @@ fn build_findings(config: &ProjectConfig) -> Vec<ConfigValidationProblem> {
                 bases.push(base);
                 continue;
             }
-            let text = format!("container {base:?}, referenced by container {name:?}, is not defined");
+            let text = format!(
+                "container {base:?}, referenced by container {name:?}, is not defined; correct the name, \
+                 or add it under `containers`"
+            );
             let key_path = ConfigKeyPath::new("containers", name).join("setup").join(step);
             list.push(key_path.finding(ConfigProblemSeverity::Fatal, text));
         }
@@ -221,7 +224,10 @@ fn prerequisite_findings(
     };
     for (n, missing) in names.iter().enumerate() {
         if !config.commands.contains_key(missing) && !is_alias(missing) {
-            let text = format!("prerequisite {missing:?} of {owner} is not defined");
+            let text = format!(
+                "prerequisite {missing:?} of {owner} is not defined; correct the name, or add it under \
+                 `commands`"
+            );
             list.push(
                 key_path
                     .join("prerequisites")
@@ -240,7 +246,10 @@ fn process_findings(
     list: &mut Vec<ConfigValidationProblem>,
 ) {
     if !config.containers.contains_key(&info.container) {
-        let text = format!("container {:?} of {owner} is not defined", info.container);
+        let text = format!(
+            "container {:?} of {owner} is not defined; correct the name, or add it under `containers`",
+            info.container
+        );
         list.push(
             key_path
                 .join("container")
@@ -265,7 +274,8 @@ fn volume_findings(
         let container = source_container(volume);
         if let Some(name) = container.filter(|name| !config.containers.contains_key(*name)) {
             add_finding(format!(
-                "container {name:?}, used by a volume of {owner}, is not defined"
+                "container {name:?}, used by a volume of {owner}, is not defined; correct the name, or \
+                 add it under `containers`"
             ));
         }
         let init = match volume {
@@ -274,7 +284,8 @@ fn volume_findings(
         };
         if let Some(name) = init.filter(|name| !config.commands.contains_key(*name)) {
             add_finding(format!(
-                "init command {name:?}, used by a volume of {owner}, is not defined"
+                "init command {name:?}, used by a volume of {owner}, is not defined; correct the name, or \
+                 add it under `commands`"
             ));
         }
     }

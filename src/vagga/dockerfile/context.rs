@@ -152,11 +152,13 @@ impl DockerBuildContext {
         match found.is_empty() {
             false => Ok(found),
             true if has_wildcards => Err(format!(
-                "no files in the build context {:?} match {source_pattern:?}",
+                "no files in the build context {:?} match {source_pattern:?}; check the pattern and \
+                 .dockerignore",
                 self.display_dir()
             )),
             true => Err(format!(
-                "{source_pattern:?} is not in the build context {:?}, or is excluded by .dockerignore",
+                "{source_pattern:?} is not in the build context {:?}, or is excluded by .dockerignore; \
+                 check the path and that file",
                 self.display_dir()
             )),
         }

@@ -212,7 +212,11 @@ pub fn parse(
         "ONBUILD" => return parse_on_build(line, escape),
         keyword if IGNORED_INSTRUCTIONS.contains(&keyword) => return Ok(None),
         _ => {
-            let text = format!("unknown Dockerfile instruction {}", line.keyword);
+            let text = format!(
+                "unknown Dockerfile instruction {}; check its spelling, and that the previous line ends \
+                 with a backslash if this one continues it",
+                line.keyword
+            );
             return Err(DockerfileSyntaxError::new(line.number, text));
         }
     };

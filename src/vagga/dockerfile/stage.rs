@@ -232,8 +232,12 @@ impl DockerfileStagePlanner<'_> {
     /// Returns the index of the target stage.
     fn target(&self) -> Result<usize, DockerfileSyntaxError> {
         let last = self.stages.len().checked_sub(1);
-        let last =
-            last.ok_or_else(|| DockerfileSyntaxError::new(1, "the Dockerfile has no FROM instruction"))?;
+        let last = last.ok_or_else(|| {
+            DockerfileSyntaxError::new(
+                1,
+                "the Dockerfile has no FROM instruction; start it with one, such as FROM debian:12",
+            )
+        })?;
         let Some(target) = self.request.target else {
             return Ok(last);
         };

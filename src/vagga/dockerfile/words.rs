@@ -129,7 +129,7 @@ impl DockerWordExpander<'_, '_> {
                     match self.next() {
                         Some('\'') => break,
                         Some(c) => out.push(c),
-                        None => return Err("unterminated single quote".into()),
+                        None => return Err("unterminated single quote; add the closing quote".into()),
                     }
                 },
                 '"' => self.expand_double_quoted(&mut out)?,
@@ -145,13 +145,13 @@ impl DockerWordExpander<'_, '_> {
     fn expand_double_quoted(&mut self, out: &mut String) -> Result<(), String> {
         loop {
             match self.next() {
-                None => return Err("unterminated double quote".into()),
+                None => return Err("unterminated double quote; add the closing quote".into()),
                 Some('"') => return Ok(()),
                 Some('$') => out.push_str(&self.expand_variable()?),
                 Some(c) if c == self.escape => match self.next() {
                     Some(next) if matches!(next, '"' | '$') || next == self.escape => out.push(next),
                     Some(next) => out.extend([c, next]),
-                    None => return Err("unterminated double quote".into()),
+                    None => return Err("unterminated double quote; add the closing quote".into()),
                 },
                 Some(c) => out.push(c),
             }

@@ -149,7 +149,11 @@ fn check_names(elements: &DocoptElementTable, id: usize) -> Result<(), String> {
     else {
         return Ok(());
     };
-    let duplicate_error = |name: String| Err(format!("option {name:?} is described twice"));
+    let duplicate_error = |name: String| {
+        Err(format!(
+            "option {name:?} is described twice; remove one description"
+        ))
+    };
     if let Some(letter) = short {
         if elements.find_short(*letter) != Some(id) {
             return duplicate_error(format!("-{letter}"));

@@ -224,7 +224,7 @@ fn split_text(text: &str) -> Result<DocoptSections<'_>, String> {
     let at = text
         .to_ascii_lowercase()
         .find(USAGE_KEYWORD)
-        .ok_or("there is no `Usage:` section")?;
+        .ok_or("there is no `Usage:` section; add a line such as `Usage: vagga NAME [options]`")?;
     let rest = slice(at + USAGE_KEYWORD.len(), text.len());
     let start = text.len() - rest.trim_start().len();
     let mut end = start;

@@ -51,7 +51,9 @@ pub fn fetch_all(
     let total: u64 = missing.iter().map(|f| f.size).sum();
     for file in &missing {
         if let Some(dir) = file.target.parent() {
-            fs::create_dir_all(dir).map_err(|e| FileFetchError::Other(format!("{}: {e}", dir.display())))?;
+            fs::create_dir_all(dir).map_err(|e| {
+                FileFetchError::Other(format!("cannot create directory {}: {e}", dir.display()))
+            })?;
         }
     }
     if missing.len() <= 2 {
@@ -155,7 +157,8 @@ fn fetch_one(
     let actual = match file.url.strip_prefix("file://") {
         Some(path) => {
             copy_local(Path::new(path), &part)?;
-            sha256_of(&part).map_err(|e| FileFetchError::Other(format!("{}: {e}", part.display())))?
+            sha256_of(&part)
+                .map_err(|e| FileFetchError::Other(format!("cannot read {}: {e}", part.display())))?
         }
         None => {
             client
@@ -175,7 +178,7 @@ fn fetch_one(
         )));
     }
     fs::rename(&part, &file.target)
-        .map_err(|e| FileFetchError::Other(format!("{}: {e}", file.target.display())))
+        .map_err(|e| FileFetchError::Other(format!("cannot write {}: {e}", file.target.display())))
 }
 
 fn copy_local(from: &Path, to: &Path) -> Result<(), FileFetchError> {
@@ -185,6 +188,9 @@ fn copy_local(from: &Path, to: &Path) -> Result<(), FileFetchError> {
             "cannot download file://{}: no such file",
             from.display()
         ))),
-        Err(e) => Err(FileFetchError::Other(format!("{}: {e}", from.display()))),
+        Err(e) => Err(FileFetchError::Other(format!(
+            "cannot copy {}: {e}",
+            from.display()
+        ))),
     }
 }

@@ -145,8 +145,8 @@ impl DownloadClient {
         limit: Option<u64>,
         progress: DownloadProgressCallback,
     ) -> Result<CompletedDownload, FileFetchError> {
-        let mut file =
-            open_part(part, resume).map_err(|e| FileFetchError::Other(format!("{}: {e}", part.display())))?;
+        let mut file = open_part(part, resume)
+            .map_err(|e| FileFetchError::Other(format!("cannot open {}: {e}", part.display())))?;
         let mut validator = if resume {
             DownloadResumeValidator::Digest
         } else {

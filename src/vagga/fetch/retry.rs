@@ -80,9 +80,16 @@ impl DownloadRetryBudget {
                 let url = url.to_owned();
                 return Err(FileFetchError::Rejected { url, status });
             }
-            error => self
-                .next_delay(error)
-                .map_err(|reason| FileFetchError::Other(format!("cannot download {url}: {reason}")))?,
+            error => {
+                let variant = match error {
+                    DownloadAttemptError::Transient(_) | DownloadAttemptError::Busy(_, None) => {
+                        FileFetchError::Unavailable
+                    }
+                    _ => FileFetchError::Other,
+                };
+                self.next_delay(error)
+                    .map_err(|reason| variant(format!("cannot download {url}: {reason}")))?
+            }
         };
         if delay >= WARN_DELAY {
             log::warn!("{url}: {reason}; retrying in {}", units::duration(delay))

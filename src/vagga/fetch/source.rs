@@ -96,7 +96,8 @@ fn obtain(
         return Ok(target);
     }
     let dir = request.cache.join("downloads");
-    fs::create_dir_all(&dir).map_err(|e| FileFetchError::Other(format!("{}: {e}", dir.display())))?;
+    fs::create_dir_all(&dir)
+        .map_err(|e| FileFetchError::Other(format!("cannot create directory {}: {e}", dir.display())))?;
     let _lock = lock_for(&target)?;
     if !use_cache || !is_usable(&target, expected.as_deref()) {
         let client = client.get_or_insert_with(make_client);
@@ -126,7 +127,7 @@ fn download(
         match download_one(client, url, &part, expected, progress) {
             Ok(()) => {
                 return fs::rename(&part, target)
-                    .map_err(|e| FileFetchError::Other(format!("{}: {e}", target.display())))
+                    .map_err(|e| FileFetchError::Other(format!("cannot write {}: {e}", target.display())))
             }
             Err(e) => last_error = Some(e),
         }

@@ -18,6 +18,7 @@ use tar::{Builder, EntryType, Header};
 
 use super::ids::ImageFileIdMaps;
 use crate::sys::at;
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
@@ -77,7 +78,8 @@ pub fn pack(
         match written {
             Ok(()) => 0,
             Err(e) => {
-                crate::report!("cannot pack {:?}: {e}", image.root());
+                let message = format!("cannot pack {:?}: {e}", image.root());
+                crate::report!("{}", with_os_error_hint(&message));
                 1
             }
         }

@@ -150,7 +150,10 @@ fn parse(text: &str) -> Result<NameValuePairs, (usize, String)> {
             .filter(|(name, command)| !name.is_empty() && is_valid_name(name) && !command.is_empty())
             .ok_or_else(|| (number + 1, format!("expected NAME: COMMAND, found {line:?}")))?;
         if processes.iter().any(|(existing, _)| existing == name) {
-            return Err((number + 1, format!("duplicate process {name:?}")));
+            return Err((
+                number + 1,
+                format!("duplicate process {name:?}; rename or remove one of them"),
+            ));
         }
         processes.push((name.into(), command.into()));
     }

@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::image::{OciManifest, OciRootFs, OciRuntimeDefaults, REF_NAME_ANNOTATION};
 use super::{OciDescriptor, OciDigest, OciImageConfig, OciImageIndex, OciPlatform};
+use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::fs::remove_tree;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
@@ -86,7 +87,8 @@ impl OciExportParams<'_> {
         let status = view.run(|| match self.write_layout(dir) {
             Ok(()) => 0,
             Err(e) => {
-                crate::report!("cannot export {:?}: {e}", self.image.name);
+                let message = format!("cannot export {:?}: {e}", self.image.name);
+                crate::report!("{}", with_os_error_hint(&message));
                 1
             }
         })?;

@@ -101,9 +101,8 @@ impl<'a> OciRegistryClient<'a> {
         let dir = cache.join("oci");
         let scratch = std::fs::create_dir_all(&dir)
             .and_then(|()| LockedTempDir::new(&dir, "fetch"))
-            .map_err(|e| VaggaError::new(format!("{}: {e}", dir.display())))?;
-        fetch::fetch_all(&|| self.client.clone(), &downloads, scratch.path(), progress)
-            .map_err(|e| VaggaError::new(e.to_string()))?;
+            .map_err(|e| VaggaError::io("create a temporary directory in", &dir, &e))?;
+        fetch::fetch_all(&|| self.client.clone(), &downloads, scratch.path(), progress)?;
         let files = downloads
             .into_iter()
             .zip(&manifest.layers)
@@ -129,13 +128,13 @@ impl<'a> OciRegistryClient<'a> {
     /// is given.
     fn document(&self, url: &str, accept: &str, digest: Option<&OciDigest>) -> Result<Vec<u8>, VaggaError> {
         let response = self.client.get_buffered(url, accept, MAX_DOCUMENT_BYTES);
-        let response = response.map_err(|e| self.with_image_name(VaggaError::new(e.to_string())))?;
+        let response = response.map_err(VaggaError::from)?;
         match response.status {
             200 => {}
             401 | 403 => return Err(self.access_denied_error()),
             404 => {
                 return Err(VaggaError::new(format!(
-                    "{}: not found in the registry ({url}); check the image name and tag",
+                    "image {} was not found in the registry; check the image name and tag",
                     self.name
                 )))
             }

@@ -77,20 +77,13 @@ fn unpack_layer(
 }
 
 fn open(layer: &OciLayerFile) -> Result<File, VaggaError> {
-    File::open(&layer.path).map_err(|e| {
-        VaggaError::from(e).with_context(format!(
-            "cannot open the image layer {:?} (check that you can read \
-            this host file)",
-            layer.path
-        ))
-    })
+    File::open(&layer.path).map_err(|e| VaggaError::io("open the image layer", &layer.path, &e))
 }
 
 fn read_failure(e: io::Error) -> VaggaError {
-    VaggaError::from(e).with_context(
-        "cannot read a layer of the image (check the kernel log for disk \
-        errors)",
-    )
+    VaggaError::from(e)
+        .with_context("cannot read a layer of the image")
+        .or_hint("check the kernel log (`dmesg`) for disk errors")
 }
 
 fn layer_failure(n: usize, error: &ArchiveError) -> VaggaError {

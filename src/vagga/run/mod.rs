@@ -103,11 +103,11 @@ fn run_with_control_socket(
     prerequisites: &PrerequisiteServices<'_>,
     control_socket: Option<ServiceGroupControlSocket>,
 ) -> Result<u8, VaggaError> {
-    let command = project
-        .config
-        .commands
-        .get(name)
-        .ok_or_else(|| VaggaError::new(format!("unknown command {name:?}")))?;
+    let command = project.config.commands.get(name).ok_or_else(|| {
+        VaggaError::new(format!(
+            "unknown command {name:?}; `vagga _list` shows the commands"
+        ))
+    })?;
     let common = command.common();
     if let Some(limit) = inotify_limit(command) {
         inotify::check(limit, project.settings.auto_apply_sysctl);

@@ -25,11 +25,13 @@ const EXIT_PANICKED: i32 = 101;
 /// The child's stdin is `/dev/null` and its stdout goes to stderr. The child is killed when its parent exits,
 /// along with every process that it started.
 pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWaitStatus, VaggaError> {
-    let failed = |context: &str, e: io::Error| VaggaError::new(format!("{context}: {e}"));
+    let failed =
+        |context: &str, e: io::Error, advice: &str| VaggaError::new(format!("{context}: {e}; {advice}"));
     let (ready, go) = process::pipe().map_err(|e| {
         failed(
-            "cannot start a worker process: cannot create a pipe (check `ulimit -n`)",
+            "cannot create a pipe for a worker process",
             e,
+            "check the open file limit (`ulimit -n`)",
         )
     })?;
     let namespaces = NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID | NamespaceFlags::IPC;
@@ -47,16 +49,17 @@ pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWait
                 let watched: Vec<i32> = termination_signals().chain([libc::SIGCHLD]).collect();
                 let signals = SignalReceiver::new(&watched).map_err(|e| {
                     failed(
-                        "cannot set up signal handling for a worker process (check `ulimit -n`)",
+                        "cannot set up signal handling for a worker process",
                         e,
+                        "check the open file limit (`ulimit -n`)",
                     )
                 })?;
                 let notified = File::from(go).write_all(b"g");
                 notified.map_err(|e| {
                     failed(
-                        "vagga's worker process exited before it could start (if no error is shown above, \
-                         check the kernel log for the OOM killer)",
+                        "vagga's worker process exited before it could start",
                         e,
+                        "if no error is shown above, check the kernel log for the OOM killer",
                     )
                 })?;
                 Ok(signals)
@@ -65,16 +68,16 @@ pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWait
                 Ok(signals) => {
                     let outcome = wait_for_child(child.pid, &signals).map_err(|e| {
                         failed(
-                            "the operation may be incomplete, so run the command again; cannot wait for \
-                             vagga's worker process",
+                            "cannot wait for vagga's worker process",
                             e,
+                            "the operation may be incomplete, so run the command again",
                         )
                     });
                     signals.release().map_err(|e| {
                         failed(
-                            "cannot restore signal handling after a worker process exited (run the \
-                             command again)",
+                            "cannot restore signal handling after a worker process exited",
                             e,
+                            "run the command again",
                         )
                     })?;
                     outcome?

@@ -157,7 +157,7 @@ fn translate(glob: &str, match_slashes: bool) -> Result<String, String> {
             '*' => out.push_str(any),
             '?' => out.push_str(one),
             '[' => translate_class(&mut chars, match_slashes, &mut out)
-                .ok_or_else(|| format!("invalid rule: unclosed `[` in {glob:?}"))?,
+                .ok_or_else(|| format!("invalid rule: unclosed `[` in {glob:?}; add the closing `]`"))?,
             '{' => {
                 depth += 1;
                 out.push_str("(?:");

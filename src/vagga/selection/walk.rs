@@ -110,7 +110,10 @@ impl<E: From<FilteredDirWalkError>> FilteredDirWalker<'_, E> {
         for entry in entries {
             let name = entry.name.into_string().map_err(|name| FilteredDirWalkError {
                 path: self.current_path().join(name),
-                error: io::Error::new(io::ErrorKind::InvalidData, "the file name is not valid UTF-8"),
+                error: io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the file name is not valid UTF-8; rename the file",
+                ),
             })?;
             names.push((name, entry.kind == FileKind::Dir));
         }

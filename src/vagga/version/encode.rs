@@ -263,11 +263,11 @@ impl<'a> VersionHashInputEncoder<'a> {
 
     /// Returns the configuration of the container `name`, which a step refers to.
     pub fn container(&self, name: &str) -> Result<&'a VaggaContainerConfig, VersionHashError> {
-        self.project
-            .config
-            .containers
-            .get(name)
-            .ok_or_else(|| VersionHashError::failed(format!("container {name:?} not found")))
+        self.project.config.containers.get(name).ok_or_else(|| {
+            VersionHashError::failed(format!(
+                "container {name:?} not found; check the name against `containers` in vagga.yaml"
+            ))
+        })
     }
 
     /// Finds the up-to-date image of the container `name`. Returns the name of the image's directory and its
@@ -468,8 +468,7 @@ impl<'a> VersionHashInputEncoder<'a> {
 fn add_step_name(name: &str, error: VersionHashError) -> VersionHashError {
     match error {
         VersionHashError::Failed(failure) => {
-            let context = format!("cannot compute the version hash of step !{name}");
-            VersionHashError::FailedInStep(failure.with_context(context))
+            VersionHashError::FailedInStep(failure.with_context(format!("step !{name}")))
         }
         other => other,
     }
@@ -478,7 +477,7 @@ fn add_step_name(name: &str, error: VersionHashError) -> VersionHashError {
 /// Parses `text`, the contents of `path`, as JSON. Ignores a byte-order mark, as npm and yarn do.
 pub fn parse_json(path: &Path, text: &str) -> Result<Value, String> {
     serde_json::from_str(text.trim_start_matches('\u{feff}'))
-        .map_err(|error| format!("cannot parse {path:?}: {error}"))
+        .map_err(|error| format!("cannot parse {path:?}: {error}; correct the JSON syntax in that file"))
 }
 
 /// Converts a container path under `/work` to a path relative to the project. Returns `None` for other paths.

@@ -202,7 +202,9 @@ pub fn encode_container(
 fn encode(encoder: &mut VersionHashInputEncoder, container: &str) -> Result<(), VersionHashError> {
     let containers = &encoder.project.config.containers;
     let config = containers.get(container).ok_or_else(|| {
-        VersionHashError::Failed(VaggaError::new(format!("container {container:?} not found")))
+        VersionHashError::Failed(VaggaError::new(format!(
+            "container {container:?} not found; check the name against `containers` in vagga.yaml"
+        )))
     })?;
     encoder.ranges("uids", &config.uids);
     encoder.ranges("gids", &config.gids);

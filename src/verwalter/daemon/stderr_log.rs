@@ -6,6 +6,7 @@ use log::{LevelFilter, Log, Metadata, Record};
 use crate::cli::output::print_stderr;
 use crate::daemon::journal::journald_prefix;
 use crate::sys::calendar::UtcDateTime;
+use crate::sys::error_hint::with_os_error_hint;
 
 struct VerwalterStderrLogger;
 
@@ -38,7 +39,8 @@ impl Log for VerwalterStderrLogger {
         let module = record.target().rsplit("::").next().unwrap_or_default();
         // Untrusted text must not be able to forge log lines or send escape sequences to a terminal.
         let clean = |c: char| if c.is_control() { ' ' } else { c };
-        let text: String = record.args().to_string().trim_end().chars().map(clean).collect();
+        let text = with_os_error_hint(record.args().to_string().trim_end());
+        let text: String = text.chars().map(clean).collect();
         let (level, now) = (record.level(), UtcDateTime::now());
         print_stderr(&format!(
             "{}{now} {level}:{module}: {text}\n",

@@ -19,7 +19,9 @@ pub fn parse_nodes(words: &[String]) -> Result<Vec<(String, NodeZoneAndCapacity)
         for name in names {
             for name in expand_range(name)? {
                 if !seen_names.insert(name.clone()) {
-                    return Err(format!("duplicate node name {name:?}"));
+                    return Err(format!(
+                        "duplicate node name {name:?}; give each node its own name"
+                    ));
                 }
                 nodes.push((name, facts.clone()));
             }

@@ -169,7 +169,10 @@ fn reports_non_convergence_and_invalid_node_names() {
         assert!(error.contains(part), "{error}");
     }
     let duplicate_error = SimulatedCluster::new(&["m{1..3}".into(), "m2".into()], "{}").unwrap_err();
-    assert_eq!(duplicate_error, "duplicate node name \"m2\"");
+    assert_eq!(
+        duplicate_error,
+        "duplicate node name \"m2\"; give each node its own name"
+    );
 }
 
 /// Checks that random scenarios find a deliberate bug in a scheduler. The buggy scheduler drops an

@@ -180,7 +180,11 @@ impl SimulatedCluster {
         for name in names {
             for name in expand_range(name)? {
                 let index = self.nodes.iter().position(|node| node.name == name);
-                indexes.push(index.ok_or_else(|| format!("unknown node {name:?}"))?);
+                indexes.push(
+                    index.ok_or_else(|| {
+                        format!("unknown node {name:?}; use a name from the `machines` line")
+                    })?,
+                );
             }
         }
         Ok(indexes)
@@ -202,7 +206,7 @@ impl SimulatedCluster {
             for index in names {
                 if ![0, number + 1].contains(&assignments[*index]) {
                     return Err(format!(
-                        "node {:?} cannot be in two partitions",
+                        "node {:?} cannot be in two partitions; list it only once",
                         self.nodes[*index].name
                     ));
                 }

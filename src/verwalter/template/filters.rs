@@ -84,7 +84,7 @@ fn resolve_keyword_args(
             Some(argument) => *argument = named.get_item(&name)?,
             None => {
                 return Err(invalid_operation(format!(
-                    "argument {name} of {filter} is given twice"
+                    "argument {name} of {filter} is given twice; remove one"
                 )))
             }
         }

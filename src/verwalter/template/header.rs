@@ -58,7 +58,10 @@ impl TemplateHeader {
             };
             if kind == "syntax" {
                 if std::mem::replace(&mut has_syntax, true) {
-                    return error_at(cursor.offset, "the syntax is declared twice");
+                    return error_at(
+                        cursor.offset,
+                        "the syntax is declared twice; remove one `## syntax` line",
+                    );
                 }
                 header.syntax = parse_whitespace_mode(cursor.offset, value)?;
             } else {
@@ -80,7 +83,10 @@ impl TemplateHeader {
             return error_at(offset, format!("invalid {kind} name {name:?}"));
         }
         if self.find_filter(name).is_some() {
-            return error_at(offset, format!("{name:?} is defined twice"));
+            return error_at(
+                offset,
+                format!("{name:?} is defined twice; remove one definition"),
+            );
         }
         let filter = match (kind, value) {
             ("validate", _) => TemplateOutputFilter::Matches(compile_anchored(offset, value)?),

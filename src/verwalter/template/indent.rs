@@ -48,7 +48,7 @@ fn min_extra_indent(body: &[TemplateSyntaxNode], indent: usize) -> Result<usize,
         let Some(extra) = width.checked_sub(indent) else {
             return error_at(
                 offset + width,
-                "this line is indented less than the statement that opens its block",
+                "this line is indented less than the statement that opens its block; indent it further",
             );
         };
         min_extra = Some(min_extra.map_or(extra, |min_extra: usize| min_extra.min(extra)));

@@ -409,7 +409,7 @@ impl TemplateParser<'_> {
                 offset,
                 format!("expected \"## {}\" before this statement", block.end_keyword()),
             ),
-            None => error_at(offset, "this statement has no open block to close"),
+            None => error_at(offset, "this statement has no open block to close; remove it"),
         }
     }
 

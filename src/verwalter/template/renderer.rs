@@ -87,7 +87,8 @@ impl<'a> TemplateRenderer<'a> {
         if self.writer.len() > MAX_OUTPUT_BYTES || self.node_count > MAX_NODES {
             error_at(
                 offset,
-                "the output exceeds the limit of 16 MiB or one million fragments",
+                "the output exceeds the limit of 16 MiB or one million fragments; check the template for \
+                 loops that repeat too often",
             )
         } else {
             Ok(())
@@ -164,7 +165,15 @@ impl<'a> TemplateRenderer<'a> {
             ([_, _], TemplateValue::List(..)) => {
                 return error_at(offset, "a loop over a list needs one name: ## for item in …")
             }
-            (_, other) => return error_at(offset, format!("cannot loop over {}", other.type_name())),
+            (_, other) => {
+                return error_at(
+                    offset,
+                    format!(
+                        "cannot loop over {}; `## for` needs a list or an object",
+                        other.type_name()
+                    ),
+                )
+            }
         }
         Ok(())
     }

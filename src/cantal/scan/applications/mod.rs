@@ -272,7 +272,9 @@ impl ApplicationMetricCollector {
                 }
                 let is_complete = files.record(&self.buffer, history);
                 let short = "the .values file is shorter than the .meta file specifies";
-                let long = "the process publishes too many metrics; only the first 10000 are read";
+                let long =
+                    "the process publishes too many metrics; only the first 10000 are read, so make the \
+                     application publish fewer";
                 let problem = (!is_complete)
                     .then_some(short)
                     .or(files.is_truncated.then_some(long));

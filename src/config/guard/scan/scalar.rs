@@ -117,7 +117,12 @@ impl<'a> YamlScanner<'a> {
         loop {
             self.reader.skip_plain(b"\"\\");
             match self.reader.bump() {
-                None => return Err(tokenizer_error(start, "unclosed double-quoted string")),
+                None => {
+                    return Err(tokenizer_error(
+                        start,
+                        "unclosed double-quoted string; add the closing quote",
+                    ))
+                }
                 Some('"') => break,
                 Some('\\') => {
                     numeric |= matches!(self.reader.peek(), Some('x' | 'u' | 'U'));
@@ -156,7 +161,12 @@ impl<'a> YamlScanner<'a> {
         loop {
             self.reader.skip_plain(b"'");
             match self.reader.bump() {
-                None => return Err(tokenizer_error(start, "unclosed single-quoted string")),
+                None => {
+                    return Err(tokenizer_error(
+                        start,
+                        "unclosed single-quoted string; add the closing quote",
+                    ))
+                }
                 Some('\'') if self.reader.peek() == Some('\'') => {
                     doubled = true;
                     self.reader.bump();
@@ -202,7 +212,8 @@ impl<'a> YamlScanner<'a> {
                 ConfigErrorStage::Parse,
                 line,
                 1,
-                "this line is indented less than the block scalar above it",
+                "this line is indented less than the multi-line string (`|` or `>`) above it; align it \
+                 with that string",
             )
         })?;
         let value = scalar.value(folded, header.chomp);

@@ -272,7 +272,8 @@ fn set_up_cgroups(
             Err(format!("cannot set up cgroups: {e}"))
         }
         Err(e) => Err(format!(
-            "cannot set up cgroups: {e} (to run without cgroups, set cgroup-name: null in the master file)"
+            "cannot set up cgroups: {e}; make /sys/fs/cgroup writable for lithos, or set cgroup-name: \
+             null in the master file to run without cgroups"
         )),
     }
 }

@@ -98,8 +98,12 @@ impl ContainerCgroup {
                             part.read_control_file(file)
                         }));
                     }
-                    self.limit_warnings
-                        .extend(missing.map(|limit_name| format!("{limit_name} is not available")));
+                    self.limit_warnings.extend(missing.map(|limit_name| {
+                        format!(
+                            "{limit_name} is not available on this host, so the container runs without \
+                             that setting; remove it to silence this warning"
+                        )
+                    }));
                     let failed = part.apply(settings);
                     self.limit_warnings.extend(failed);
                 }
@@ -108,9 +112,11 @@ impl ContainerCgroup {
                         .iter()
                         .any(|name| name == controller || name == "blkio" && controller == "io");
                     let reason = if is_unavailable {
-                        "the controller is not available on this host"
+                        "the cgroup controller is not available on this host; enable it in the kernel, or \
+                         remove these limits"
                     } else {
-                        "the controller is not listed in cgroup-controllers"
+                        "the controller is not listed in cgroup-controllers; add it to that key in the \
+                         master file"
                     };
                     self.limit_warnings
                         .push(format!("{controller} limits are not enforced: {reason}"));
@@ -123,7 +129,9 @@ impl ContainerCgroup {
     /// Records a warning that the configured I/O weight has no effect on this host.
     pub(super) fn warn_io_weight_ineffective(&mut self) {
         if self.directories.iter().any(|part| part.has_controller("io")) {
-            let reason = "no disk on this host uses the bfq scheduler (/sys/block/*/queue/scheduler) or a cost model (io.cost.qos)";
+            let reason =
+                "no disk on this host uses the bfq scheduler (/sys/block/*/queue/scheduler) or a cost \
+                 model (io.cost.qos); enable one of them, or use max-io instead";
             self.limit_warnings
                 .push(format!("io-weight has no effect: {reason}"));
         }
@@ -191,7 +199,7 @@ impl ContainerCgroup {
         control::write(part.dir.as_fd(), file, value).map_err(|e| {
             io::Error::new(
                 e.kind(),
-                format!("cannot write {value} to {file} in cgroup {}: {e}", self.name),
+                format!("failed to write {value} to {file} in cgroup {}: {e}", self.name),
             )
         })
     }
@@ -268,7 +276,11 @@ impl ContainerCgroupDirectory {
         let failure = |setting: &CgroupControlFileSetting| {
             let error = self.set(setting).err()?;
             let file = setting.files.first().copied().unwrap_or_default();
-            Some(format!("cannot set {file} to {}: {error}", setting.value))
+            Some(format!(
+                "cannot set {file} to {}: {error}; the container runs without this cgroup limit, so check \
+                 the value in its configuration",
+                setting.value
+            ))
         };
         rejected.iter().filter_map(failure).collect()
     }

@@ -206,13 +206,7 @@ impl<'a> DirTreeCopier<'a> {
         let components = self.path.components().take(depth);
         let path = self.target.join(components.collect::<PathBuf>());
         let fd = self.to.open_dir(&path);
-        fd.map_err(|e| {
-            with_path_context(
-                e,
-                "a symbolic link in the destination must point to an existing directory: cannot follow",
-                &path,
-            )
-        })
+        fd.map_err(|e| with_path_context(e, "open the target directory of the symbolic link", &path))
     }
 
     fn leave(&mut self, target: &ParentDirAndName<'_>) -> io::Result<()> {

@@ -28,8 +28,12 @@ impl AptPackageManager {
         let mut reader = deb822::Deb822Reader::new(io::BufReader::new(file));
         let mut stanza = deb822::Deb822Stanza::default();
         let mut names = BTreeSet::new();
-        let read_error =
-            |e: deb822::Deb822ParseError| VaggaError::new(format!("cannot read {DPKG_STATUS_PATH:?}: {e}"));
+        let read_error = |e: deb822::Deb822ParseError| {
+            VaggaError::new(format!(
+                "cannot parse the image's package database {DPKG_STATUS_PATH:?}: {e}; check whether an \
+                 earlier step modifies that file"
+            ))
+        };
         while reader
             .next(&["Package", "Status"], &mut stanza)
             .map_err(read_error)?

@@ -114,11 +114,11 @@ impl<'a> ContainerBuildCoordinator<'a> {
             return Ok(image.clone());
         }
         let project = self.project;
-        let config = project
-            .config
-            .containers
-            .get(name)
-            .ok_or_else(|| fail(format!("container {name:?} not found")))?;
+        let config = project.config.containers.get(name).ok_or_else(|| {
+            fail(format!(
+                "container {name:?} not found; check the name against `containers` in vagga.yaml"
+            ))
+        })?;
         if self.in_progress.iter().any(|n| n == name) {
             return Err(fail(format!(
                 "container {name:?} has a cyclic dependency; check its !Container, !Build and !SubConfig \

@@ -327,6 +327,15 @@ impl SetupStep {
         }
         text.trim_end().to_string()
     }
+
+    /// Returns whether `message` already names the image, archive or repository that this step fetches.
+    pub fn is_source_named_in(&self, message: &str) -> bool {
+        let fetches = matches!(
+            self.name(),
+            "FromImage" | "Tar" | "TarInstall" | "Unzip" | "Download" | "Git" | "GitInstall"
+        );
+        fetches && message.contains(&self.title())
+    }
 }
 
 /// Restores the builder's in-memory state from the `steps` of a base container, in order, without running

@@ -173,7 +173,7 @@ fn fetch_cached(
     options: &CapsuleSubcommandOptions,
 ) -> Result<PathBuf, VaggaError> {
     let storage = with_untracked_cache(&ProjectStorage::open(project)?)?;
-    let fail = |e: fetch::FileFetchError| VaggaError::new(e.to_string());
+    let fail = |e: fetch::FileFetchError| VaggaError::from(e);
     let urls = [url.to_string()];
     let request = FileFetchRequest {
         urls: &urls,

@@ -41,7 +41,9 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
     match project.config.commands.get(name) {
         Some(command) => output::out(&sanitize_for_terminal(&arguments::help(name, command)?)),
         None => {
-            let failure = VaggaError::new(format!("command {name:?} not found"));
+            let failure = VaggaError::new(format!(
+                "command {name:?} not found; `vagga _list` shows the commands"
+            ));
             Err(names::with_suggestion(failure, name, &project.config))
         }
     }

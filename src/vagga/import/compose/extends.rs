@@ -53,7 +53,10 @@ pub fn resolve(
                 break;
             };
             if other.services.get(name).is_none() {
-                return Err(fail(format!("service {name:?} is not defined in {}", other.path)));
+                return Err(fail(format!(
+                    "service {name:?} is not defined in {}; check the service name and the file",
+                    other.path
+                )));
             }
             file = other;
         }

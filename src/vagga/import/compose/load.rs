@@ -211,7 +211,10 @@ fn include(
         match join(dir, path).filter(|file| file_exists(project, file)) {
             Some(file) => files.push(file),
             None => {
-                let text = format!("include: {path} does not exist in this project");
+                let text = format!(
+                    "include: {path} does not exist in this project; correct the path, or copy the file \
+                     into the project"
+                );
                 filler.notes.push(ConfigImportWarning::new(&item.location, text));
                 return Ok(merged);
             }

@@ -271,11 +271,11 @@ impl InvocationWideSettings<'_> {
     }
 
     fn find_container(&self, name: &str) -> Result<&VaggaContainerConfig, VaggaError> {
-        self.project
-            .config
-            .containers
-            .get(name)
-            .ok_or_else(|| VaggaError::new(format!("container {name:?} not found")))
+        self.project.config.containers.get(name).ok_or_else(|| {
+            VaggaError::new(format!(
+                "container {name:?} not found; check the name against `containers` in vagga.yaml"
+            ))
+        })
     }
 
     /// Returns the current image of the container `name`. Fails if the container is not built.

@@ -241,7 +241,8 @@ fn prepare_exec(target: &ProcessNamespacesToJoin) -> Result<(), VaggaError> {
     process::set_process_group(0, 0).with_action("create a process group")?;
     nix::unistd::fchdir(target.work_dir.as_fd())
         .map_err(io::Error::from)
-        .with_action("enter the service's working directory (check the permissions of its `work-dir`)")?;
+        .with_action("enter the service's working directory")
+        .map_err(|e| e.or_hint("check the permissions of the service's `work-dir`"))?;
     // Read `/proc/PID/status` from inside the user namespace, so that it shows the UIDs and GIDs that the
     // container sees.
     let status = at::open(target.proc_dir.as_fd(), "status".as_ref(), OFlag::O_RDONLY, 0)

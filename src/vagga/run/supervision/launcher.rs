@@ -138,11 +138,13 @@ impl RunningCommandEventLoop {
 
     /// Starts `process` in new namespaces. Fails with exit code 121.
     pub fn start(&self, process: &VaggaProcessSpec) -> Result<ContainerProcessHandle, VaggaError> {
-        let fail = |what: &str, e: &io::Error| VaggaError::new(format!("{what}: {e}"));
+        let fail =
+            |what: &str, e: &io::Error, advice: &str| VaggaError::new(format!("{what}: {e}; {advice}"));
         let (ours, theirs) = InitProcessChannel::pair().map_err(|e| {
             fail(
-                "cannot start the container: cannot create a socket pair (check `ulimit -n`)",
+                "cannot create a socket pair to start the container",
                 &e,
+                "check the open file limit (`ulimit -n`)",
             )
         })?;
         let namespaces =
@@ -160,9 +162,9 @@ impl RunningCommandEventLoop {
         let started = process.maps.write(child.pid).and_then(|()| {
             ours.message(LauncherToInitMessage::Begin).map_err(|e| {
                 fail(
-                    "cannot start the container: its first process exited early (if no error is shown \
-                     above, check the kernel log for the OOM killer)",
+                    "the container's first process exited during startup",
                     &e,
+                    "if no error is shown above, check the kernel log for the OOM killer",
                 )
             })
         });

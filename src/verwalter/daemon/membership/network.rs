@@ -113,7 +113,7 @@ impl ClusterProtocolDriver {
         token: u64,
         now: MonotonicTime,
     ) -> Result<ClusterProtocolDriver, String> {
-        let socket_error = |e: io::Error| format!("{} (UDP): {e}", options.address);
+        let socket_error = |e: io::Error| format!("cannot listen on {} (UDP): {e}", options.address);
         let socket = listen(options.address).map_err(socket_error)?;
         poller
             .add(&socket, token, EpollInterest::Read)

@@ -48,7 +48,10 @@ impl BuildStep for BaseContainerStep {
     fn replay(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         match b.project.config.containers.get(&self.0) {
             Some(container) => replay_all(b, &container.setup),
-            None => Err(VaggaError::new(format!("container {:?} not found", self.0))),
+            None => Err(VaggaError::new(format!(
+                "container {:?} not found; check the name against `containers` in vagga.yaml",
+                self.0
+            ))),
         }
     }
 

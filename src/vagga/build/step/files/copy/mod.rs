@@ -236,7 +236,7 @@ fn filter_entry(
     stat: &FileStatMetadata,
 ) -> io::Result<CopyFilterDecision> {
     let Some(text) = path.to_str() else {
-        let message = format!("the file name {path:?} is not valid UTF-8");
+        let message = format!("the file name {path:?} is not valid UTF-8; rename the file");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     };
     if is_transient(path, stat) {
