@@ -441,7 +441,7 @@ mod tests {
         .unwrap();
         assert_eq!(
             error_message(view.resolve_as_root("/data/x".as_ref())),
-            "/data/x is missing in the volume /data"
+            "/data/x is missing in the volume /data; add it there, or correct the path in the container file"
         );
         let file = SimulatedMountContents::File(
             view.resolve_as_root("/usr/bin/sh".as_ref())

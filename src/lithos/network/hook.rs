@@ -131,7 +131,7 @@ mod tests {
         if nix::unistd::geteuid().is_root() && ids.split_whitespace().eq(["0", "0", "4294967295"]) {
             run(&["/bin/true"]).unwrap();
             let code = run(&["/bin/sh", "-c", "exit 3"]).unwrap_err().to_string();
-            assert_eq!(code, "after-setup-command /bin/sh: exited with code 3");
+            assert!(code.starts_with("after-setup-command /bin/sh: exited with code 3;"));
             assert!(run(&["/nowhere"]).unwrap_err().to_string().contains("/nowhere"));
         }
     }

@@ -1,6 +1,6 @@
 # Generated from compose.yaml and compose.override.yaml by `vagga _import`. You can edit this file freely.
 # `vagga up` runs all services. Changes to the source files take effect immediately.
-# compose.yaml:1: include: elsewhere/compose.yaml does not exist in this project
+# compose.yaml:1: include: elsewhere/compose.yaml does not exist in this project; correct the path, or copy the file into the project
 # The service far was not imported:
 #   compose.yaml:11: extends: the file or service does not exist in this project
 containers:
