@@ -53,12 +53,13 @@ impl InstanceTemplateVariables<'_> {
         match name {
             "lithos:name" => Ok(self.name.to_string()),
             "lithos:config_filename" => Ok(self.config.to_string()),
+            "lithos:at" => Ok("@".into()),
             "lithos:pid" => {
                 Err("@{lithos:pid} can only be used as the entire value of an environment variable".into())
             }
             _ if name.starts_with("lithos:") => Err(format!(
                 "unknown variable @{{{name}}}; the predefined variables are lithos:name, \
-                 lithos:config_filename and lithos:pid"
+                 lithos:config_filename, lithos:at and lithos:pid"
             )),
             _ if !self.declared.contains_key(name) => Err(format!(
                 "variable @{{{name}}} is not declared in `variables` of the container file"
@@ -96,6 +97,7 @@ mod tests {
 
     #[test]
     fn substitution_is_not_recursive() {
+        assert_eq!(substitute("@{lithos:at}{a}").unwrap(), "@{a}");
         let done = substitute("x@{a}y@{ lithos:name }@{lithos:config_filename}@{open").unwrap();
         assert_eq!(done, "x1@{a}ys/p.3/c.yaml@{open");
     }
