@@ -91,6 +91,28 @@ pub fn public_key_line(key: &Ed25519PublicKey) -> String {
     format!("{KEY_TYPE} {}", base64::encode(&encode_public_blob(key)))
 }
 
+/// Generates a key and returns the content of its private key file, as `ssh-keygen -t ed25519` would.
+#[cfg(feature = "verwalter")]
+pub fn generate_private_key() -> std::io::Result<Zeroizing<String>> {
+    let seed = Zeroizing::new(crate::sys::random::bytes::<32>()?);
+    let key = Ed25519PrivateKey::from_seed(&seed).ok_or(std::io::ErrorKind::InvalidData)?;
+    let string = |bytes: &[u8]| Zeroizing::new([&(bytes.len() as u32).to_be_bytes(), bytes].concat());
+    let public = encode_public_blob(key.public());
+    let pair = Zeroizing::new([&seed[..], key.public().ed25519()].concat());
+    // The two check numbers only have to be equal. The padding completes a block of 8 bytes.
+    let padding = [1, 2, 3, 4, 5];
+    let private = Zeroizing::new([&[0; 8][..], &public, &string(&pair), &string(b""), &padding].concat());
+    let (none, count) = (string(b"none"), 1_u32.to_be_bytes());
+    let header = [MAGIC, &none, &none, &string(b""), &count, &string(&public)].concat();
+    let body = Zeroizing::new([&header[..], &string(&private)].concat());
+    let mut text = Zeroizing::new(format!("{PEM_BEGIN}{OPENSSH_PEM_LABEL}\n"));
+    for line in body.chunks(48) {
+        *text += &Zeroizing::new(base64::encode(line) + "\n");
+    }
+    *text += &format!("{PEM_END}{OPENSSH_PEM_LABEL}\n");
+    Ok(text)
+}
+
 /// Encodes `key` in the SSH wire format, which a `.pub` file stores as base64.
 fn encode_public_blob(key: &Ed25519PublicKey) -> Vec<u8> {
     let parts = [KEY_TYPE.as_bytes(), key.ed25519()];

@@ -23,6 +23,7 @@ pub mod roles;
 pub mod runtime;
 pub mod schedule;
 pub mod scheduler;
+mod secrets_key;
 mod simulate;
 #[cfg(test)]
 mod stored_format_tests;

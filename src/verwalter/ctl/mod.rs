@@ -8,7 +8,7 @@ mod instance_health;
 mod logs;
 mod placement;
 mod rotate;
-mod setup;
+pub mod setup;
 mod show;
 
 pub(super) use self::deploy::{resolve_addresses, rollout_timeout};

@@ -1,7 +1,7 @@
 //! The `init` and `join` commands, which write the configuration that makes this host a cluster node.
 //! Existing files are never overwritten, so both commands can safely be repeated.
 
-mod network;
+pub mod network;
 mod services;
 
 use std::collections::BTreeSet;
@@ -28,6 +28,7 @@ use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
 use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
+use crate::verwalter::secrets_key;
 
 const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
 const CANTAL_PORT: u16 = 22682;
@@ -62,6 +63,7 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         &format!("--cluster-name {DEFAULT_CLUSTER_NAME}"),
         "",
     )?;
+    files.extend(secrets_key::missing_files(&secrets_key::generate()?)?);
     files.push((ACCEPT_FILE, rules + &default_accept_rules(), 0o644));
     if !Path::new(KEY_FILE).exists() {
         let secret = random::bytes::<32>().map_err(|e| {
@@ -134,6 +136,18 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
     let mut files = join_option_files(parsed, &node, networks)?;
     print_contact_summary(&node, networks)?;
     if !parsed.has(VerwalterCtlOption::NoAccept) {
+        if let Some(encrypted) = &node.welcome.secrets_key {
+            let received = secrets_key::import(&key, encrypted)?;
+            if secrets_key::differs_from(&received) {
+                print_line(&format!(
+                    "Warning: keeping {}, which differs from the key on {}. This node cannot decrypt the \
+                     cluster's secrets until you copy that key",
+                    secrets_key::PRIVATE_KEY_FILE,
+                    node.welcome.node
+                ))?;
+            }
+            files.extend(secrets_key::missing_files(&received)?);
+        }
         print_accept_rules(&node.welcome.accept)?;
         files.push((ACCEPT_FILE, node.welcome.accept.clone(), 0o644));
     }

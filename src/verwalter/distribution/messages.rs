@@ -207,4 +207,7 @@ pub struct ClusterJoinSettings {
     pub cluster: String,
     /// The content of the responding node's `accept.yaml`.
     pub accept: String,
+    /// The cluster's secrets key, encrypted with a key derived from the cluster key. verwalter 0.10.0 does not
+    /// send this field.
+    pub secrets_key: Option<String>,
 }

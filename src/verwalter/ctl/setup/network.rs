@@ -8,9 +8,16 @@ use crate::sys::interfaces;
 
 /// Name prefixes of the bridge interfaces that container and VM managers create. Other nodes cannot reach the
 /// private addresses of these interfaces.
-const HOST_ONLY_INTERFACES: [&str; 8] = [
-    "docker", "br-", "podman", "cni", "lxcbr", "lxdbr", "incusbr", "virbr",
+const HOST_ONLY_INTERFACES: [&str; 10] = [
+    "docker", "br-", "podman", "cni", "lxcbr", "lxdbr", "incusbr", "virbr", "app-", "wg-apps",
 ];
+
+/// Returns whether the addresses of `interface` are unusable for traffic between nodes.
+pub fn is_host_only(interface: &str) -> bool {
+    HOST_ONLY_INTERFACES
+        .iter()
+        .any(|prefix| interface.starts_with(prefix))
+}
 
 /// Returns the address at which other nodes should reach this node, if there is one. Fails if this node has
 /// no address in `networks`.
@@ -37,7 +44,6 @@ fn preferred_address(all: &[(String, IpAddr)], networks: &[IpSubnet]) -> Option<
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    let is_host_only = |name: &str| HOST_ONLY_INTERFACES.iter().any(|prefix| name.starts_with(prefix));
     all.iter()
         .filter(|(_, ip)| !ip.is_loopback() && !is_link_local(ip) && IpSubnet::allow(networks, *ip))
         .min_by_key(|(name, ip)| (is_host_only(name), is_public(*ip), ip.is_ipv6()))

@@ -26,6 +26,7 @@ use crate::sys::random;
 use crate::verwalter::distribution::auth;
 use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
+use crate::verwalter::secrets_key;
 
 /// Maximum number of concurrent block responses to peers in the same zone and in other zones.
 ///
@@ -126,6 +127,7 @@ fn handle_peer_request(
                 node: process.settings.hostname.clone(),
                 cluster: process.settings.cluster.clone(),
                 accept: process.rules.text.clone(),
+                secrets_key: process.keys.all().first().and_then(secrets_key::export),
             };
             serde_json::to_vec(&welcome).ok()
         }
