@@ -28,6 +28,7 @@ LINKS   := ctl render plan simulate
 # Programs with a manual page and completion; those of lithos come from `lithos --link`.
 CLUSTER := cantal-agent cantal verwalter $(LINKS:%=verwalter_%)
 SERVICES := lithos cantal verwalter
+UNITS   := $(SERVICES) verwalter-network
 PREFIX  ?= /usr/local
 DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
@@ -163,7 +164,7 @@ uninstall:
 	        $(DESTDIR)$(PREFIX)/share/bash-completion/completions/$$tool $(DESTDIR)$(PREFIX)/share/zsh/site-functions/_$$tool \
 	        $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/$$tool.fish; \
 	done
-	rm -f $(SERVICES:%=$(DESTDIR)$(PREFIX)/lib/systemd/system/%.service)
+	rm -f $(UNITS:%=$(DESTDIR)$(PREFIX)/lib/systemd/system/%.service)
 	if [ -n "$(DESTDIR)" ] || [ -w /etc ]; then rm -f $(DESTDIR)$(NEEDRESTART); fi
 
 # Read from there only. Without root there is no service either.
@@ -171,7 +172,7 @@ NEEDRESTART = /etc/needrestart/conf.d/lithos.conf
 
 install-systemd:
 	install -d $(DESTDIR)$(PREFIX)/lib/systemd/system
-	for name in $(SERVICES); do $(AT) packaging/$$name.service > $(DESTDIR)$(PREFIX)/lib/systemd/system/$$name.service || exit 1; done
+	for name in $(UNITS); do $(AT) packaging/$$name.service > $(DESTDIR)$(PREFIX)/lib/systemd/system/$$name.service || exit 1; done
 	if [ -n "$(DESTDIR)" ] || [ -w /etc ]; then install -D -m 644 packaging/lithos.needrestart $(DESTDIR)$(NEEDRESTART); fi
 
 install-sysv install-openrc: install-%:
