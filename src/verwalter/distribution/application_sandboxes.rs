@@ -114,7 +114,7 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
 }
 
 /// Returns the entries with a string value in the mapping under the top-level key `name`.
-fn text_entries(document: &YamlDocument, name: &str) -> BTreeMap<String, String> {
+pub fn text_entries(document: &YamlDocument, name: &str) -> BTreeMap<String, String> {
     let spellings = [name.to_string(), name.replace('-', "_")];
     let entries = spellings
         .iter()

@@ -26,7 +26,7 @@ pub mod client;
 pub mod exchange;
 pub mod image_dir;
 pub mod ipc;
-mod listing;
+pub mod listing;
 pub mod manifest;
 pub mod messages;
 pub mod process;

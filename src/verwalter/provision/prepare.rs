@@ -1,9 +1,330 @@
-//! The command line of `verwalter prepare`.
+//! `verwalter prepare`, which installs and configures the parts of a node that applications need.
 
-use crate::cli::CliProgramSpec;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
-pub const TOOL: CliProgramSpec<()> = CliProgramSpec::new("verwalter prepare", "prepare");
+use super::{print_line, read_optional, write_file};
+use crate::cli::output::print_stderr;
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
+use crate::verwalter::applications::programs::{
+    PackagedProgram, CADDY, IP, NFT, SSHD, SUDO, WG, WIREGUARD_GO,
+};
+
+pub(super) const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
+const EXIT_WOULD_CHANGE: i32 = 10;
+const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const SSHD_DROP_IN: &str = "/etc/ssh/sshd_config.d/verwalter.conf";
+const SUDO_RULE: &str = "/etc/sudoers.d/verwalter";
+const CADDY_OPTIONS_DIR: &str = "/etc/caddy/global.d";
+const NEEDRESTART_RULE: &str = "/etc/needrestart/conf.d/lithos.conf";
+const HEADER: &str = "# Written by `verwalter prepare`, which overwrites changes to this file.\n";
+const UNITS: [(&str, &str); 4] = [
+    ("cantal", include_str!("../../../packaging/cantal.service")),
+    ("lithos", include_str!("../../../packaging/lithos.service")),
+    ("verwalter", include_str!("../../../packaging/verwalter.service")),
+    (
+        "verwalter-network",
+        include_str!("../../../packaging/verwalter-network.service"),
+    ),
+];
+
+pub const TOOL: CliProgramSpec<()> = CliProgramSpec {
+    flags: &[CliOption::new(
+        (),
+        &["--dry-run"],
+        "Print what would change without changing anything",
+    )],
+    manual: ManPageContent {
+        section: 8,
+        description: &[],
+        lists: &[(
+            "EXIT STATUS",
+            &[
+                ("0", "The node is prepared."),
+                ("1", "A step failed."),
+                ("2", "Invalid usage."),
+                ("10", "With --dry-run: something would change."),
+            ],
+        )],
+        see_also: &["verwalter(8)"],
+    },
+    ..CliProgramSpec::new(
+        "verwalter prepare",
+        "installs the packages, systemd units and SSH access that applications need on this node",
+    )
+};
 
 pub fn main() -> i32 {
-    TOOL.fatal(&"not implemented yet")
+    TOOL.run(|parsed| {
+        let mut node = NodePreparation::new(parsed.has(()))?;
+        // All reasons to refuse are checked before the first change.
+        let has_user = has_app_user()?;
+        node.install_packages()?;
+        node.install_units()?;
+        if !has_user {
+            // sshd rejects the default password field `!` as a locked account. `*` also matches no password.
+            let options = "--system --no-create-home --home-dir / --shell /bin/sh --password * app";
+            node.change("create the user app", || run("useradd", options.split(' ')))?;
+        }
+        node.configure_sudo()?;
+        node.configure_sshd()?;
+        node.enable_services()?;
+        if !node.has_changes {
+            print_line("nothing to change");
+        }
+        Ok::<_, String>(if node.is_dry_run && node.has_changes {
+            EXIT_WOULD_CHANGE
+        } else {
+            0
+        })
+    })
+}
+
+/// Runs `program` and returns its standard output.
+fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
+    let arguments = Vec::from_iter(arguments);
+    let path = std::env::var("PATH").map_or(SYSTEM_PATH.into(), |path| format!("{path}:{SYSTEM_PATH}"));
+    let output = Command::new(program)
+        .args(&arguments)
+        .env("PATH", path)
+        .env("DEBIAN_FRONTEND", "noninteractive")
+        // needrestart would restart lithos, and with it all containers.
+        .env("NEEDRESTART_SUSPEND", "1")
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|e| format!("cannot run {program}: {e}"))?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into());
+    }
+    Err(format!(
+        "`{program} {}` failed ({}): {}",
+        arguments.join(" "),
+        output.status,
+        String::from_utf8_lossy(&output.stderr).trim()
+    ))
+}
+
+fn systemctl(arguments: &str) -> Result<String, String> {
+    run("systemctl", arguments.split(' '))
+}
+
+/// Returns whether the user `app` exists. Fails if the account has another purpose, because its owner would
+/// lose SSH access and gain the right to enter every application.
+fn has_app_user() -> Result<bool, String> {
+    let users = read_optional(Path::new("/etc/passwd"))?.unwrap_or_default();
+    match users.lines().find(|line| line.starts_with("app:")) {
+        Some(line) if line.split(':').nth(5) != Some("/") => Err(
+            "the user app already exists, and verwalter needs this name for logs and commands; rename the \
+             account with `usermod --login NAME app`"
+                .into(),
+        ),
+        line => Ok(line.is_some()),
+    }
+}
+
+struct NodePreparation {
+    /// The directory of the running executable.
+    bin: String,
+    is_dry_run: bool,
+    has_changes: bool,
+}
+
+impl NodePreparation {
+    fn new(is_dry_run: bool) -> Result<NodePreparation, String> {
+        if !nix::unistd::geteuid().is_root() {
+            return Err("only root can prepare a node; run this command with sudo".into());
+        }
+        if !Path::new("/run/systemd/system").is_dir() {
+            return Err("this host does not run systemd, which `verwalter prepare` needs".into());
+        }
+        let program = std::env::current_exe().map_err(|e| format!("cannot locate this program: {e}"))?;
+        let bin = program.parent().unwrap_or(&program).display().to_string();
+        if !bin
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
+        {
+            return Err(format!("cannot use the directory {bin:?} in sshd and sudo rules; install verwalter in /usr/local/bin"));
+        }
+        Ok(NodePreparation {
+            bin,
+            is_dry_run,
+            has_changes: false,
+        })
+    }
+
+    fn change<T>(
+        &mut self,
+        description: &str,
+        apply: impl FnOnce() -> Result<T, String>,
+    ) -> Result<(), String> {
+        self.has_changes = true;
+        if self.is_dry_run {
+            print_line(&format!("would {description}"));
+            return Ok(());
+        }
+        apply().map_err(|reason| format!("cannot {description}: {reason}"))?;
+        print_line(&format!("done: {description}"));
+        Ok(())
+    }
+
+    /// Calls `install` unless the file at `path` already contains `text`.
+    fn change_file<T>(
+        &mut self,
+        path: &Path,
+        text: &str,
+        install: impl FnOnce() -> Result<T, String>,
+    ) -> Result<(), String> {
+        if read_optional(path)?.as_deref() == Some(text) {
+            return Ok(());
+        }
+        self.change(&format!("write {}", path.display()), install)
+    }
+
+    fn install_packages(&mut self) -> Result<(), String> {
+        let has_kernel_wireguard = Path::new("/sys/module/wireguard").exists()
+            || run("modprobe", ["--dry-run", "wireguard"]).is_ok();
+        let programs = REQUIRED_PROGRAMS
+            .into_iter()
+            .chain((!has_kernel_wireguard).then_some(WIREGUARD_GO));
+        let missing: Vec<PackagedProgram> = programs.filter(|program| program.find().is_err()).collect();
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let packages = Vec::from_iter(missing.iter().map(|program| program.package)).join(" ");
+        let apt_get = PackagedProgram {
+            name: "apt-get",
+            package: "apt",
+        };
+        if apt_get.find().is_err() {
+            return Err(format!(
+                "this host has no apt-get, so nothing was changed; install these packages with its package \
+                 manager: {packages}"
+            ));
+        }
+        self.change(&format!("install the packages {packages}"), || {
+            // One unreachable repository fails the update, although the packages may be in another.
+            let updated = run("apt-get", ["update"]);
+            // A new cloud server often holds the lock for its first upgrade.
+            let install = format!("install -y --no-install-recommends -oDPkg::Lock::Timeout=300 {packages}");
+            run("apt-get", install.split(' '))
+                .map_err(|e| updated.err().map_or(e.clone(), |first| format!("{first}\n{e}")))?;
+            missing.iter().try_for_each(|program| program.find().map(drop))
+        })
+    }
+
+    fn install_units(&mut self) -> Result<(), String> {
+        for (name, template) in UNITS {
+            let unit = template.replace("@BINDIR@", &self.bin);
+            let local = PathBuf::from(format!("/etc/systemd/system/{name}.service"));
+            let packaged = Path::new(&self.bin).with_file_name(format!("lib/systemd/system/{name}.service"));
+            let (path, text) = match read_optional(&local)? {
+                // The operator maintains this unit.
+                Some(text) if !text.starts_with(HEADER) => continue,
+                None if packaged.starts_with("/usr") && packaged.exists() => (packaged, unit),
+                _ => (local, format!("{HEADER}{unit}")),
+            };
+            self.change_file(&path, &text, || {
+                write_file(&path, &text, 0o644)?;
+                systemctl("daemon-reload")
+            })?;
+        }
+        let rule = Path::new(NEEDRESTART_RULE);
+        if rule.parent().is_some_and(Path::is_dir) && !rule.exists() {
+            let text = include_str!("../../../packaging/lithos.needrestart");
+            self.change_file(rule, text, || write_file(rule, text, 0o644))?;
+        }
+        Ok(())
+    }
+
+    fn configure_sudo(&mut self) -> Result<(), String> {
+        let text = format!(
+            "{HEADER}Defaults:app env_keep += \"SSH_ORIGINAL_COMMAND TERM\"\n\
+             app ALL=(root) NOPASSWD: {}/verwalter app enter *\n",
+            self.bin
+        );
+        self.change_file(Path::new(SUDO_RULE), &text, || {
+            // sudo ignores files with a dot in their name, so an invalid draft cannot break it.
+            let draft = format!("{SUDO_RULE}.new");
+            write_file(Path::new(&draft), &text, 0o440)?;
+            let installed = run("visudo", ["-cf", &draft])
+                .and_then(|_| fs::rename(&draft, SUDO_RULE).map_err(|e| e.to_string()));
+            let _ = fs::remove_file(&draft);
+            installed
+        })
+    }
+
+    fn configure_sshd(&mut self) -> Result<(), String> {
+        let command = format!("{}/verwalter app authorized-keys", self.bin);
+        let text = format!(
+            "{HEADER}Match User app
+    AuthorizedKeysCommand {command}
+    AuthorizedKeysCommandUser root
+    AuthorizedKeysFile none
+    AuthenticationMethods publickey
+    DisableForwarding yes
+    ClientAliveInterval 10
+    ClientAliveCountMax 3
+# End the block, so that the settings after this file apply to all users.
+Match all
+"
+        );
+        let path = Path::new(SSHD_DROP_IN);
+        self.change_file(path, &text, || {
+            let previous = read_optional(path)?;
+            // sshd needs this directory even for a check. With socket activation, it may not exist yet.
+            let _ = fs::create_dir("/run/sshd");
+            write_file(path, &text, 0o644)?;
+            activate_sshd_rule(&command).map_err(|reason| {
+                let restored = match &previous {
+                    Some(text) => write_file(path, text, 0o644),
+                    None => fs::remove_file(path).map_err(|e| format!("cannot remove the file again: {e}")),
+                };
+                format!(
+                    "{reason}; {}",
+                    restored
+                        .err()
+                        .unwrap_or("the previous sshd configuration was restored".into())
+                )
+            })
+        })
+    }
+
+    fn enable_services(&mut self) -> Result<(), String> {
+        if !Path::new(CADDY_OPTIONS_DIR).is_dir() {
+            self.change(&format!("create {CADDY_OPTIONS_DIR}"), || {
+                fs::create_dir_all(CADDY_OPTIONS_DIR).map_err(|e| e.to_string())
+            })?;
+        }
+        if systemctl("is-enabled --quiet caddy").is_err() || systemctl("is-active --quiet caddy").is_err() {
+            self.change("start caddy", || systemctl("enable --now caddy"))?;
+        }
+        if systemctl("is-enabled --quiet verwalter-network").is_err() {
+            self.change("enable verwalter-network", || {
+                systemctl("enable verwalter-network")
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Checks that sshd accepts its configuration and runs `command` for the user `app`, and then reloads sshd.
+fn activate_sshd_rule(command: &str) -> Result<(), String> {
+    run("sshd", ["-t"])?;
+    let settings = run("sshd", ["-T", "-C", "user=app,host=localhost,addr=127.0.0.1"])?;
+    if !settings.contains(&format!("authorizedkeyscommand {command}\n")) {
+        return Err("sshd does not use the file; add `Include /etc/ssh/sshd_config.d/*.conf` at the top of /etc/ssh/sshd_config".into());
+    }
+    for list in ["AllowUsers", "AllowGroups"] {
+        let prefix = format!("\n{} ", list.to_lowercase());
+        if settings.contains(&prefix) && !settings.contains(&format!("{prefix}app\n")) {
+            print_stderr(&format!(
+                "Warning: sshd's {list} does not list app; add it, or logs and commands will not work\n"
+            ));
+        }
+    }
+    // The unit is called ssh on Debian and sshd on most other distributions.
+    systemctl("try-reload-or-restart ssh")
+        .or_else(|reason| systemctl("try-reload-or-restart sshd").map_err(|_| reason))
+        .map(drop)
 }

@@ -1,9 +1,501 @@
-//! The command line of `verwalter setup`.
+//! `verwalter setup`, which turns servers into a cluster over SSH.
+//!
+//! Every step is derived from the state of the servers, so an interrupted run continues when it is repeated.
 
-use crate::cli::CliProgramSpec;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-pub const TOOL: CliProgramSpec<()> = CliProgramSpec::new("verwalter setup", "setup");
+use zeroize::Zeroizing;
+
+use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
+use super::server::{LocalNodeProgram, SetupServer};
+use super::ssh::{is_destination, quote};
+use super::{print_line, vagga_settings, write_file};
+use crate::cli::output::{print, print_stderr};
+use crate::cli::{
+    CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
+    ShellCompletionKind,
+};
+use crate::cluster::subnet::{is_public, IpSubnet};
+use crate::cluster::KEY_FILE;
+use crate::secrets::openssh;
+use crate::sys::time::MonotonicTime;
+use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
+
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClusterSetupOption {
+    Yes,
+    Key,
+    Network,
+    Directory,
+}
+
+pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
+    flags: &[
+        CliOption::new(ClusterSetupOption::Yes, &["-y", "--yes"], "Apply the plan without asking"),
+        CliOption::new(ClusterSetupOption::Key, &["--key"], "The owner's private key, which is created for a new cluster if it is missing (default ~/.config/verwalter/owner)").takes("FILE"),
+        CliOption::new(ClusterSetupOption::Network, &["--network"], "For a new cluster, the subnet in which the nodes communicate, such as 10.1.0.0/16; may be repeated").takes("CIDR"),
+        CliOption::new(ClusterSetupOption::Directory, &["--directory"], "The cluster's configuration directory (default ./cluster)").takes("DIR"),
+    ],
+    positionals: &[PositionalArg {
+        name: "USER@HOST",
+        arity: PositionalArgArity::Rest,
+        help: "Servers to add, as for ssh. The user must be root or have passwordless sudo. The nodes in cluster/nodes.yaml are always included",
+        completion: ShellCompletionKind::Nothing,
+    }],
+    value_completions: &[("FILE", ShellCompletionKind::Files), ("DIR", ShellCompletionKind::Files)],
+    manual: ManPageContent {
+        section: 1,
+        description: &[],
+        lists: &[(
+            "EXIT STATUS",
+            &[
+                ("0", "All nodes are set up and have the same leader."),
+                ("1", "A server was not set up, or the plan was declined."),
+                ("2", "Invalid usage."),
+            ],
+        )],
+        see_also: &["verwalter(8)"],
+    },
+    ..CliProgramSpec::new("verwalter setup", "turns servers into a cluster over SSH, or adds and upgrades nodes")
+};
 
 pub fn main() -> i32 {
-    TOOL.fatal(&"not implemented yet")
+    TOOL.run(|parsed| run(&parsed))
+}
+
+/// One run of `setup`.
+struct ClusterSetup {
+    directory: PathBuf,
+    inventory: ClusterInventory,
+    networks: Vec<IpSubnet>,
+    programs: Vec<LocalNodeProgram>,
+    /// The servers that have not failed, with the cluster's members first.
+    servers: Vec<SetupServer>,
+    /// The SSH destinations of the servers that have failed.
+    failed: Vec<String>,
+}
+
+fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
+    let directory = PathBuf::from(
+        parsed
+            .last(ClusterSetupOption::Directory)
+            .unwrap_or(DEFAULT_DIRECTORY),
+    );
+    let recorded = ClusterInventory::read(&directory)?;
+    let mut destinations: Vec<&String> = Vec::new();
+    for destination in recorded
+        .nodes
+        .iter()
+        .map(|node| &node.ssh)
+        .chain(&parsed.positionals)
+    {
+        if !is_destination(destination) {
+            return Ok(TOOL.usage_error(&format!(
+                "{destination:?} is not an SSH destination; expected USER@HOST"
+            )));
+        } else if !destinations.contains(&destination) {
+            destinations.push(destination);
+        }
+    }
+    if destinations.is_empty() {
+        return Ok(TOOL.usage_error("name at least one server, as in: verwalter setup root@alpha"));
+    }
+    let mut setup = ClusterSetup {
+        networks: IpSubnet::parse_options(&parsed.values(ClusterSetupOption::Network))?,
+        inventory: recorded.clone(),
+        programs: Vec::new(),
+        servers: Vec::new(),
+        failed: Vec::new(),
+        directory,
+    };
+    if let Some(path) = parsed.last(ClusterSetupOption::Key) {
+        setup.inventory.set_owner_key(path)?;
+    }
+    if std::path::absolute(&setup.directory).is_ok_and(|dir| {
+        setup
+            .inventory
+            .owner_key_path()
+            .is_ok_and(|key| key.starts_with(dir))
+    }) {
+        return Ok(
+            TOOL.usage_error("the owner key must be outside the cluster directory, which belongs in git")
+        );
+    }
+    setup.programs = LocalNodeProgram::find_all()?;
+    setup.check_servers(&destinations)?;
+    let pending = setup.print_plan()?;
+    if !pending.is_empty() && !parsed.has(ClusterSetupOption::Yes) {
+        confirm()?;
+    }
+    setup.apply(&pending)?;
+    let leader = setup.verify()?;
+    let mut has_changed = !pending.is_empty() || setup.inventory != recorded;
+    match vagga_settings::update(&setup.inventory, &recorded.addresses()) {
+        Ok(Some(path)) => {
+            print_line(&format!("wrote deploy-to and deploy-key to {}", path.display()));
+            has_changed = true;
+        }
+        Ok(None) => {}
+        Err(reason) => print_stderr(&format!("Warning: {reason}\n")),
+    }
+    setup.print_summary(&leader, has_changed);
+    if setup.failed.is_empty() {
+        return Ok(0);
+    }
+    Err(format!(
+        "cannot set up {}; fix the errors above and repeat this command. If a node is gone for good, remove it \
+         from {}/nodes.yaml",
+        setup.failed.join(", "),
+        setup.directory.display()
+    ))
+}
+
+fn confirm() -> Result<(), String> {
+    let _ = print("Continue? [y/N] ");
+    let mut answer = String::new();
+    let _ = std::io::stdin().read_line(&mut answer);
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err("nothing was changed; answer yes, or pass --yes".into()),
+    }
+}
+
+impl ClusterSetup {
+    fn fail(&mut self, destination: &str, reason: &str) {
+        print_stderr(&format!("Error: {destination}: {reason}\n"));
+        self.failed.push(destination.into());
+    }
+
+    /// Runs `step` for each server. A server that fails is reported and takes no part in later steps.
+    fn for_each_server(
+        &mut self,
+        mut step: impl FnMut(&mut ClusterSetup, &mut SetupServer) -> Result<(), String>,
+    ) -> Result<(), String> {
+        for mut server in std::mem::take(&mut self.servers) {
+            match step(self, &mut server) {
+                Ok(()) => self.servers.push(server),
+                Err(reason) => self.fail(&server.ssh.destination, &reason),
+            }
+        }
+        if self.servers.is_empty() {
+            return Err(format!(
+                "cannot set up {}; fix the errors above and repeat this command",
+                self.failed.join(", ")
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_servers(&mut self, destinations: &[&String]) -> Result<(), String> {
+        for destination in destinations {
+            match SetupServer::probe(destination) {
+                Ok(server) => {
+                    // A recorded node may be given again with another user or address.
+                    let is_same = |other: &SetupServer| {
+                        other.name == server.name
+                            && other.value("machine-id") == server.value("machine-id")
+                            && other.ips() == server.ips()
+                    };
+                    self.servers.retain(|other| !is_same(other));
+                    self.servers.push(server);
+                }
+                Err(reason) => self.fail(destination, &reason),
+            }
+        }
+        self.servers.sort_by_key(|server| !server.is_member());
+        let first = self.servers.first().filter(|server| server.is_member());
+        let cluster_key = first
+            .and_then(|server| server.value("cluster-key"))
+            .map(String::from);
+        let has_missing_node = self
+            .inventory
+            .nodes
+            .iter()
+            .any(|node| self.failed.contains(&node.ssh));
+        self.for_each_server(|setup, server| {
+            server.check()?;
+            let key = server.value("cluster-key");
+            if key.is_some() && cluster_key.is_some() && key != cluster_key.as_deref() {
+                return Err(format!("it belongs to another cluster, because its {KEY_FILE} differs; reinstall the server, or leave it out"));
+            }
+            setup.servers.iter().try_for_each(|other| check_distinct(server, other))
+        })?;
+        // Creating a second cluster next to an existing one could not be undone.
+        if !self.servers[0].is_member() && (cluster_key.is_some() || has_missing_node) {
+            return Err("no node of the existing cluster is usable, so nothing was changed; fix the errors above and repeat this command".into());
+        }
+        self.check_owner_key()
+    }
+
+    fn check_owner_key(&self) -> Result<(), String> {
+        let first = &self.servers[0];
+        if !first.is_member() && !self.inventory.owner_key_path()?.exists() {
+            return Ok(());
+        }
+        let line = openssh::public_key_line(self.inventory.load_owner_key()?.public());
+        if first.is_member() && !first.values("accept").any(|rule| rule.contains(&line)) {
+            return Err(format!(
+                "{} is not an owner key in /etc/verwalter/accept.yaml on {}; pass an owner's private key with --key",
+                self.inventory.owner_key, first.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// Prints the changes for each server, and returns the names of the servers that have any.
+    fn print_plan(&mut self) -> Result<Vec<String>, String> {
+        let (mut pending, mut plan) = (Vec::new(), String::new());
+        self.for_each_server(|setup, server| {
+            let mut changes = server.planned_changes(&setup.programs)?;
+            match (server.is_member(), setup.servers.first()) {
+                (false, None) => changes.push(format!(
+                    "create a cluster, owned by the key {}",
+                    setup.inventory.owner_key
+                )),
+                (false, Some(first)) => changes.push(format!("join the cluster of {}", first.name)),
+                (true, _) => {
+                    changes.extend(server.values("stopped").map(|unit| format!("start {unit}")));
+                    changes.extend((!has_secrets_key(server)).then(|| "install the secrets key".into()));
+                }
+            }
+            if !changes.is_empty() {
+                pending.push(server.name.clone());
+                plan += &format!(
+                    "{} ({}):\n  {}\n",
+                    server.name,
+                    server.ssh.destination,
+                    changes.join("\n  ")
+                );
+            }
+            Ok(())
+        })?;
+        let _ = print(&plan);
+        Ok(pending)
+    }
+
+    fn apply(&mut self, pending: &[String]) -> Result<(), String> {
+        let mut has_cluster = self.servers[0].is_member();
+        self.for_each_server(|setup, server| {
+            if pending.contains(&server.name) {
+                print_line(&format!("{}: installing", server.name));
+                server.install(&setup.programs)?;
+                match (server.is_member(), setup.servers.first()) {
+                    (true, _) => resume(server)?,
+                    (false, Some(member)) => join(server, member)?,
+                    (false, None) if has_cluster => {
+                        return Err("no node of the cluster is available to join".into())
+                    }
+                    (false, None) => {
+                        has_cluster = true;
+                        setup.create_cluster(server)?;
+                    }
+                }
+                server.refresh()?;
+            }
+            setup.record(server)
+        })?;
+        self.distribute_secrets_key()
+    }
+
+    fn record(&mut self, server: &SetupServer) -> Result<(), String> {
+        let node = server.inventory_node();
+        // A node that is reachable at a new destination has not failed at its old one.
+        if let Some(old) = self.inventory.nodes.iter().find(|old| old.name == node.name) {
+            self.failed.retain(|destination| *destination != old.ssh);
+        }
+        self.inventory.record(node);
+        if ClusterInventory::read(&self.directory)? != self.inventory {
+            self.inventory.write(&self.directory)?;
+        }
+        Ok(())
+    }
+
+    fn create_cluster(&mut self, server: &SetupServer) -> Result<(), String> {
+        let path = self.inventory.owner_key_path()?;
+        let is_new_key = !path.exists();
+        if is_new_key {
+            write_file(&path, &secrets_key::generate()?, 0o600)?;
+            print_line(&format!(
+                "wrote the owner key {}; keep a backup of it",
+                path.display()
+            ));
+        }
+        let key = openssh::public_key_line(self.inventory.load_owner_key()?.public());
+        let owner = format!(
+            "{key} {}\n",
+            std::env::var("USER").unwrap_or_else(|_| "owner".into())
+        );
+        if is_new_key {
+            write_file(Path::new(&format!("{}.pub", path.display())), &owner, 0o644)?;
+        }
+        // An existing cluster does not get these directories, since deploying them empty would remove its files.
+        for name in ["keys", "sandboxes"] {
+            write_file(&self.directory.join(name).join(".gitkeep"), "", 0o644)?;
+        }
+        // The node is recorded first, so that a repeated run finds this cluster instead of creating another.
+        self.record(server)?;
+        let networks: String = self
+            .networks
+            .iter()
+            .map(|network| format!(" --network {network}"))
+            .collect();
+        server.verwalter(&format!("init --owner /dev/stdin{networks}"), &owner)?;
+        print_line(&format!("{}: created the cluster", server.name));
+        Ok(())
+    }
+
+    /// Gives the secrets key to the nodes that were set up without one.
+    fn distribute_secrets_key(&mut self) -> Result<(), String> {
+        let source = self.servers.iter().find(|server| server.has("secrets-key"));
+        let mut expected = self.servers[0].value("secrets-public-key").map(String::from);
+        let mut files = None;
+        if !self.servers.iter().all(has_secrets_key) {
+            let private_key = match source {
+                Some(server) => Zeroizing::new(server.ssh.run(&format!("cat {PRIVATE_KEY_FILE}"))?),
+                None => secrets_key::generate()?,
+            };
+            let line = secrets_key::public_line(&private_key)?;
+            expected = line.split(' ').nth(1).map(String::from);
+            files = Some((private_key, line + "\n"));
+        }
+        let source = source.unwrap_or(&self.servers[0]).name.clone();
+        self.for_each_server(|_, server| {
+            if let Some((private_key, line)) = files.as_ref().filter(|_| !has_secrets_key(server)) {
+                server.create_file(PRIVATE_KEY_FILE, private_key, 0o600)?;
+                let installed = Zeroizing::new(server.ssh.run(&format!("cat {PRIVATE_KEY_FILE}"))?);
+                if installed == *private_key {
+                    server.create_file(PUBLIC_KEY_FILE, line, 0o644)?;
+                }
+                server.refresh()?;
+            }
+            if server.value("secrets-public-key") == expected.as_deref() {
+                return Ok(());
+            }
+            Err(format!(
+                "its secrets key differs from the one on {source}; if no secret needs it, remove \
+                 {PRIVATE_KEY_FILE} and {PUBLIC_KEY_FILE} there"
+            ))
+        })
+    }
+
+    /// Waits until all nodes report the same leader, and returns its name. Also checks that the owner can deploy.
+    fn verify(&mut self) -> Result<String, String> {
+        let deadline = MonotonicTime::now() + ELECTION_TIMEOUT;
+        let leader = loop {
+            let mut leaders = Vec::new();
+            self.for_each_server(|_, server| {
+                leaders.push(server.status()?["leader"]["hostname"].as_str().map(String::from));
+                Ok(())
+            })?;
+            match &leaders[0] {
+                Some(leader) if leaders.iter().all(|other| *other == leaders[0]) => break leader.clone(),
+                _ if MonotonicTime::now() < deadline => std::thread::sleep(POLL_INTERVAL),
+                _ => {
+                    let views = self.servers.iter().zip(&leaders).map(|(server, leader)| {
+                        format!("{} reports {}", server.name, leader.as_deref().unwrap_or("none"))
+                    });
+                    return Err(format!(
+                        "the nodes have no common leader ({}); check that most nodes are up, that TCP and UDP \
+                         ports 8379 and 22682 are open between them, and `verwalter status` on each",
+                        Vec::from_iter(views).join(", ")
+                    ));
+                }
+            }
+        };
+        let addresses: Vec<String> = self.servers.iter().map(|server| server.ssh.host()).collect();
+        fetch_configuration(&addresses, &self.inventory.load_owner_key()?)
+            .map_err(|e| format!("the nodes are set up, but this host cannot deploy to them: {e}"))?;
+        Ok(leader)
+    }
+
+    fn print_summary(&self, leader: &str, has_changed: bool) {
+        let names: Vec<&str> = self.servers.iter().map(|server| server.name.as_str()).collect();
+        print_line(&format!("nodes: {} (leader: {leader})", names.join(", ")));
+        if !has_changed {
+            return print_line("nothing to change");
+        }
+        print_line(&format!(
+            "\nKeep {}/ in git. If you use a firewall, open these ports:\n  \
+             to everyone:        TCP 80 and 443\n  \
+             to deployers:       TCP 22 and 8380\n  \
+             between the nodes:  TCP 8379, 8380 and 22682; UDP 8379, 22682 and 51820\n\
+             Next, create an application: verwalter new APP --domain DOMAIN",
+            self.directory.display()
+        ));
+    }
+}
+
+fn has_secrets_key(server: &SetupServer) -> bool {
+    server.has("secrets-key") && server.has("secrets-public-key")
+}
+
+fn check_distinct(server: &SetupServer, other: &SetupServer) -> Result<(), String> {
+    let destination = &other.ssh.destination;
+    if server.name == other.name {
+        Err(format!(
+            "it has the same host name as {destination} ({}); change it with `hostnamectl set-hostname NAME`",
+            server.name
+        ))
+    } else if server.value("machine-id") == other.value("machine-id") {
+        Err(format!(
+            "it has the same machine ID as {destination}; remove /etc/machine-id and /var/lib/dbus/machine-id \
+             there, and run systemd-machine-id-setup"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// Starts the daemons of an existing node, and waits for them, so that an upgrade restarts one node at a time.
+fn resume(server: &SetupServer) -> Result<(), String> {
+    if server.has("stopped") {
+        server.ssh.run("systemctl enable --now cantal lithos verwalter")?;
+    }
+    let deadline = MonotonicTime::now() + ELECTION_TIMEOUT;
+    while server.status()?.is_null() {
+        if MonotonicTime::now() > deadline {
+            return Err("verwalter does not respond; see `journalctl -u verwalter` there".into());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn join(server: &SetupServer, member: &SetupServer) -> Result<(), String> {
+    let cluster_key = Zeroizing::new(member.ssh.run(&format!("cat {KEY_FILE}"))?);
+    server.create_file(KEY_FILE, &cluster_key, 0o600)?;
+    let own = server.ips();
+    let mut errors = Vec::new();
+    for ip in member.join_addresses().iter().filter(|ip| !own.contains(ip)) {
+        match server.verwalter(&format!("join {}", quote(&ip.to_string())), "") {
+            Ok(_) => {
+                print_line(&format!("{}: joined {} at {ip}", server.name, member.name));
+                warn_if_public(*ip);
+                return Ok(());
+            }
+            // Once `join` has written files, the address works and another one would conflict with them.
+            Err(reason) if reason.contains("wrote /") => {
+                return Err(reason.lines().last().unwrap_or_default().trim().into())
+            }
+            Err(reason) => errors.push(format!("\n  {reason}")),
+        }
+    }
+    Err(format!(
+        "cannot join {}; check that its TCP ports 8380 and 22682 are open to this server{}",
+        member.name,
+        errors.concat()
+    ))
+}
+
+fn warn_if_public(ip: IpAddr) {
+    if is_public(ip) {
+        print_stderr(&format!(
+            "Warning: {ip} is a public address, and images and schedules are not encrypted between nodes; prefer a private network\n"
+        ));
+    }
 }

@@ -1,0 +1,37 @@
+#!/bin/sh
+# Prints the state of a server for `verwalter setup` as lines of a key and a value. It changes nothing.
+# The caller sets $programs, and $1 is SSH_CONNECTION.
+has() { command -v "$1" > /dev/null; }
+digest() { sha256sum | cut -d ' ' -f 1; }
+
+echo "connection $1"
+echo "arch $(uname -m)"
+echo "name $(cat /proc/sys/kernel/hostname)"
+echo "machine-id $(cat /etc/machine-id)"
+echo "free-kib $(df -Pk /var/lib | { read -r _; read -r _ _ _ free _; echo "$free"; })"
+if [ -d /run/systemd/system ] && has systemctl; then echo systemd yes; fi
+for name in apt-get ${programs:-}; do has "$name" || echo "missing $name"; done
+
+bin=/usr/local/bin
+if [ ! -e $bin/verwalter ] && [ -e /usr/bin/verwalter ]; then bin=/usr/bin; fi
+echo "bin $bin"
+for name in verwalter lithos cantal-agent; do
+    [ ! -e $bin/$name ] || echo "digest-$name $(digest < $bin/$name)"
+done
+[ ! -d $bin/.verwalter-setup ] || echo unfinished-install yes
+[ ! -e $bin/verwalter ] || echo "version $($bin/verwalter --version)"
+
+[ ! -e /etc/orchestration.key ] || echo "cluster-key $(printf %s "$(cat /etc/orchestration.key)" | digest)"
+[ ! -e /etc/lithos/keys/cluster ] || echo secrets-key yes
+[ ! -e /etc/lithos/keys/cluster.pub ] || echo "secrets-public-key $(cut -d ' ' -f 2 /etc/lithos/keys/cluster.pub)"
+if [ -e /etc/verwalter/accept.yaml ]; then
+    sed 's/^/accept /' /etc/verwalter/accept.yaml
+    echo
+    for unit in cantal lithos verwalter; do
+        { systemctl is-enabled --quiet $unit && systemctl is-active --quiet $unit; } || echo "stopped $unit"
+    done
+fi
+
+if has ip; then ip -o address show scope global | sed 's/^/address /'; fi
+if has ip && ip link show wg-apps > /dev/null 2>&1; then echo wireguard yes; fi
+if has ss; then ss -Hlntup | sed 's/^/socket /'; fi

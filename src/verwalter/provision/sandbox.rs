@@ -1,0 +1,117 @@
+//! Writes the lithos sandbox file of an application.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+
+use super::{read_optional, with_yaml_key, yaml_string};
+use crate::cluster::subnet::IpSubnet;
+use crate::config::YamlDocument;
+use crate::lithos_config::application::SandboxApplicationConfig;
+use crate::lithos_config::images::SandboxImageConfig;
+use crate::lithos_config::sandboxes;
+use crate::verwalter::distribution::application_sandboxes::text_entries;
+use crate::verwalter::secrets_key::PRIVATE_KEY_FILE;
+
+/// Host IDs from here to 2^31 are outside the ranges of useradd's subordinate IDs and of systemd-nspawn.
+const FIRST_HOST_ID: u32 = 2_000_000_000;
+const HOST_ID_STEP: u32 = 100_000;
+/// Images use IDs up to 65534, which is `nobody`.
+const ID_COUNT: u32 = 65_536;
+
+/// The host IDs and the network that are reserved for one application.
+pub struct SandboxAllocation {
+    pub first_id: u32,
+    /// The second byte of the network `10.N.0.0/16`.
+    pub network_number: u8,
+}
+
+impl SandboxAllocation {
+    /// Returns the first IDs and network that no sandbox in `dir` uses. The network contains none of `node_ips`.
+    pub fn first_free(dir: &Path, node_ips: &[IpAddr]) -> Result<SandboxAllocation, String> {
+        let (mut id_maps, mut bridges, mut subnets) = (Vec::new(), Vec::new(), Vec::<IpSubnet>::new());
+        let mut used_ips = node_ips.to_vec();
+        for file in sandboxes::list(dir).unwrap_or_default() {
+            let text = read_optional(&file.path)?.unwrap_or_default();
+            let images = SandboxImageConfig::parse(&file.path, text.as_bytes())?;
+            id_maps.extend(images.uid_map.into_iter().chain(images.gid_map));
+            let mut bridged = text_entries(&YamlDocument::parse(&file.name, &text), "bridged-network");
+            let network = bridged.remove("network").unwrap_or_default();
+            bridges.extend(bridged.remove("bridge"));
+            subnets.extend(network.parse::<IpSubnet>());
+            used_ips.extend(network.split('/').next().and_then(|ip| ip.parse::<IpAddr>().ok()));
+        }
+        let has_free_ids = |first: &u32| {
+            let own = *first..first + ID_COUNT;
+            !id_maps
+                .iter()
+                .any(|map| map.contains_outside(*first) || own.contains(&map.outside))
+        };
+        let is_free_network = |number: &u8| {
+            let gateway = IpAddr::V4(Ipv4Addr::new(10, *number, 0, 1));
+            let is_inside = |ip: &IpAddr| matches!(ip, IpAddr::V4(ip) if ip.octets()[..2] == [10, *number]);
+            !bridges.contains(&format!("app-{number}"))
+                && !used_ips.iter().any(is_inside)
+                && (subnets.is_empty() || !IpSubnet::allow(&subnets, gateway))
+        };
+        let first_id = (FIRST_HOST_ID..(1 << 31) - 2 * HOST_ID_STEP)
+            .step_by(HOST_ID_STEP as usize)
+            .find(has_free_ids);
+        let network_number = (201..=254).chain((100..=200).rev()).find(is_free_network);
+        let (first_id, network_number) = first_id.zip(network_number).ok_or_else(|| {
+            format!(
+                "the sandboxes in {} leave no free user IDs or no free network between 10.100.0.0/16 and \
+                 10.254.0.0/16; remove one, or write the sandbox file yourself",
+                dir.display()
+            )
+        })?;
+        Ok(SandboxAllocation {
+            first_id,
+            network_number,
+        })
+    }
+
+    /// Returns the sandbox file of the application `name`, without the key `application`.
+    pub fn sandbox_text(&self, name: &str) -> String {
+        let (first_id, number, last_id) = (self.first_id, self.network_number, ID_COUNT - 1);
+        let namespace = yaml_string(name);
+        format!(
+            "# Created by `verwalter new {name}`. After an edit, run that command again to apply it.
+image-dir: /var/lib/lithos/images/{name}
+# Do not change the IDs later, because they own the files in the volumes.
+uid-map: [{{inside: 0, outside: {first_id}, count: {ID_COUNT}}}]
+gid-map: [{{inside: 0, outside: {first_id}, count: {ID_COUNT}}}]
+allow-users: [0-{last_id}]
+allow-groups: [0-{last_id}]
+writable-paths: {{/: /var/lib/lithos-data/{name}}}
+allow-exec-volumes: true
+bridged-network: {{bridge: app-{number}, network: 10.{number}.0.0/16, default-gateway: 10.{number}.0.1}}
+# Every user may listen on every port, as in development.
+sysctls: {{net.ipv4.ip_unprivileged_port_start: 0}}
+hosts-file: /var/lib/verwalter/hosts/{name}
+allow-environ: true
+secrets-private-key: {PRIVATE_KEY_FILE}
+secrets-namespaces: [{namespace}]
+max-pids: 4096
+output-format: prefix
+output-rotate-size: 20Mi
+output-rotate-keep: 5
+"
+        )
+    }
+}
+
+/// Returns the sandbox file `text` with its key `application` set to `settings`.
+pub fn with_application(text: &str, settings: &SandboxApplicationConfig) -> String {
+    let mut value = format!(
+        "\n  domains:{}",
+        if settings.domains.is_empty() { " {}" } else { "" }
+    );
+    for (domain, service) in &settings.domains {
+        value += &format!("\n    {}: {}", yaml_string(domain), yaml_string(service));
+    }
+    if let Some(node) = &settings.data {
+        value += &format!("\n  data: {}", yaml_string(node));
+    }
+    value += &format!("\n  max-instances: {}", settings.max_instances);
+    with_yaml_key(text, "application", &value)
+}

@@ -1,0 +1,314 @@
+//! One server of `verwalter setup`: its state, the checks that it must pass, and the steps that change it.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use rustc_serialize::hex::ToHex;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use super::cluster_dir::InventoryNode;
+use super::prepare::REQUIRED_PROGRAMS;
+use super::ssh::{quote, SshConnection};
+use crate::cluster::subnet::is_public;
+use crate::verwalter::ctl::setup::network::is_host_only;
+
+/// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
+/// restarted, so it also marks an interrupted upgrade.
+const STAGING_DIR: &str = ".verwalter-setup";
+/// Each port that a node needs, with the prefix of the process name that may already use it.
+const PORTS: [(&str, u16, &str); 8] = [
+    ("tcp", 80, "caddy"),
+    ("tcp", 443, "caddy"),
+    ("tcp", 8379, "verwalter"),
+    ("udp", 8379, "verwalter"),
+    ("tcp", 8380, "verwalter"),
+    ("tcp", 22682, "cantal"),
+    ("udp", 22682, "cantal"),
+    ("udp", 51820, "wireguard"),
+];
+
+/// An executable on the workstation that every node needs.
+pub struct LocalNodeProgram {
+    name: &'static str,
+    path: PathBuf,
+    digest: String,
+}
+
+impl LocalNodeProgram {
+    /// Finds the programs in the directory of the running executable.
+    pub fn find_all() -> Result<Vec<LocalNodeProgram>, String> {
+        let own = std::env::current_exe().map_err(|e| format!("cannot locate this program: {e}"))?;
+        let find = |name| {
+            let path = own.with_file_name(name);
+            let bytes = std::fs::read(&path).map_err(|e| {
+                format!(
+                    "cannot read {}: {e}; setup copies this program to the servers, so install all tools \
+                     into one directory",
+                    path.display()
+                )
+            })?;
+            let digest = Sha256::digest(bytes).to_hex();
+            Ok(LocalNodeProgram { name, path, digest })
+        };
+        ["verwalter", "lithos", "cantal-agent"]
+            .into_iter()
+            .map(find)
+            .collect()
+    }
+}
+
+/// A server that `setup` has reached.
+pub struct SetupServer {
+    pub ssh: SshConnection,
+    pub name: String,
+    /// The output of `probe.sh`.
+    state: String,
+}
+
+impl SetupServer {
+    pub fn probe(destination: &str) -> Result<SetupServer, String> {
+        let mut server = SetupServer {
+            ssh: SshConnection::new(destination)?,
+            name: String::new(),
+            state: String::new(),
+        };
+        server.refresh()?;
+        Ok(server)
+    }
+
+    pub fn refresh(&mut self) -> Result<(), String> {
+        let programs = REQUIRED_PROGRAMS.map(|program| program.name).join(" ");
+        let script = format!("programs='{programs}'\n{}", include_str!("probe.sh"));
+        self.state = self.ssh.run(&script)?;
+        self.name = self.value("name").unwrap_or_default().into();
+        Ok(())
+    }
+
+    pub fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a str> {
+        let lines = self.state.lines();
+        lines.filter_map(move |line| line.strip_prefix(key)?.strip_prefix(' '))
+    }
+
+    pub fn value<'a>(&'a self, key: &'a str) -> Option<&'a str> {
+        self.values(key).next().filter(|value| !value.is_empty())
+    }
+
+    pub fn has(&self, key: &str) -> bool {
+        self.values(key).next().is_some()
+    }
+
+    /// Returns whether `init` or `join` has configured the server.
+    pub fn is_member(&self) -> bool {
+        self.has("cluster-key") && self.has("accept")
+    }
+
+    /// Checks the requirements that do not depend on other servers.
+    pub fn check(&self) -> Result<(), String> {
+        let (arch, own_arch) = (self.value("arch").unwrap_or_default(), std::env::consts::ARCH);
+        if arch != own_arch {
+            return Err(format!(
+                "its architecture is {arch}, but these programs are built for {own_arch}; run setup on a host \
+                 with the server's architecture, such as the server itself"
+            ));
+        }
+        if !self.has("systemd") {
+            return Err("it does not run systemd; install the programs and run `verwalter init` or `verwalter join` there".into());
+        }
+        if self.value("machine-id").is_none() {
+            return Err("/etc/machine-id is empty; run systemd-machine-id-setup there".into());
+        }
+        let numbers =
+            |version: &str| -> Vec<u32> { version.split('.').map_while(|n| n.parse().ok()).collect() };
+        let (version, own_version) = (
+            self.value("version").unwrap_or_default(),
+            env!("CARGO_PKG_VERSION"),
+        );
+        if numbers(version) > numbers(own_version) {
+            return Err(format!(
+                "it runs version {version}, which is newer than {own_version}; upgrade this host first"
+            ));
+        }
+        let packages = self.missing_packages();
+        if !packages.is_empty() && self.values("missing").any(|name| name == "apt-get") {
+            return Err(format!(
+                "it has no apt-get; install these packages with its package manager: {}",
+                packages.join(" ")
+            ));
+        }
+        self.values("socket").try_for_each(|line| self.check_socket(line))
+    }
+
+    /// Fails if a `line` of `ss -Hlntup` shows another program on a port that the node needs.
+    fn check_socket(&self, line: &str) -> Result<(), String> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let process = line.split('"').nth(1).unwrap_or("another program");
+        for (protocol, port, owner) in PORTS {
+            let is_used = words.first() == Some(&protocol)
+                && words
+                    .get(4)
+                    .is_some_and(|local| local.ends_with(&format!(":{port}")));
+            let is_ours = match owner {
+                // The kernel's WireGuard socket belongs to no process.
+                "wireguard" => self.has("wireguard"),
+                "verwalter" if self.is_member() => true,
+                _ => process.starts_with(owner),
+            };
+            if is_used && !is_ours {
+                return Err(format!(
+                    "{process} uses {} port {port}, which {owner} needs; stop it or move it to another port",
+                    protocol.to_uppercase()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn missing_packages(&self) -> Vec<&'static str> {
+        let missing = REQUIRED_PROGRAMS
+            .iter()
+            .filter(|program| self.values("missing").any(|name| name == program.name));
+        missing.map(|program| program.package).collect()
+    }
+
+    /// Returns the addresses at which other hosts may reach the server.
+    pub fn ips(&self) -> Vec<IpAddr> {
+        let parse = |line: &str| {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            let ip = words.get(3)?.split('/').next()?.parse().ok();
+            // IPv6 privacy addresses change daily.
+            ip.filter(|_| !is_host_only(words[1]) && !words.contains(&"temporary"))
+        };
+        self.values("address").filter_map(parse).collect()
+    }
+
+    /// Returns the addresses to try for joining this node. Private ones come first, because the traffic between
+    /// nodes is not encrypted.
+    pub fn join_addresses(&self) -> Vec<IpAddr> {
+        let connected = self
+            .value("connection")
+            .and_then(|text| text.split(' ').nth(2)?.parse().ok());
+        let mut ips = self.ips();
+        ips.extend(connected.filter(|ip: &IpAddr| !ips.contains(ip) && !ip.is_loopback()));
+        ips.sort_by_key(|ip| (is_public(*ip), Some(*ip) != connected, ip.is_ipv6()));
+        ips
+    }
+
+    pub fn inventory_node(&self) -> InventoryNode {
+        let free_kib: Option<u64> = self.value("free-kib").and_then(|text| text.parse().ok());
+        InventoryNode {
+            name: self.name.clone(),
+            ssh: self.ssh.destination.clone(),
+            address: self.ssh.host(),
+            ips: self.ips().iter().map(IpAddr::to_string).collect(),
+            free_gib: u32::try_from(free_kib.unwrap_or(0) >> 20).unwrap_or(u32::MAX),
+        }
+    }
+
+    fn bin(&self) -> String {
+        quote(self.value("bin").unwrap_or_default())
+    }
+
+    /// Runs `verwalter` with `arguments`, which must be quoted. Its output is collected on the server, so that
+    /// a lost connection cannot interrupt the command.
+    pub fn verwalter(&self, arguments: &str, input: &str) -> Result<String, String> {
+        let script = format!(
+            r#"if out=$({}/verwalter {arguments} 2>&1); then printf %s "$out"; else printf %s "$out" >&2; exit 1; fi"#,
+            self.bin()
+        );
+        self.ssh.run_with_input(&script, input)
+    }
+
+    /// Returns the daemon's status, or null if it does not respond.
+    pub fn status(&self) -> Result<Value, String> {
+        let text = self
+            .ssh
+            .run(&format!("{}/verwalter status --json || :", self.bin()))?;
+        Ok(serde_json::from_str(&text).unwrap_or_default())
+    }
+
+    fn has_program(&self, program: &LocalNodeProgram) -> bool {
+        self.value(&format!("digest-{}", program.name)) == Some(&program.digest)
+    }
+
+    fn needs_programs(&self, programs: &[LocalNodeProgram]) -> bool {
+        self.has("unfinished-install") || !programs.iter().all(|program| self.has_program(program))
+    }
+
+    /// Describes what [`SetupServer::install`] would change.
+    pub fn planned_changes(&self, programs: &[LocalNodeProgram]) -> Result<Vec<String>, String> {
+        if !self.needs_programs(programs) {
+            let script = format!("{}/verwalter prepare --dry-run || [ $? = 10 ]", self.bin());
+            let output = self.ssh.run(&script)?;
+            let changes = output.lines().filter_map(|line| line.strip_prefix("would "));
+            return Ok(changes.map(String::from).collect());
+        }
+        let (version, bin) = (env!("CARGO_PKG_VERSION"), self.value("bin").unwrap_or_default());
+        let mut changes = vec![match self.value("version") {
+            Some(old) => {
+                format!("upgrade the programs in {bin} from {old} to {version}; containers keep running")
+            }
+            None => format!("install verwalter, lithos and cantal {version} in {bin}"),
+        }];
+        let packages = self.missing_packages();
+        if !packages.is_empty() {
+            changes.push(format!("install the packages {}", packages.join(" ")));
+        }
+        changes
+            .push("configure the systemd units, Caddy, and the user app with its sshd and sudo rules".into());
+        Ok(changes)
+    }
+
+    /// Installs or upgrades the programs, and runs `verwalter prepare`.
+    pub fn install(&self, programs: &[LocalNodeProgram]) -> Result<(), String> {
+        if !self.needs_programs(programs) {
+            return self.verwalter("prepare", "").map(drop);
+        }
+        let enter = format!("mkdir -p {0}/{STAGING_DIR}; cd {0}/{STAGING_DIR}", self.bin());
+        let mut activate = String::new();
+        for program in programs.iter().filter(|program| !self.has_program(program)) {
+            let LocalNodeProgram { name, path, digest } = program;
+            // Running the copy shows that it does not depend on libraries of the workstation.
+            let script = format!(
+                "{enter}; rm -f {name}; cat > {name}; echo '{digest}  {name}' | sha256sum -c > /dev/null; \
+                 chmod 755 {name}; sync {name}; ./{name} --version"
+            );
+            let uploaded = self.ssh.run_with_file(&script, path);
+            uploaded.map_err(|e| format!("cannot install {name}: {e}"))?;
+            activate += &format!("mv -f {name} ../{name}; ");
+        }
+        self.ssh.run(&format!(
+            r#"{enter}; {activate}
+            link() {{ [ "../$1" -ef "../$2" ] || {{ ln -f "../$1" "$2"; mv -f "$2" "../$2"; }}; }}
+            link cantal-agent cantal
+            for name in ctl render plan simulate; do link verwalter verwalter_$name; done
+            ../lithos --link"#
+        ))?;
+        // The daemons restart even if `prepare` fails, because verwalter needs a renderer of its own version.
+        let prepared = self.verwalter("prepare", "");
+        let restart = if self.has("version") {
+            "if systemctl is-active --quiet lithos; then systemctl reload lithos; fi; \
+             for unit in cantal verwalter; do if systemctl is-active --quiet $unit; then systemctl try-restart $unit; fi; done; "
+        } else {
+            ""
+        };
+        let restarted = self
+            .ssh
+            .run(&format!("{restart}rm -r {}/{STAGING_DIR}", self.bin()));
+        prepared.and(restarted).map(drop)
+    }
+
+    /// Creates a file with `text`, unless the file exists.
+    pub fn create_file(&self, path: &str, text: &str, mode: u32) -> Result<(), String> {
+        let digest = Sha256::digest(text).to_hex();
+        // The digest detects input that a lost connection has cut short.
+        let script = format!(
+            r#"file={path}; mkdir -p "${{file%/*}}"; read -r digest; umask 077; cat > $file.new
+            echo "$digest  $file.new" | sha256sum -c > /dev/null; chmod {mode:o} $file.new; sync $file.new
+            [ -e $file ] || ln $file.new $file; rm $file.new"#
+        );
+        self.ssh
+            .run_with_input(&script, &format!("{digest}\n{text}"))
+            .map(drop)
+    }
+}
