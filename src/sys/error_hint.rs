@@ -11,19 +11,30 @@ pub fn with_os_error_hint(message: &str) -> String {
     }
 }
 
-fn find_hint(message: &str) -> Option<&'static str> {
+/// Splits a message that ends with an operating system error into its text and the error number.
+pub fn split_os_error(message: &str) -> Option<(&str, i32)> {
     let (text, number) = message.strip_suffix(')')?.rsplit_once(" (os error ")?;
+    Some((text, number.parse().ok()?))
+}
+
+fn find_hint(message: &str) -> Option<&'static str> {
+    let (text, errno) = split_os_error(message)?;
     // System calls that take no path use the same numbers with other meanings: clone(2) fails with `ENOSPC`.
     let operation = text.rsplit(": ").nth(1)?;
     let names_file = operation.contains(['/', '"']) || operation.ends_with(" file");
-    Some(match number.parse().ok()? {
+    Some(match errno {
         libc::EMFILE => "raise the open file limit (`ulimit -n`)",
         libc::ENOMEM => "check the free memory and any memory limit",
         libc::EADDRINUSE => {
             "stop the program that uses this port (`ss -tulpn` shows it), or choose another port"
         }
         libc::EADDRNOTAVAIL => "use an IP address of this host (`ip address` lists them)",
+        libc::ENOEXEC => "use a program built for this CPU architecture, or a script with a `#!` line",
+        libc::ENOSPC | libc::EDQUOT if operation.ends_with(" stdout") => {
+            "free some space where the output is redirected, or redirect it elsewhere"
+        }
         _ if !names_file => return None,
+        libc::ENAMETOOLONG => "use a shorter path or file name",
         libc::EACCES => "check the owner and permissions of that path and its parent directories",
         libc::ENOENT => "check that the path is correct and exists",
         libc::ENOTDIR => "part of that path is a file, so correct the path or move the file away",

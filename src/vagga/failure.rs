@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::config::problem::sanitize_for_terminal;
-use crate::sys::error_hint::with_os_error_hint;
+use crate::sys::error_hint::{split_os_error, with_os_error_hint};
 
 /// Exit codes of vagga's own errors. The exit status of the user's program is passed through unchanged.
 pub mod exit {
@@ -118,8 +118,22 @@ impl VaggaError {
         // The message and the hint may quote untrusted project content, so sanitize both.
         match &self.hint {
             Some(hint) => sanitize_for_terminal(&format!("{}\nhint: {hint}", self.message)),
-            None => sanitize_for_terminal(&with_os_error_hint(&self.message)),
+            None => sanitize_for_terminal(&with_next_step(&self.message)),
         }
+    }
+}
+
+/// Adds a next step to a fatal error that ends with a bare operating system error: the usual fix if there is
+/// one, and otherwise general advice that assumes no cause.
+pub fn with_next_step(message: &str) -> String {
+    let message = with_os_error_hint(message);
+    match split_os_error(&message) {
+        // A closed pipe is the decision of the program that reads the output.
+        None | Some((_, libc::EPIPE)) => message,
+        Some(_) => format!(
+            "{message}; if this error repeats, run `vagga _doctor` to check this host, and report a vagga \
+             bug if you find no cause"
+        ),
     }
 }
 
@@ -189,6 +203,18 @@ mod tests {
             report.ends_with("\nhint: raise the open file limit (`ulimit -n`)"),
             "{report}"
         );
+    }
+
+    #[test]
+    fn bare_os_error_gets_exactly_one_next_step() {
+        let report = |errno| {
+            let error = Err::<(), _>(io::Error::from_raw_os_error(errno)).with_action("wait");
+            error.unwrap_err().report()
+        };
+        assert!(report(libc::ECHILD).contains("vagga _doctor"));
+        for errno in [libc::ENOMEM, libc::EMFILE, libc::EPIPE] {
+            assert!(!report(errno).contains("vagga _doctor"), "{errno}");
+        }
     }
 
     #[test]

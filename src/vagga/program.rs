@@ -105,8 +105,8 @@ impl ProgramInvocation {
         let (dirs, skipped) = split_search_path(search_path(environ));
         for dir in skipped {
             log::warn!(
-                "ignoring the relative path {dir:?} in PATH; only absolute directories are searched \
-                 for the program"
+                "ignoring the relative path {dir:?} in PATH; only absolute directories are searched for \
+                 the program, so write the absolute path if the program is there"
             );
         }
         Ok(dirs.iter().map(|dir| dir.join(name)).collect())
@@ -181,9 +181,11 @@ fn exec_failure(path: &Path, e: &io::Error) -> VaggaError {
         ),
         Some(libc::ENOENT) if path.exists() => failure
             .with_hint("the program exists, but its interpreter (`#!` line or dynamic loader) does not"),
-        Some(libc::ENOENT) => {
-            VaggaError::new(format!("program {path:?} not found in the container")).with_exit(exit::SETUP)
-        }
+        Some(libc::ENOENT) => VaggaError::new(format!(
+            "program {path:?} not found in the container; check the path, and that a step in the \
+                 container's `setup` installs the program"
+        ))
+        .with_exit(exit::SETUP),
         Some(libc::E2BIG) => failure.with_hint(
             "the arguments and environment variables exceed the kernel's size limit; pass fewer at once, \
              for example with xargs",

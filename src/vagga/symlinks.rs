@@ -83,7 +83,7 @@ fn symlink_names(project: &VaggaProject) -> Result<BTreeSet<&str>, VaggaError> {
 fn invalid_name_reason(name: &str) -> Option<&'static str> {
     let plain = !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\0']);
     match plain {
-        false => Some("is not a plain file name"),
+        false => Some("is not a plain file name; choose a name without `/` that is not empty, `.` or `..`"),
         true if name == "vagga" || name.starts_with("vagga_") => {
             Some("is reserved for vagga itself; choose a name that does not start with \"vagga\"")
         }

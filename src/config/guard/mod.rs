@@ -102,7 +102,10 @@ pub fn guard(bytes: &[u8], scalars: &mut YamlPlaceholderTable) -> PreprocessedYa
 /// the input is too large or not UTF-8.
 fn normalize(bytes: &[u8]) -> (String, Option<YamlPrecheckError>) {
     if bytes.len() > MAX_FILE_BYTES {
-        let text = format!("the file is larger than {} KiB", MAX_FILE_BYTES / 1024);
+        let text = format!(
+            "the file is larger than {} KiB, which is the limit for a YAML file; shorten or split it",
+            MAX_FILE_BYTES / 1024
+        );
         return (
             String::new(),
             Some(precheck_error(ConfigErrorStage::Tokenizer, 1, 1, text)),

@@ -56,7 +56,11 @@ impl LockedTempDir {
 impl Drop for LockedTempDir {
     fn drop(&mut self) {
         if let Err(e) = remove_tree(&self.path) {
-            log::warn!("cannot remove {}: {e}", self.path.display());
+            log::warn!(
+                "cannot remove {}: {e}; this temporary directory only uses disk space, and you can \
+                 delete it",
+                self.path.display()
+            );
         }
     }
 }

@@ -182,7 +182,7 @@ impl NetlinkSocket {
         Err(operation_error(
             operation,
             error,
-            "the list kept changing while it was being read".into(),
+            "the list kept changing while it was being read; try again".into(),
         ))
     }
 

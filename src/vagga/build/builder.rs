@@ -190,7 +190,9 @@ impl<'a> ImageBuilder<'a> {
             let mut on_progress = |done, total| progress.report_bytes("downloaded", done, total);
             match fetch::refresh(&mut self.client, &request, client, &mut on_progress) {
                 Err(e) if fetch::is_cached(&request) => {
-                    progress.warn(&format!("{e}; using the cached file from an earlier build"));
+                    progress.warn(&format!(
+                        "{e}; using the cached file from an earlier build, which may be out of date"
+                    ));
                 }
                 result => return result.map_err(VaggaError::from),
             }

@@ -93,9 +93,12 @@ impl BuildCommandLauncher<'_> {
         let (output, output_end) = pipe_if(capture).with_action("create a pipe for the build command")?;
         let (log_pipe, log_pipe_end) =
             pipe_if(!progress.is_verbose()).with_action("create a pipe for the build command")?;
-        match process::fork(NamespaceFlags::MOUNT | NamespaceFlags::PID)
-            .with_action("start the build command in new mount and PID namespaces")?
-        {
+        match process::fork(NamespaceFlags::MOUNT | NamespaceFlags::PID).map_err(|e| {
+            sandbox::namespaces_refused(
+                "cannot start the build command in new mount and PID namespaces",
+                &e,
+            )
+        })? {
             ForkParentOrChild::Child => {
                 let streams = BuildCommandOutputStreams {
                     output: output_end.as_ref().map(AsFd::as_fd),
@@ -171,7 +174,8 @@ impl BuildCommandLauncher<'_> {
         plan.ops.extend(ops);
         plan.ops
             .extend(repository.iter().flat_map(GitRepositoryMounts::ops));
-        plan.enter().map_err(|e| e.to_string())?;
+        plan.enter()
+            .map_err(|e| format!("{e}; check that path, or {RUN_DOCTOR}"))?;
         lock_mounts(self.ids, true).map_err(what(
             "cannot protect the mounts from changes by the build command",
             RUN_DOCTOR,

@@ -28,8 +28,8 @@ pub(super) fn write_resolver(root: &ConfinedRootDir, warn: &mut dyn FnMut(&str))
         match root.lstat(path) {
             Ok(stat) if stat.kind() != FileKind::File => {
                 warn(&format!(
-                    "not updating {path} in the image because it is not a regular file; host \
-                         name lookups during the build may fail"
+                    "not updating {path} in the image because it is not a regular file; host name lookups \
+                     during the build may fail, and if they do, remove that path in an earlier step"
                 ));
                 continue;
             }

@@ -98,8 +98,9 @@ fn lint_dockerfiles(config: &ProjectConfig, root: &Path, findings: &mut Vec<Conf
             let SetupStep::Dockerfile(step) = step else {
                 continue;
             };
-            let not_first_error =
-                (n > 0).then(|| "!Dockerfile must be the first step of a container".to_string());
+            let not_first_error = (n > 0).then(|| {
+                "!Dockerfile must be the first step of a container; move it to the top of `setup`".to_string()
+            });
             let expansion_error =
                 || dockerfile_expansion::find_error(step, root).filter(|_| root.join(&step.path).exists());
             if let Some(text) = not_first_error.or_else(expansion_error) {

@@ -47,7 +47,10 @@ pub fn remove_vagga_dir(dir: &Path, remover: &StorageCleaner) -> Result<(), Vagg
         return remover.remove_paths(&[dir.to_path_buf()]);
     }
     for entry in &user_files {
-        log::warn!("keeping {:?}: it was not created by vagga", entry.path);
+        log::warn!(
+            "keeping {:?}: it was not created by vagga; delete it yourself if you do not need it",
+            entry.path
+        );
     }
     let paths: Vec<PathBuf> = generated.into_iter().map(|e| e.path).collect();
     remover.remove_paths(&paths)
@@ -63,7 +66,8 @@ pub fn remove_all_projects(
     for entry in list_entries(storage_dir)? {
         if !projects.contains(&entry.path) {
             log::warn!(
-                "keeping {:?}: it is not a directory in which vagga stores the data of a project",
+                "keeping {:?}: it is not a directory in which vagga stores the data of a project; delete \
+                 it yourself if you do not need it",
                 entry.path
             );
         }

@@ -181,8 +181,9 @@ fn find_storage(project: &VaggaProject) -> Result<Option<ProjectStorage>, VaggaE
     if let Some(storage_dir) = &project.settings.storage_dir {
         if let Some(owner) = foreign_owner(&project.root, storage_dir)? {
             log::warn!(
-                "keeping the images and volumes of {owner:?}: this project is a copy of that project and \
-                 has none of its own yet"
+                "keeping the images and volumes of {owner:?}: the current project is a copy of that \
+                 project and has none of its own yet; to remove them, run `vagga _clean` in the original \
+                 project"
             );
             return Ok(None);
         }
@@ -345,5 +346,5 @@ fn list_entries(dir: &Path) -> Result<Vec<select::StorageDirEntry>, VaggaError> 
 
 /// Converts an I/O error on `path` to a `_clean` failure.
 fn io_failure(path: &Path, e: &std::io::Error) -> VaggaError {
-    VaggaError::new(format!("_clean: {path:?}: {e}")).with_exit(EXIT_REMOVAL_FAILED)
+    VaggaError::new(format!("_clean: cannot clean up {path:?}: {e}")).with_exit(EXIT_REMOVAL_FAILED)
 }

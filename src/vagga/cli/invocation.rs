@@ -24,7 +24,11 @@ pub fn link_name(program: &OsStr) -> Option<String> {
 pub fn utf8_args(args: impl Iterator<Item = std::ffi::OsString>) -> Result<Vec<String>, VaggaError> {
     let text = |(n, arg): (usize, std::ffi::OsString)| {
         arg.into_string().map_err(|arg| {
-            let message = format!("argument {} is not valid UTF-8: {arg:?}", n + 1);
+            let message = format!(
+                "argument {} is not valid UTF-8: {arg:?}; vagga accepts only UTF-8 arguments, so \
+                 convert the text or rename the file",
+                n + 1
+            );
             VaggaError::new(message).with_exit(exit::USAGE)
         })
     };

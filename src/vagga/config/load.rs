@@ -95,10 +95,16 @@ fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, DefinitionFile
         if files.main.as_ref() == Some(&path) {
             return Err(problems_to_failure(&problems));
         }
-        log::warn!("skipping mixin: {problems}");
+        log::warn!(
+            "skipping mixin (its containers and commands are unavailable until this is fixed): \
+             {problems}"
+        );
     }
     for rejected in &loaded.rejected_mixins {
-        log::warn!("skipping mixin: {}", rejected.problems);
+        log::warn!(
+            "skipping mixin (its containers and commands are unavailable until this is fixed): {}",
+            rejected.problems
+        );
     }
     Ok((loaded.config, loaded.origins))
 }

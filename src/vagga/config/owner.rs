@@ -75,7 +75,7 @@ fn check_owner(path: &Path, owner: u32, caller: u32) -> Result<(), VaggaError> {
     }
     log::warn!(
         "running as user {caller}, but {} belongs to user {owner}; the project's owner may be unable to \
-         change or remove the files that vagga creates",
+         change or remove the files that vagga creates. To avoid this, run vagga as user {owner}",
         path.display()
     );
     Ok(())

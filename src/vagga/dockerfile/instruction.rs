@@ -187,7 +187,9 @@ pub fn parse(
     let fail = |text: String| DockerfileSyntaxError::new(line.number, format!("{}: {text}", line.keyword));
     let rest = line.rest.trim();
     if rest.is_empty() && !matches!(line.keyword.as_str(), "CMD" | "ENTRYPOINT") {
-        return Err(fail("an argument is required".into()));
+        return Err(fail(
+            "an argument is required; add one after the instruction, or remove the line".into(),
+        ));
     }
     let op = match line.keyword.as_str() {
         "FROM" => parse_from(rest),
@@ -237,7 +239,10 @@ fn parse_on_build(
         ..line.clone()
     };
     if matches!(inner.keyword.as_str(), "ONBUILD" | "FROM" | "MAINTAINER") {
-        let text = format!("ONBUILD: {} is not allowed after ONBUILD", inner.keyword);
+        let text = format!(
+            "ONBUILD: {} is not allowed after ONBUILD; remove this line",
+            inner.keyword
+        );
         return Err(DockerfileSyntaxError::new(line.number, text));
     }
     Ok(parse(&inner, escape)?.map(|op| DockerfileOperation::OnBuild(Box::new(op))))
@@ -448,7 +453,7 @@ fn parse_copy(
     };
     let target = words.pop().filter(|_| !words.is_empty());
     let mut copy = DockerfileCopyInstruction {
-        target: target.ok_or("expected one or more sources and a destination")?,
+        target: target.ok_or("expected one or more sources and a destination, such as `src/ /app/`")?,
         sources: words
             .into_iter()
             .filter(|w| parse_heredoc_marker(w).is_none())

@@ -157,7 +157,7 @@ impl DockerfileStagePlanner<'_> {
             (_, None) => {
                 return Err(DockerfileSyntaxError::new(
                     line,
-                    "only ARG is allowed before the first FROM",
+                    "only ARG is allowed before the first FROM; move this instruction below FROM",
                 ))
             }
             (

@@ -92,7 +92,9 @@ impl DocoptSpec {
         section: BuiltinOptionSet,
     ) -> Result<DocoptSpec, String> {
         if text.len() > MAX_TEXT_BYTES {
-            return Err(format!("the text is longer than {MAX_TEXT_BYTES} bytes"));
+            return Err(format!(
+                "the text is longer than {MAX_TEXT_BYTES} bytes; shorten it"
+            ));
         }
         let parts = split_text(text)?;
         let mut elements = DocoptElementTable::default();

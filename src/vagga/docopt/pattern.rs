@@ -80,7 +80,10 @@ pub(super) fn parse(line: &str, elements: &mut DocoptElementTable) -> Result<Doc
     let pattern = parser.alternatives(0)?;
     match parser.peek() {
         None => Ok(pattern),
-        Some(_) => Err(format!("unmatched closing bracket in {:?}", line.trim())),
+        Some(_) => Err(format!(
+            "unmatched closing bracket in {:?}; remove it, or add the opening bracket",
+            line.trim()
+        )),
     }
 }
 
@@ -179,7 +182,7 @@ impl<'a> DocoptUsageLineParser<'a> {
         if self.next() == Some(token) {
             return Ok(());
         }
-        Err(format!("`{shown}` is missing"))
+        Err(format!("`{shown}` is missing in the usage line; add it"))
     }
 
     fn repeated(&mut self, item: DocoptUsagePattern) -> DocoptUsagePattern {

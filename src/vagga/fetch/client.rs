@@ -267,11 +267,14 @@ impl DownloadClient {
                         "an http or https"
                     };
                     DownloadAttemptError::Permanent(format!(
-                        "the server redirects to {location:?}, which is not {expected_scheme} URL"
+                        "the server redirects to {location:?}, which is not {expected_scheme} URL; use a \
+                         URL that serves the file directly"
                     ))
                 })?;
         }
-        Err(DownloadAttemptError::Permanent("too many redirects".into()))
+        Err(DownloadAttemptError::Permanent(
+            "too many redirects; use a URL that serves the file directly".into(),
+        ))
     }
 
     fn request(
@@ -427,11 +430,14 @@ pub(super) fn interrupted_message(offset: u64, total: Option<u64>, reason: &str)
 
 pub(super) fn too_large_message(limit: Option<u64>) -> String {
     format!(
-        "the file is larger than the expected {} bytes",
+        "the file is larger than the expected {} bytes; check the URL, or try another mirror",
         limit.unwrap_or(0)
     )
 }
 
 fn cache_write_error(error: io::Error) -> DownloadAttemptError {
-    DownloadAttemptError::Permanent(format!("cannot write to the cache: {error}"))
+    DownloadAttemptError::Permanent(format!(
+        "cannot write to the cache: {error}; check the free space and permissions of the download \
+         cache (.vagga/.cache, or the `cache-dir` setting)"
+    ))
 }

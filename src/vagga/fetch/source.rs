@@ -82,7 +82,7 @@ fn obtain(
     let url = request
         .urls
         .first()
-        .ok_or_else(|| FileFetchError::Other("no URL specified".into()))?;
+        .ok_or_else(|| FileFetchError::Other("no URL specified; set `url` in this build step".into()))?;
     if let Some(path) = local_path(url, request.project, request.external_volumes) {
         let path = path?;
         verify(&path, expected.as_deref(), url)?;
@@ -132,7 +132,8 @@ fn download(
             Err(e) => last_error = Some(e),
         }
     }
-    Err(last_error.unwrap_or_else(|| FileFetchError::Other("no URL specified".into())))
+    Err(last_error
+        .unwrap_or_else(|| FileFetchError::Other("no URL specified; set `url` in this build step".into())))
 }
 
 /// Downloads `url` into `part`.
@@ -197,7 +198,7 @@ fn is_usable(path: &Path, expected: Option<&str>) -> bool {
         Ok(actual) if actual.starts_with(expected) => true,
         _ => {
             log::warn!(
-                "{}: the cached file has a different checksum; downloading it again",
+                "{}: the cached file has a different checksum; downloading it again (no action is needed)",
                 path.display()
             );
             false

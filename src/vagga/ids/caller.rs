@@ -121,8 +121,9 @@ fn read_subordinate_ids(file: &str, options: &[&str], (uid, name): (u32, &str)) 
         }
         Err(e) => {
             log::warn!(
-                "cannot run getsubids to look up the subordinate IDs: {e}; using only /etc/subuid \
-                 and /etc/subgid"
+                "cannot run getsubids to look up the subordinate IDs: {e}; using only /etc/subuid and \
+                 /etc/subgid, so no action is needed unless your ID ranges come from a directory service \
+                 such as LDAP"
             );
             from_file
         }

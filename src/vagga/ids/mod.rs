@@ -324,7 +324,7 @@ fn mappable_ids(
     if is_root && !caller.can_map_other_ids {
         warnings.push(IdMapWarning::Other(
             "running as root without the SETUID and SETGID capabilities, so containers will have only \
-             user ID 0"
+             user ID 0; if their programs switch users, grant vagga both capabilities"
                 .to_string(),
         ));
         return Ok(MappableSubordinateIds::Nothing);
@@ -363,7 +363,9 @@ fn ids_of_current_namespace(
     let gids = ranges::mapped_except(&caller.own_gid_map, caller.gid);
     if uids.is_empty() && gids.is_empty() {
         warnings.push(IdMapWarning::Other(
-            "the current user namespace has only user ID 0, so containers will have no other IDs".to_string(),
+            "the current user namespace has only user ID 0, so containers will have no other IDs; if \
+             their programs switch users, run vagga outside this namespace or map more IDs into it"
+                .to_string(),
         ));
         return MappableSubordinateIds::Nothing;
     }
@@ -418,8 +420,9 @@ fn check_ranges(
         }
         if r.start < MIN_SAFE_SUBID {
             warnings.push(IdMapWarning::Other(format!(
-                "{}: range {text} of {:?} starts below {MIN_SAFE_SUBID}, so it may overlap the IDs of real \
-                 users",
+                "{}: range {text} of {:?} starts below {MIN_SAFE_SUBID}, so it may overlap the IDs of \
+                 real users; as root, move the range in that file to unused IDs, which usually start at \
+                 100000",
                 kind.file(),
                 caller.name
             )));

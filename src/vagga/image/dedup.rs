@@ -221,7 +221,7 @@ fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
             // The image was deleted concurrently.
             Err(e) if e.kind() == io::ErrorKind::NotFound && !dir.exists() => 0,
             Err(e) => {
-                crate::report!("cannot index {dir:?}: {e}");
+                crate::report!("{}", VaggaError::io("index", dir, &e).report());
                 1
             }
         }

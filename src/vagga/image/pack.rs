@@ -18,11 +18,10 @@ use tar::{Builder, EntryType, Header};
 
 use super::ids::ImageFileIdMaps;
 use crate::sys::at;
-use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{with_next_step, VaggaError};
 use crate::vagga::storage::{metadata::read_environ, ContainerImage};
 
 /// Size of the name field in a tar header.
@@ -68,7 +67,7 @@ pub fn pack(
     if read_environ(&image.dir).is_ok_and(|environ| !environ.is_empty()) {
         crate::report!(
             "warning: the archive does not include the environment variables that container {:?} inherits \
-             from its OCI image",
+             from its OCI image; if programs need them, set them wherever the archive is used",
             image.name
         );
     }
@@ -79,7 +78,13 @@ pub fn pack(
             Ok(()) => 0,
             Err(e) => {
                 let message = format!("cannot pack {:?}: {e}", image.root());
-                crate::report!("{}", with_os_error_hint(&message));
+                if e.kind() == io::ErrorKind::StorageFull {
+                    crate::report!(
+                        "{message}; free some space where the archive is written, or write it elsewhere"
+                    );
+                } else {
+                    crate::report!("{}", with_next_step(&message));
+                }
                 1
             }
         }

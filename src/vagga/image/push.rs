@@ -24,7 +24,10 @@ impl Drop for FileRemovalGuard {
     fn drop(&mut self) {
         for path in &self.0 {
             match fs::remove_file(path) {
-                Err(e) if e.kind() != io::ErrorKind::NotFound => log::warn!("cannot remove {path:?}: {e}"),
+                Err(e) if e.kind() != io::ErrorKind::NotFound => log::warn!(
+                    "cannot remove {path:?}: {e}; this leftover only uses disk space, and you can \
+                     delete it"
+                ),
                 _ => {}
             }
         }

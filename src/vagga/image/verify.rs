@@ -213,7 +213,10 @@ fn report(
     };
     match out.write_all(&text) {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => {
-            crate::report!("cannot write to stdout: {e}");
+            crate::report!(
+                "{}",
+                VaggaError::new(format!("cannot write to stdout: {e}")).report()
+            );
             exit::SETUP
         }
         _ => code,

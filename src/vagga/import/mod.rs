@@ -97,7 +97,8 @@ pub fn detect_source(dir: &Path) -> Option<ImportableProjectFile> {
 ///
 /// Fails with exit code 121 if there is nothing to import or a file cannot be read.
 pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, VaggaError> {
-    let project = ConfinedRootDir::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+    let project = ConfinedRootDir::open(dir)
+        .map_err(|e| fail(format!("cannot open the project directory {dir:?}: {e}")))?;
     let is_procfile = |name: &str| {
         let name = name.rsplit('/').next().unwrap_or_default();
         name.starts_with("Procfile")
@@ -127,7 +128,8 @@ pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, Vagg
 ///
 /// Fails with exit code 121 if no language is recognized.
 pub fn init_config(dir: &Path) -> Result<GeneratedVaggaConfig, VaggaError> {
-    let project = ConfinedRootDir::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+    let project = ConfinedRootDir::open(dir)
+        .map_err(|e| fail(format!("cannot open the project directory {dir:?}: {e}")))?;
     language::translate(&project).map_err(|reason| match detect_source(dir) {
         Some(ImportableProjectFile::Compose(name) | ImportableProjectFile::Procfile(name)) => {
             fail(reason).with_hint(format!("run `vagga _import` to convert {name}"))
@@ -140,7 +142,8 @@ pub fn init_config(dir: &Path) -> Result<GeneratedVaggaConfig, VaggaError> {
 /// written.
 pub fn write(dir: &Path, text: &str) -> Result<(), VaggaError> {
     const NAME: &str = "vagga.yaml";
-    let root = ConfinedRootDir::open(dir).map_err(|e| fail(format!("{dir:?}: {e}")))?;
+    let root = ConfinedRootDir::open(dir)
+        .map_err(|e| fail(format!("cannot open the project directory {dir:?}: {e}")))?;
     let mut file = root.create_new(NAME, 0o644).map_err(|e| match e.kind() {
         io::ErrorKind::AlreadyExists => fail(format!("{NAME} already exists and was not overwritten"))
             .with_hint("use `--stdout` to print the generated file instead"),
@@ -167,12 +170,12 @@ fn read_project_file(project: &ConfinedRootDir, path: &str) -> Result<Option<Str
                 "{path}: the path points outside the project; copy the file into the project"
             ))
         }
-        Err(e) => return Err(format!("{path}: {e}")),
+        Err(e) => return Err(format!("cannot read {path}: {e}")),
         Ok(file) => file,
     };
     file.take(MAX_FILE_BYTES + 1)
         .read_to_end(&mut bytes)
-        .map_err(|e| format!("{path}: {e}"))?;
+        .map_err(|e| format!("cannot read {path}: {e}"))?;
     match String::from_utf8(bytes) {
         Ok(text) if text.len() as u64 <= MAX_FILE_BYTES => Ok(Some(text)),
         Ok(_) => Err(format!(

@@ -97,12 +97,15 @@ impl BuildLayerCache {
             Ok(_) => {
                 log::warn!(
                     "discarding the cached layer {dir:?} because its files were modified; its build step \
-                     will run again"
+                     will run again, so no action is needed"
                 );
                 false
             }
             Err(e) => {
-                log::warn!("cannot read the layer {dir:?}: {e}; this cached build layer will not be reused");
+                log::warn!(
+                    "cannot read the layer {dir:?}: {e}; this cached build layer will not be reused, \
+                     so its step runs again and no action is needed"
+                );
                 false
             }
         }

@@ -188,7 +188,7 @@ pub fn create(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
         );
         return Ok(0);
     }
-    let in_dir = |e: io::Error| setup_failure(format!("{:?}: {e}", gateway.dir));
+    let in_dir = |e: io::Error| setup_failure(format!("directory {:?}: {e}", gateway.dir));
     gateway.prepare().map_err(in_dir)?;
     create_namespaces(|pid| {
         print_plan(&gateway.creation_steps(pid, options.no_iptables), pid);
@@ -229,7 +229,9 @@ pub fn destroy(options: &NetworkGatewayOptions) -> Result<u8, VaggaError> {
 fn run_best_effort(steps: &[GatewaySetupStep]) {
     for step in steps {
         if let Err(e) = step.run() {
-            log::warn!("{step}: {e}");
+            log::warn!(
+                "{step}: {e}; skipping this cleanup step, which is harmless if its object is already gone"
+            );
         }
     }
 }

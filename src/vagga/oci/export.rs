@@ -14,11 +14,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::image::{OciManifest, OciRootFs, OciRuntimeDefaults, REF_NAME_ANNOTATION};
 use super::{OciDescriptor, OciDigest, OciImageConfig, OciImageIndex, OciPlatform};
-use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::fs::remove_tree;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{with_next_step, VaggaError};
 use crate::vagga::image::{pack, ImageFileIdMaps};
 use crate::vagga::layers::{image_layers, BuildLayerCache};
 use crate::vagga::storage::ContainerImage;
@@ -62,12 +61,17 @@ impl OciExportParams<'_> {
         }
         let name = target.file_name().unwrap_or_default().to_string_lossy();
         let dir = target.with_file_name(format!(".tmp.{name}.{}", std::process::id()));
-        let result = self
-            .write_in_namespace(&dir)
-            .and_then(|()| finish(&dir, target).map_err(|e| fail(format!("{}: {e}", target.display()))));
+        let result = self.write_in_namespace(&dir).and_then(|()| {
+            finish(&dir, target).map_err(|e| fail(format!("cannot write {}: {e}", target.display())))
+        });
         let removed = remove_tree(&dir);
         result?;
-        removed.map_err(|e| fail(format!("{}: {e}", dir.display())))
+        removed.map_err(|e| {
+            fail(format!(
+                "cannot remove the temporary directory {}: {e}",
+                dir.display()
+            ))
+        })
     }
 
     /// Writes the OCI layout from a user namespace with the image's UID and GID maps, so that file owners are
@@ -87,8 +91,11 @@ impl OciExportParams<'_> {
         let status = view.run(|| match self.write_layout(dir) {
             Ok(()) => 0,
             Err(e) => {
-                let message = format!("cannot export {:?}: {e}", self.image.name);
-                crate::report!("{}", with_os_error_hint(&message));
+                let message = format!(
+                    "cannot export {:?} to the temporary directory {dir:?}: {e}",
+                    self.image.name
+                );
+                crate::report!("{}", with_next_step(&message));
                 1
             }
         })?;

@@ -35,8 +35,8 @@ struct DockerSaveManifestEntry {
 impl OciLayoutDir {
     /// Opens the layout directory at `path`.
     pub fn open(path: &Path) -> Result<OciLayoutDir, VaggaError> {
-        let root =
-            ConfinedRootDir::open(path).map_err(|e| VaggaError::new(format!("{}: {e}", path.display())))?;
+        let root = ConfinedRootDir::open(path)
+            .map_err(|e| VaggaError::new(format!("cannot read {}: {e}", path.display())))?;
         Ok(OciLayoutDir { root })
     }
 
@@ -156,14 +156,14 @@ impl OciLayoutDir {
     fn layer(&self, d: &OciDescriptor) -> Result<(PathBuf, Option<OciDigest>), VaggaError> {
         let digest = d.digest()?;
         let path = self.host_path(&blob_path(&digest))?;
-        let actual =
-            OciDigest::from_file(&path).map_err(|e| VaggaError::new(format!("{}: {e}", path.display())))?;
+        let actual = OciDigest::from_file(&path)
+            .map_err(|e| VaggaError::new(format!("cannot read {}: {e}", path.display())))?;
         digest.check(&actual, "layer")?;
         Ok((path, Some(digest)))
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, VaggaError> {
-        let fail = |e: std::io::Error| VaggaError::new(format!("{}: {e}", path.display()));
+        let fail = |e: std::io::Error| VaggaError::new(format!("cannot read {}: {e}", path.display()));
         let file = self.root.open_read(path).map_err(fail)?;
         let mut bytes = Vec::new();
         file.take(MAX_DOCUMENT_BYTES + 1)
@@ -183,7 +183,7 @@ impl OciLayoutDir {
     /// Returns the host path of a regular file in the layout. Symlinks are resolved within the layout, and
     /// the resulting path is read from `/proc/self/fd`.
     fn host_path(&self, path: &Path) -> Result<PathBuf, VaggaError> {
-        let fail = |e: std::io::Error| VaggaError::new(format!("{}: {e}", path.display()));
+        let fail = |e: std::io::Error| VaggaError::new(format!("cannot read {}: {e}", path.display()));
         let file = self.root.open_read(path).map_err(fail)?;
         std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).map_err(fail)
     }

@@ -212,7 +212,7 @@ fn blob_path(cache: &Path, digest: &OciDigest) -> PathBuf {
 fn remove_if_corrupt(path: &Path, digest: &OciDigest) {
     if path.exists() && OciDigest::from_file(path).ok().as_ref() != Some(digest) {
         log::warn!(
-            "{}: the cached file is corrupt; downloading it again",
+            "{}: the cached file is corrupt; downloading it again (no action is needed)",
             path.display()
         );
         let _ = std::fs::remove_file(path);

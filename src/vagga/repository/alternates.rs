@@ -55,10 +55,10 @@ impl GitAlternates {
         );
         if !vagga_created.is_ok_and(|created| UNIX_EPOCH + Duration::new(seconds, nanoseconds) <= created) {
             log::warn!(
-                "git may fail in the container: the directories listed in {:?} are not mounted. vagga does \
-                 not trust that file, because a container could have written it. To fix this, run `git \
-                 repack -ad` on the host, which copies the Git objects from those directories, and then \
-                 remove the file",
+                "git may fail in the container: the directories listed in {:?} are not mounted. vagga \
+                 does not trust that file, because a container could have written it. To fix this, run \
+                 `git repack -ad` on the host, which copies the Git objects from those directories, and \
+                 only if that succeeds, remove the alternates file named above",
                 objects.join(ALTERNATES_FILE)
             );
             return None;

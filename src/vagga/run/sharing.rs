@@ -167,7 +167,10 @@ fn check_registry(
         // The registry of running service groups cannot be opened, for example on a read-only file system.
         Err(failure) => {
             if requested.uses_exclusive_resources() {
-                log::warn!("{failure}")
+                log::warn!(
+                    "{failure}; starting anyway, so make sure that no other service group uses the same \
+                     ports or volumes"
+                )
             } else {
                 log::info!("{failure}")
             }

@@ -176,7 +176,9 @@ fn translate(glob: &str, match_slashes: bool) -> Result<String, String> {
     }
     match depth {
         0 => Ok(out),
-        _ => Err(format!("invalid rule: unclosed `{{` in {glob:?}")),
+        _ => Err(format!(
+            "invalid rule: unclosed `{{` in {glob:?}; add the closing `}}`"
+        )),
     }
 }
 

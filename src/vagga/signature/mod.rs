@@ -151,7 +151,10 @@ fn with_keys(
     })?;
     let result = binary_keyrings(keyring, &dir).and_then(|keys| check(&keys, &dir));
     if let Err(e) = fs::remove_dir_all(&dir) {
-        log::warn!("cannot remove {}: {e}", dir.display());
+        log::warn!(
+            "cannot remove {}: {e}; this leftover only uses disk space, and you can delete it",
+            dir.display()
+        );
     }
     result
 }

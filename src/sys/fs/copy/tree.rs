@@ -265,5 +265,8 @@ fn create_directory(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<CreateDirOu
 
 fn copy_into_itself_error() -> io::Error {
     let inner = io::Error::from(Errno::ELOOP);
-    io::Error::new(inner.kind(), "cannot copy a directory into itself")
+    io::Error::new(
+        inner.kind(),
+        "cannot copy a directory into itself; choose a destination outside the source directory",
+    )
 }

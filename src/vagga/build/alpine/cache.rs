@@ -79,7 +79,10 @@ impl ApkDownloadCache {
                              `alpine-mirror` setting",
                     )
                 })?;
-                log::warn!("{reason}; using the cached package index");
+                log::warn!(
+                    "{reason}; using the cached package index, so the build continues but may install \
+                     older package versions"
+                );
                 return Ok(index);
             }
         };
@@ -121,7 +124,7 @@ impl ApkDownloadCache {
         for ((package, url), was_cached) in requested.iter().zip(already_cached) {
             let mut result = self.open_verified(package, url, keys);
             if let (Err(e), true) = (&result, was_cached) {
-                log::warn!("{}; downloading it again", e.message);
+                log::warn!("{}; downloading it again (no action is needed)", e.message);
                 self.fetch(&[(package, url.clone())], progress)?;
                 result = self.open_verified(package, url, keys);
             }

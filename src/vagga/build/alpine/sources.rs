@@ -29,7 +29,7 @@ pub fn repositories(root: &ConfinedRootDir, arch: &str) -> Result<Vec<ApkReposit
         listing.parse_file(&file, &text);
     }
     for line in &listing.warnings {
-        log::warn!("ignoring a repository entry: {line}");
+        log::warn!("ignoring a repository entry, so its packages are not available to this build: {line}");
     }
     let all = listing.repositories.into_iter();
     let (local, usable): (Vec<_>, Vec<_>) = all.partition(|r| r.url.starts_with('/'));

@@ -219,7 +219,8 @@ impl AlpinePackageManager {
             let trusted = self.trusted_urls.contains(&repository.url);
             if trusted {
                 b.progress.warn(&format!(
-                    "signatures of {} are not verified, because `trusted: true` is set for this repository",
+                    "signatures of {} are not verified, because `trusted: true` is set for this \
+                     repository; remove that key unless you trust the mirror and the network",
                     repository.url
                 ));
             }

@@ -79,7 +79,8 @@ pub fn fetch_suites(
             }),
             None if archive.required => return Ok(None),
             None => log::warn!(
-                "mirror {} has no suite {:?}; continuing without the package updates from that suite",
+                "mirror {} has no suite {:?}; continuing without the package updates from that suite; if \
+                 you need those updates, use another mirror",
                 archive.site.url,
                 archive.suite
             ),
@@ -111,8 +112,8 @@ fn load_suite_release(
                 .date
                 .map_or("unknown date".to_string(), release::format_date);
             log::warn!(
-                "{reason}; continuing with the cached repository metadata (Release file dated \
-                {date})"
+                "{reason}; continuing with the cached repository metadata (Release file dated {date}), so \
+                 the build may install older package versions"
             );
             return Ok(Some(cached));
         }
@@ -128,7 +129,10 @@ fn load_suite_release(
     if let Some((cached, reason)) =
         cached.and_then(|s| release.check_not_older(&s).err().map(|reason| (s, reason)))
     {
-        log::warn!("{url}: {reason}; using the newer cached file");
+        log::warn!(
+            "{url}: {reason}; using the newer cached file, so no action is needed unless this warning \
+             persists (then use another mirror)"
+        );
         store::remove(&fresh);
         return Ok(Some(cached));
     }

@@ -207,7 +207,8 @@ fn install_base_system(
     let suites = find_suites(&mut store, release, &mirrors, &trust)?;
     if let Some(suite) = suites.first().filter(|_| release.trusted) {
         b.progress.warn(&format!(
-            "signatures of {} are not verified, because `trusted: true` is set for this repository",
+            "signatures of {} are not verified, because `trusted: true` is set for this repository; \
+             remove that key unless you trust the mirror and the network",
             suite.archive.site.url
         ));
     }

@@ -98,7 +98,7 @@ fn merge_usr(
     base_files: &Path,
     choices: &[SelectedDebianPackage],
 ) -> Result<(), VaggaError> {
-    let read_error = |e: io::Error| VaggaError::new(format!("{}: {e}", base_files.display()));
+    let read_error = |e: io::Error| VaggaError::new(format!("cannot read {}: {e}", base_files.display()));
     let deb = super::deb::DebPackageFile::open(base_files).map_err(read_error)?;
     let mut archive = tar::Archive::new(TarHeaderSizeGuard::new(deb.data().map_err(read_error)?));
     for entry in archive.entries().map_err(read_error)? {

@@ -115,7 +115,9 @@ fn fetch_from_key_server(b: &mut ImageBuilder, server: &str, id: &str) -> Result
         Ok(bytes) => bytes,
         Err(e) => match fs::read(&cached_path) {
             Ok(bytes) => {
-                b.progress.warn(&format!("{e}; using the cached key"));
+                b.progress.warn(&format!(
+                    "{e}; using the cached key, so no action is needed unless the key has changed"
+                ));
                 bytes
             }
             Err(_) => {

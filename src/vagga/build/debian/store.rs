@@ -326,7 +326,10 @@ fn verify_file(path: &Path, expected: ExpectedFileDigest<'_>) -> Result<(), Stri
 /// Removes a file if it exists. Logs a warning if that fails.
 pub fn remove(path: &Path) {
     match fs::remove_file(path) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => log::warn!("cannot remove {}: {e}", path.display()),
+        Err(e) if e.kind() != io::ErrorKind::NotFound => log::warn!(
+            "cannot remove {}: {e}; delete this unneeded file from the download cache yourself",
+            path.display()
+        ),
         _ => {}
     }
 }

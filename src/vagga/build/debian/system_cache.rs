@@ -81,7 +81,10 @@ pub(super) fn restore(b: &mut ImageBuilder, path: &Path) -> bool {
     let Err(e) = run() else {
         return true;
     };
-    log::warn!("ignoring the corrupt cached base system {path:?}: {e}; installing it from packages instead");
+    log::warn!(
+        "ignoring the corrupt cached base system {path:?}: {e}; installing it from packages instead, \
+         so no action is needed"
+    );
     super::store::remove(path);
     if let Err(e) = b.undo() {
         log::warn!("cannot remove the partly unpacked base system: {e}; if the build fails, run it again");

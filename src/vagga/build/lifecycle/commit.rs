@@ -150,8 +150,8 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), VaggaError> {
     match status {
         ChildWaitStatus::Exited(0) => Ok(()),
         _ => Err(fail(format!(
-            "the leftover directory {dir:?} could not be removed (see the error above); \
-         remove it with `sudo rm -r`"
+            "the leftover directory {dir:?} could not be removed (see the error above); remove it with \
+             `sudo rm -r {dir:?}`"
         ))),
     }
 }

@@ -111,8 +111,8 @@ impl ContainerBuildCoordinator<'_> {
             Err(e) => {
                 if e.kind() != io::ErrorKind::NotFound {
                     log::warn!(
-                        "cannot read the uid_map or gid_map file of the existing image {dir:?}: \
-                        {e}; this image will not be reused"
+                        "cannot read the uid_map or gid_map file of the existing image {dir:?}: {e}; this \
+                         image will not be reused, so vagga builds a new one and no action is needed"
                     );
                 }
                 None

@@ -58,6 +58,9 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
                 child.state
             ))),
         },
-        None => Err(VaggaError::new(format!("{:?} has exited", target.group.name()))),
+        None => Err(VaggaError::new(format!(
+            "{:?} has exited; start it again before you use `vagga _exec`",
+            target.group.name()
+        ))),
     }
 }

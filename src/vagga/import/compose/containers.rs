@@ -110,9 +110,13 @@ impl<'a> ComposeContainerSet<'a> {
             let (at, text) = match item.get("extends") {
                 Some(extends) => (
                     &extends.location,
-                    "extends: the file or service does not exist in this project",
+                    "extends: the file or service does not exist in this project; correct `extends` and \
+                     import again",
                 ),
-                None => (&item.location, "the service has neither `image` nor `build`"),
+                None => (
+                    &item.location,
+                    "the service has neither `image` nor `build`; add one of them and import again",
+                ),
             };
             notes.push(ConfigImportWarning::new(at, text));
             return None;
@@ -161,7 +165,10 @@ impl<'a> ComposeContainerSet<'a> {
             note(
                 notes,
                 &dockerfile_step.location,
-                format!("{} does not exist", path.display()),
+                format!(
+                    "{} does not exist; create this Dockerfile, or correct its path in vagga.yaml",
+                    path.display()
+                ),
             );
         }
         for (key, item) in dockerfile_step.entries() {
@@ -170,7 +177,14 @@ impl<'a> ComposeContainerSet<'a> {
                 // Ignore these Compose `build` keys, because vagga manages caching and tagging itself.
                 "cache_from" | "cache_to" | "no_cache" | "pull" | "tags" | "labels" | "network"
                 | "platforms" => {}
-                key => note(notes, &item.location, format!("{key} is not supported")),
+                key => note(
+                    notes,
+                    &item.location,
+                    format!(
+                        "{key} is not supported; this build option was ignored, so check that the image \
+                     builds without it"
+                    ),
+                ),
             }
         }
         let mut keys = Vec::new();

@@ -33,7 +33,8 @@ pub fn translate(
         _ => {
             notes.push(ConfigImportWarning::new(
                 &test.location,
-                "healthcheck: `test` must start with CMD or CMD-SHELL",
+                "healthcheck: `test` must start with CMD or CMD-SHELL; the check was skipped, so add it \
+                 as `ready` in vagga.yaml",
             ));
             return None;
         }

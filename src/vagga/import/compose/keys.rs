@@ -130,7 +130,10 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
                 ));
             }
             key if UNSUPPORTED_KEYS.contains(&key) || key.starts_with("cpu") || key.starts_with("mem") => {
-                note(format!("{key} is not supported"));
+                note(format!(
+                    "{key} is not supported; the key was ignored, so check that the service works \
+                     without it"
+                ));
             }
             key => {
                 let known = CONVERTED_KEYS
@@ -140,7 +143,10 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
                     .chain(&UNSUPPORTED_KEYS);
                 note(match suggest::closest(key, known.copied()) {
                     Some(suggestion) => format!("unknown service key {key}; did you mean {suggestion}?"),
-                    None => format!("unknown service key {key}"),
+                    None => format!(
+                        "unknown service key {key}; the key was ignored, so check its spelling and \
+                         indentation"
+                    ),
                 });
             }
         }

@@ -60,7 +60,8 @@ pub fn translate(
             || published.1.wrapping_sub(published.0) != last - first
         {
             note(format!(
-                "{label:?} was skipped: the port ranges are too large or differ in length"
+                "{label:?} was skipped: the port ranges are too large or differ in length; add the ports \
+                 that you need to `ports` in vagga.yaml"
             ));
             continue;
         }

@@ -135,7 +135,8 @@ impl ComposeServiceTranslator<'_> {
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Option<Vec<GeneratedYamlMappingEntry>> {
         if let Some(socket) = item.get("volumes").and_then(volumes::find_docker_socket) {
-            let text = "the service needs the Docker daemon's socket, which vagga does not provide";
+            let text = "the service needs the Docker daemon's socket, which vagga does not provide; the \
+                 service was not imported, so keep running it with Docker";
             notes.push(ConfigImportWarning::new(&socket.location, text));
             return None;
         }
@@ -243,7 +244,10 @@ impl ComposeServiceTranslator<'_> {
                     "depends_on: {other} does not run in the same group as {name}, so the \
                      dependency was dropped; check their `profiles`"
                 ),
-                None => format!("depends_on: service {other} is not defined, so the dependency was dropped"),
+                None => format!(
+                    "depends_on: service {other} is not defined, so the dependency was dropped; check \
+                     the service name"
+                ),
             };
             notes.push(ConfigImportWarning::new(&depends_on.location, text));
         }
@@ -291,7 +295,10 @@ impl ComposeServiceTranslator<'_> {
                 let at = mode.map_or(&item.location, |mode| &mode.location);
                 notes.push(ConfigImportWarning::new(
                     at,
-                    format!("network_mode: {other} is not supported"),
+                    format!(
+                        "network_mode: {other} is not supported; the key was ignored, so check that \
+                         the service can reach its peers"
+                    ),
                 ));
             }
         }

@@ -72,8 +72,10 @@ impl ComposeInterpolator<'_> {
                     self.notes.push(ConfigImportWarning::new(&location, text));
                 }
                 for name in filled.unset {
-                    let text =
-                        format!("the variable {name} is not set and was replaced with an empty string");
+                    let text = format!(
+                        "the variable {name} is not set and was replaced with an empty string; if \
+                             it needs a value, edit vagga.yaml, or set it in .env and import again"
+                    );
                     if self.notes.iter().all(|note| note.text != text) {
                         self.notes.push(ConfigImportWarning::new(&location, text));
                     }

@@ -147,7 +147,9 @@ fn find_in_dir<'a>(project: &'a ConfinedRootDir, dir: &str) -> Vec<ProjectLangua
 
 fn subdirectories(project: &ConfinedRootDir, dir: &str) -> Result<Vec<String>, String> {
     let path = if dir.is_empty() { "." } else { dir };
-    let entries = project.read_dir(path).map_err(|e| format!("{path}: {e}"))?;
+    let entries = project
+        .read_dir(path)
+        .map_err(|e| format!("cannot list {path}: {e}"))?;
     let mut names: Vec<String> = entries
         .into_iter()
         .filter(|entry| entry.kind == FileKind::Dir)

@@ -203,7 +203,10 @@ fn mount_error(e: MountOpError) -> VaggaError {
     };
     match e.hint.or(permission_hint) {
         Some(hint) => failure.with_hint(hint),
-        None => failure,
+        None => failure.with_hint(
+            "if this path belongs to a volume, check its entry under `volumes` in vagga.yaml; otherwise run \
+             `vagga _doctor` to check this host",
+        ),
     }
 }
 

@@ -267,7 +267,8 @@ fn prepare_exec(target: &ProcessNamespacesToJoin) -> Result<(), VaggaError> {
     // has.
     let keep_groups = uid == 0 && groups.is_empty();
     if target.forbid_mounts {
-        capability::forbid_mounting().with_action("drop the capability to mount")?;
+        capability::forbid_mounting()
+            .with_action("drop the capability to mount file systems, which the service also runs without")?;
     }
     if uid != 0 {
         privileges::share_streams();

@@ -538,7 +538,8 @@ impl RunningCommandEventLoop {
             *self.streams.borrow_mut() = streams
                 .inspect_err(|e| {
                     log::warn!(
-                        "cannot capture the output of {}; it goes directly to the terminal: {e}",
+                        "cannot capture the output of {}; it goes directly to the terminal: {e}; the \
+                         service still runs, but `vagga _logs` will not show its output",
                         group.name(index)
                     )
                 })

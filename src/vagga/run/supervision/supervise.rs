@@ -97,7 +97,7 @@ pub fn run(
     let mut starter = |launcher: &RunningCommandEventLoop, index: usize| {
         let process = processes
             .get_mut(index)
-            .ok_or_else(|| VaggaError::new("no such service"))?;
+            .ok_or_else(|| VaggaError::new("internal error: no such service; please report this bug"))?;
         let service_network = service_namespaces.get(index).and_then(Option::as_ref);
         let common = children.get(index).map(|(_, child)| &child.info().common);
         if let (None, Some(address)) = (&process.socket, common.and_then(|c| c.pass_tcp_socket.as_ref())) {

@@ -35,7 +35,7 @@ pub fn fetch_and_unpack<T>(
     match unpack(b, &source) {
         Err(first) if from_cache && first.hint.is_none() => {
             b.progress.warn(&format!(
-                "{first}; the cached file may be corrupt, downloading it again"
+                "{first}; the cached file may be corrupt, downloading it again (no action is needed)"
             ));
             fs::remove_file(&source).with_path("remove", &source)?;
             let source = b.fetch(std::slice::from_ref(url), sha256)?;
@@ -91,7 +91,7 @@ pub fn report_devices(b: &mut ImageBuilder, devices: u64) {
     if devices > 0 {
         b.progress.warn(&format!(
             "skipped {devices} device nodes in the archive; a rootless build cannot create them, and \
-             containers get their own /dev"
+             containers get their own /dev, so no action is usually needed"
         ));
     }
 }

@@ -58,7 +58,9 @@ impl BuildStep for DockerfileStep {
 impl DockerfileStep {
     fn expansion_error(&self, project: &std::path::Path) -> String {
         dockerfile_expansion::find_error(self, project).unwrap_or_else(|| {
-            "!Dockerfile must be the first step of a container in the project's own configuration".into()
+            "!Dockerfile must be the first step of a container in the project's own configuration; move \
+             it to the top of `setup`, and do not load it through !SubConfig"
+                .into()
         })
     }
 }

@@ -87,7 +87,8 @@ impl UbuntuReleaseStep {
             (None, None) if self.url.is_some() => "unknown".to_string(),
             (None, None) => {
                 return Err(VaggaError::new(
-                    "!UbuntuRelease requires one of `codename`, `version` or `url`",
+                    "!UbuntuRelease requires one of `codename`, `version` or `url`; add one, such as \
+                     `codename: noble`",
                 ));
             }
         };

@@ -252,13 +252,27 @@ fn filter_entry(
 /// Warns about file owners, device nodes and extended attributes that could not be copied.
 pub fn warn_about_skipped(b: &mut ImageBuilder, stats: &DirTreeCopyStats) {
     let losses = [
-        (stats.skipped_owners, "file owners could not be set"),
-        (stats.skipped_devices, "device nodes could not be created"),
-        (stats.skipped_xattrs, "extended attributes could not be set"),
+        (
+            stats.skipped_owners,
+            "file owners could not be set",
+            "if the owners matter, add their IDs to the container's `uids` and `gids` in vagga.yaml",
+        ),
+        (
+            stats.skipped_devices,
+            "device nodes could not be created",
+            "no action is usually needed, because containers get their own /dev",
+        ),
+        (
+            stats.skipped_xattrs,
+            "extended attributes could not be set",
+            "no action is needed unless a program relies on them, for example for file capabilities",
+        ),
     ];
-    for (count, description) in losses {
+    for (count, description, advice) in losses {
         if count > 0 {
-            b.progress.warn(&format!("{count} {description} while copying"));
+            b.progress.warn(&format!(
+                "{count} {description} while copying files into the image; {advice}"
+            ));
         }
     }
 }

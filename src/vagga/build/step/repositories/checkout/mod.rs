@@ -65,7 +65,8 @@ fn check_out_recursively(
         let submodule_path = path.join(&module.path);
         let Some(url) = &module.url else {
             b.progress.warn(&format!(
-                "submodule {:?} of {} has no URL in .gitmodules; leaving it empty",
+                "submodule {:?} of {} has no URL in .gitmodules; leaving it empty. If the build needs the \
+                 submodule, add its `url` to that repository's .gitmodules",
                 module.path, request.source.url
             ));
             continue;
@@ -109,7 +110,9 @@ pub fn export(
         Some(stream) => {
             ArchiveEntryWriter::new(dir, Path::new("/"), &options).and_then(|w| unpack_tar(stream, w))
         }
-        None => Err(ArchiveError::new("git produced no output")),
+        None => Err(ArchiveError::new(
+            "internal error: git produced no output stream; please report this bug",
+        )),
     };
     let status = running.wait().with_action("wait for `git archive`")?;
     unpacked.map_err(|e| unpack::to_failure(&e).with_context(program.url()))?;

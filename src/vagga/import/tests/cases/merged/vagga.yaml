@@ -2,7 +2,7 @@
 # `vagga up` runs all services. Changes to the source files take effect immediately.
 # compose.yaml:1: include: elsewhere/compose.yaml does not exist in this project; correct the path, or copy the file into the project
 # The service far was not imported:
-#   compose.yaml:11: extends: the file or service does not exist in this project
+#   compose.yaml:11: extends: the file or service does not exist in this project; correct `extends` and import again
 containers:
   extra:
     setup:

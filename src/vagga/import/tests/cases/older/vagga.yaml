@@ -13,16 +13,16 @@ commands:
     mode: wait-all-successful
     children:
       # docker-compose.yml:13: network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`
-      # docker-compose.yml:5: unknown service key dockerfile
-      # docker-compose.yml:9: mem_limit is not supported
+      # docker-compose.yml:5: unknown service key dockerfile; the key was ignored, so check its spelling and indentation
+      # docker-compose.yml:9: mem_limit is not supported; the key was ignored, so check that the service works without it
       # docker-compose.yml:10: cap_add is not supported: services run with the privileges of the user who starts them
       # docker-compose.yml:11: extra_hosts is not supported; add the entries to /etc/hosts on the host
-      # docker-compose.yml:12: labels is not supported
+      # docker-compose.yml:12: labels is not supported; the key was ignored, so check that the service works without it
       app: !Command
         container: app
         run: !Image
         write-mode: transient-hard-link-copy
-      # docker-compose.yml:16: volumes_from is not supported
+      # docker-compose.yml:16: volumes_from is not supported; the key was ignored, so check that the service works without it
       # docker-compose.yml:18: read_only is ignored: the root file system is writable, and changes are discarded on exit
       cache: !Command
         container: cache

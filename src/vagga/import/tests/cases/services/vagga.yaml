@@ -1,9 +1,9 @@
 # Generated from compose.yaml by `vagga _import`. You can edit this file freely.
 # `vagga up` runs all services. Changes to the source files take effect immediately.
 # These values were copied from .env: PASSWORD, DEBUG.
-# compose.yaml:35: the variable NOWHERE is not set and was replaced with an empty string
+# compose.yaml:35: the variable NOWHERE is not set and was replaced with an empty string; if it needs a value, edit vagga.yaml, or set it in .env and import again
 # The service proxy was not imported:
-#   compose.yaml:83: the service needs the Docker daemon's socket, which vagga does not provide
+#   compose.yaml:83: the service needs the Docker daemon's socket, which vagga does not provide; the service was not imported, so keep running it with Docker
 containers:
   web:
     setup:
@@ -28,9 +28,9 @@ commands:
       # compose.yaml:25: ports: "5353:53/udp" was skipped: only TCP ports can be forwarded
       # compose.yaml:29: volumes: ~/.aws is outside the project; add it to `external-volumes` in your settings, then write `/root/.aws: !BindRW /volumes/NAME`
       # compose.yaml:30: volumes: uploads: external volumes are not imported; this volume starts empty or with the image's files
-      # compose.yaml:19: logging is not supported
+      # compose.yaml:19: logging is not supported; the key was ignored, so check that the service works without it
       # compose.yaml:40: deploy: vagga runs one instance instead of 2
-      # compose.yaml:41: unknown service key frobnicate
+      # compose.yaml:41: unknown service key frobnicate; the key was ignored, so check its spelling and indentation
       web: !Command
         container: web
         run: !Image { command: [npm, run, dev, "--", "--title", "two words"] }
@@ -46,7 +46,7 @@ commands:
           /app/node_modules: !Persistent up.web.app-node_modules.fa11bf5a
           /data/uploads: !Persistent uploads
         after: [db, migrate]
-      # compose.yaml:44: logging is not supported
+      # compose.yaml:44: logging is not supported; the key was ignored, so check that the service works without it
       migrate: !Command
         container: web
         run: !Image { command: [npm, run, migrate] }
