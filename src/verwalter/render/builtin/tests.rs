@@ -1,1 +1,208 @@
 //! Tests of the generated files.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde_json::{from_value, json, Value};
+
+use super::caddy::{self, CaddyfileOrigin};
+use super::ruleset::{self, HostFirewallFacts};
+use super::topology::{NetworkTopology, SavedNetworkState};
+use super::{application, interfaces};
+use crate::config::keys::HasConfigSchema;
+use crate::config::YamlDocument;
+use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
+
+const HOSTILE_TEXTS: [&str; 10] = [
+    "a\"b", "a'b", "a{b}", "{$HOME}", "a\nb", "$(id)", "a b", "a;b", "a#b", "a\\",
+];
+
+/// Returns the variables of three nodes. `web` runs on all of them, and `db` on gamma.
+fn variables() -> Value {
+    let member = |number: u8| {
+        let key = format!("{}=", number.to_string().repeat(43));
+        json!({"number": number, "address": format!("192.0.2.{number}"), "wireguard_key": key})
+    };
+    let instances = |node: u8, first: u8, weight: u32| {
+        let address = |offset: u8| format!("10.201.{node}.{}", first + offset);
+        json!({"address": address(0), "weight": weight, "instances": [address(1), address(2)]})
+    };
+    json!({
+        "members": {"alpha": member(1), "beta": member(2), "gamma": member(3)},
+        "networks": {"shop": {
+            "network": "10.201.0.0/16",
+            "bridge": "app-201",
+            "domains": {"shop.example.com": "web", "new.example.com": ""},
+            "services": {
+                "web": {"address": "10.201.0.2", "port": 8000, "nodes": {
+                    "alpha": instances(1, 10, 1), "beta": instances(2, 10, 2), "gamma": instances(3, 10, 1),
+                }},
+                "db": {"address": "10.201.0.3", "nodes": {"gamma": instances(3, 20, 0)}},
+            },
+        }},
+    })
+}
+
+fn topology(node: &str, variables: &Value) -> Result<NetworkTopology, String> {
+    NetworkTopology::new(node.into(), from_value(variables.clone()).unwrap())
+}
+
+fn table(node: &str, variables: &Value) -> String {
+    let topology = topology(node, variables).unwrap();
+    ruleset::table(&topology, &HostFirewallFacts::default(), &InstancesByRole::new())
+}
+
+fn rules<'a>(script: &'a str, chain: &str) -> Vec<&'a str> {
+    let prefix = format!("add rule inet verwalter {chain} ");
+    script.lines().filter_map(|line| line.strip_prefix(&prefix)).collect()
+}
+
+#[test]
+fn strings_that_reach_nftables_caddy_or_wireguard_cannot_carry_syntax() {
+    for text in HOSTILE_TEXTS {
+        for (pointer, value) in [
+            ("/networks/shop/domains", json!({format!("{text}.example.com"): "web"})),
+            ("/networks/shop/bridge", json!(format!("app-{text}"))),
+            ("/networks/shop/network", json!(format!("10.201.0.0/16{text}"))),
+            ("/members/beta/wireguard_key", json!(format!("{text:A<43}="))),
+        ] {
+            let mut variables = variables();
+            *variables.pointer_mut(pointer).unwrap() = value;
+            assert!(topology("alpha", &variables).is_err(), "{pointer}: {text:?}");
+            let saved = json!({"topology": {"node": "alpha", "variables": variables}});
+            assert!(from_value::<SavedNetworkState>(saved).is_err(), "{pointer}: {text:?}");
+        }
+    }
+}
+
+#[test]
+fn names_of_nodes_applications_and_services_are_not_written_to_the_network_configuration() {
+    let generate = |node: &str, variables: &Value| {
+        let topology = topology(node, variables).unwrap();
+        [table(node, variables), caddy::caddyfile(&topology), interfaces::tunnel_peers(&topology)]
+    };
+    for text in HOSTILE_TEXTS {
+        let mut renamed = variables().to_string();
+        for name in ["alpha", "shop", "web"] {
+            renamed = renamed.replace(&json!(name).to_string(), &json!(format!("{name}{text}")).to_string());
+        }
+        let renamed = serde_json::from_str(&renamed).unwrap();
+        assert_eq!(generate(&format!("alpha{text}"), &renamed), generate("alpha", &variables()));
+    }
+}
+
+#[test]
+fn networks_that_would_cut_off_the_node_are_refused() {
+    for (pointer, value, expected) in [
+        ("/networks/shop/bridge", "eth0", "invalid bridge name"),
+        ("/networks/shop/network", "192.0.0.0/16", "contains the address of node"),
+        ("/networks/shop/services/db/address", "192.0.2.2", "outside 10.201.0.0/16"),
+    ] {
+        let mut variables = variables();
+        *variables.pointer_mut(pointer).unwrap() = value.into();
+        let error = topology("alpha", &variables).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn environment_variables_stay_text_in_the_processes_file() {
+    let yaml_texts = ["", "~", "null", "010", "1k", "!Tag x", "*a", "<<", "\t\r\u{8}\u{c}\u{1b}\u{7f}\u{85}\u{2028}\u{feff}é😀"];
+    let environ: BTreeMap<String, String> =
+        HOSTILE_TEXTS.iter().chain(&yaml_texts).map(|text| (format!("A{text}"), text.to_string())).collect();
+    let variables = json!({"entries": {"web": {"process": "web", "environ": environ}}});
+    let text = application::processes_file(&from_value(variables).unwrap()).unwrap();
+    // lithos's schema is not available here, so the test reads the entry's `environ` as a top-level key.
+    let entry = text.trim().strip_prefix("{\n  \"web\": ").unwrap().strip_suffix('}').unwrap();
+    let document = YamlDocument::parse_bytes("processes.yaml", entry.as_bytes());
+    let schema = <BTreeMap<String, String>>::KIND;
+    let parsed = document.try_top_level_value("environ", &schema).unwrap().unwrap();
+    assert_eq!(parsed.decode::<BTreeMap<String, String>>().unwrap(), environ);
+}
+
+#[test]
+fn process_names_cannot_add_hosts_or_select_other_files() {
+    for name in HOSTILE_TEXTS.into_iter().chain(["../x"]) {
+        let variables = json!({"hosts": {name: "10.201.0.2"}, "entries": {"web": {"process": name}}});
+        let variables = from_value(variables).unwrap();
+        assert!(application::hosts_file(&variables).is_err(), "{name:?}");
+        assert!(application::processes_file(&variables).is_err(), "{name:?}");
+    }
+}
+
+#[test]
+fn backends_are_the_ready_instances_with_fallbacks() {
+    let addresses = [0, 1, 2].map(|number| Ipv4Addr::new(10, 201, 1, number));
+    for (states, expected) in [
+        (&["ready", "stopping", "ready"][..], &[0, 2][..]),
+        (&["starting", "stopping"], &[1]),
+        (&["restarting", "not ready", "unknown"], &[1, 2]),
+        (&["restarting"], &[0, 1, 2]),
+        (&[], &[0, 1, 2]),
+        (&["starting", "waiting", "waiting", "ready"], &[0]),
+    ] {
+        let status = |(number, state): (u32, &&str)| ServiceInstanceStatus {
+            number,
+            state: state.to_string().into(),
+            ..ServiceInstanceStatus::default()
+        };
+        let statuses: Vec<_> = (0..).zip(states).map(status).collect();
+        let selected = ruleset::select_backends(&addresses, &statuses);
+        let numbers: Vec<u8> = selected.iter().map(|address| address.octets()[3]).collect();
+        assert_eq!(numbers, expected, "{states:?}");
+    }
+}
+
+#[test]
+fn nodes_share_connections_by_weight() {
+    let script = table("alpha", &variables());
+    assert_eq!(
+        rules(&script, "service-10.201.0.2"),
+        [
+            "numgen inc mod 4 < 1 goto instances-10.201.1.10",
+            "numgen inc mod 3 < 2 dnat ip to 10.201.2.10",
+            "dnat ip to 10.201.3.10",
+        ]
+    );
+    assert_eq!(rules(&script, "service-10.201.0.3"), ["dnat ip to 10.201.3.20"]);
+}
+
+#[test]
+fn an_unreachable_node_keeps_only_the_services_that_no_other_node_has() {
+    let mut variables = variables();
+    variables["members"]["gamma"]["is_unreachable"] = true.into();
+    let script = table("alpha", &variables);
+    assert_eq!(rules(&script, "service-10.201.0.2").last(), Some(&"dnat ip to 10.201.2.10"));
+    assert_eq!(
+        rules(&script, "routable")[0],
+        "ct direction original ip daddr 10.201.3.0/24 ip daddr != 10.201.3.20 goto refuse"
+    );
+}
+
+#[test]
+fn caddyfile_does_not_depend_on_instances_or_node_health() {
+    let before = caddy::caddyfile(&topology("beta", &variables()).unwrap());
+    assert!(before.contains("https://shop.example.com {\n\treverse_proxy 10.201.0.2:8000 {"));
+    assert!(before.contains("https://new.example.com {\n\trespond \"No release is deployed.\" 503"));
+    assert!(before.contains("handle @forwarded {\n\t\t\treverse_proxy 192.0.2.3:80 {"));
+    assert!(before.contains("handle {\n\t\t\treverse_proxy 192.0.2.1:80 192.0.2.3:80 {"));
+    let mut changed = variables();
+    changed["members"]["gamma"]["is_unreachable"] = true.into();
+    changed["networks"]["shop"]["services"]["web"]["nodes"] = json!({});
+    assert_eq!(caddy::caddyfile(&topology("beta", &changed).unwrap()), before);
+}
+
+#[test]
+fn only_generated_and_default_caddyfiles_are_replaceable() {
+    let generated = caddy::caddyfile(&topology("alpha", &variables()).unwrap());
+    let default = "# A comment.\n:80 {\n\troot * /usr/share/caddy\n\n\t# Another.\n\tfile_server\n}\n";
+    for (text, expected) in [
+        (generated.clone(), CaddyfileOrigin::Generated),
+        (generated + "# A note.\n", CaddyfileOrigin::Edited),
+        (default.into(), CaddyfileOrigin::Unused),
+        (default.replace(":80", "example.org"), CaddyfileOrigin::Edited),
+        (String::new(), CaddyfileOrigin::Unused),
+    ] {
+        assert_eq!(caddy::origin(&text), expected, "{text}");
+    }
+}
