@@ -18,7 +18,13 @@ const TABLE: &str = "inet verwalter";
 /// more addresses than the one in the schedule.
 const CLUSTER_PORTS: &str = "{ 8379, 8380, 22682 }";
 
-const REFUSE_RULES: [&str; 2] = ["meta l4proto tcp reject with tcp reset", "reject"];
+/// With br_netfilter, the kernel sends a reset to a container without translating it. The first rule therefore
+/// restores the address to which the client has connected.
+const REFUSE_RULES: [&str; 3] = [
+    "meta l4proto tcp ct status dnat ct direction original ip daddr set ct original ip daddr",
+    "meta l4proto tcp reject with tcp reset",
+    "reject",
+];
 /// The rules for traffic within one application. An invalid packet is not translated, so its receiver would reset
 /// a healthy connection.
 const INTERNAL_RULES: [&str; 4] = [

@@ -54,14 +54,20 @@ fn table(node: &str, variables: &Value) -> String {
 
 fn rules<'a>(script: &'a str, chain: &str) -> Vec<&'a str> {
     let prefix = format!("add rule inet verwalter {chain} ");
-    script.lines().filter_map(|line| line.strip_prefix(&prefix)).collect()
+    script
+        .lines()
+        .filter_map(|line| line.strip_prefix(&prefix))
+        .collect()
 }
 
 #[test]
 fn strings_that_reach_nftables_caddy_or_wireguard_cannot_carry_syntax() {
     for text in HOSTILE_TEXTS {
         for (pointer, value) in [
-            ("/networks/shop/domains", json!({format!("{text}.example.com"): "web"})),
+            (
+                "/networks/shop/domains",
+                json!({format!("{text}.example.com"): "web"}),
+            ),
             ("/networks/shop/bridge", json!(format!("app-{text}"))),
             ("/networks/shop/network", json!(format!("10.201.0.0/16{text}"))),
             ("/members/beta/wireguard_key", json!(format!("{text:A<43}="))),
@@ -70,7 +76,10 @@ fn strings_that_reach_nftables_caddy_or_wireguard_cannot_carry_syntax() {
             *variables.pointer_mut(pointer).unwrap() = value;
             assert!(topology("alpha", &variables).is_err(), "{pointer}: {text:?}");
             let saved = json!({"topology": {"node": "alpha", "variables": variables}});
-            assert!(from_value::<SavedNetworkState>(saved).is_err(), "{pointer}: {text:?}");
+            assert!(
+                from_value::<SavedNetworkState>(saved).is_err(),
+                "{pointer}: {text:?}"
+            );
         }
     }
 }
@@ -79,15 +88,25 @@ fn strings_that_reach_nftables_caddy_or_wireguard_cannot_carry_syntax() {
 fn names_of_nodes_applications_and_services_are_not_written_to_the_network_configuration() {
     let generate = |node: &str, variables: &Value| {
         let topology = topology(node, variables).unwrap();
-        [table(node, variables), caddy::caddyfile(&topology), interfaces::tunnel_peers(&topology)]
+        [
+            table(node, variables),
+            caddy::caddyfile(&topology),
+            interfaces::tunnel_peers(&topology),
+        ]
     };
     for text in HOSTILE_TEXTS {
         let mut renamed = variables().to_string();
         for name in ["alpha", "shop", "web"] {
-            renamed = renamed.replace(&json!(name).to_string(), &json!(format!("{name}{text}")).to_string());
+            renamed = renamed.replace(
+                &json!(name).to_string(),
+                &json!(format!("{name}{text}")).to_string(),
+            );
         }
         let renamed = serde_json::from_str(&renamed).unwrap();
-        assert_eq!(generate(&format!("alpha{text}"), &renamed), generate("alpha", &variables()));
+        assert_eq!(
+            generate(&format!("alpha{text}"), &renamed),
+            generate("alpha", &variables())
+        );
     }
 }
 
@@ -95,8 +114,16 @@ fn names_of_nodes_applications_and_services_are_not_written_to_the_network_confi
 fn networks_that_would_cut_off_the_node_are_refused() {
     for (pointer, value, expected) in [
         ("/networks/shop/bridge", "eth0", "invalid bridge name"),
-        ("/networks/shop/network", "192.0.0.0/16", "contains the address of node"),
-        ("/networks/shop/services/db/address", "192.0.2.2", "outside 10.201.0.0/16"),
+        (
+            "/networks/shop/network",
+            "192.0.0.0/16",
+            "contains the address of node",
+        ),
+        (
+            "/networks/shop/services/db/address",
+            "192.0.2.2",
+            "outside 10.201.0.0/16",
+        ),
     ] {
         let mut variables = variables();
         *variables.pointer_mut(pointer).unwrap() = value.into();
@@ -107,13 +134,31 @@ fn networks_that_would_cut_off_the_node_are_refused() {
 
 #[test]
 fn environment_variables_stay_text_in_the_processes_file() {
-    let yaml_texts = ["", "~", "null", "010", "1k", "!Tag x", "*a", "<<", "\t\r\u{8}\u{c}\u{1b}\u{7f}\u{85}\u{2028}\u{feff}é😀"];
-    let environ: BTreeMap<String, String> =
-        HOSTILE_TEXTS.iter().chain(&yaml_texts).map(|text| (format!("A{text}"), text.to_string())).collect();
+    let yaml_texts = [
+        "",
+        "~",
+        "null",
+        "010",
+        "1k",
+        "!Tag x",
+        "*a",
+        "<<",
+        "\t\r\u{8}\u{c}\u{1b}\u{7f}\u{85}\u{2028}\u{feff}é😀",
+    ];
+    let environ: BTreeMap<String, String> = HOSTILE_TEXTS
+        .iter()
+        .chain(&yaml_texts)
+        .map(|text| (format!("A{text}"), text.to_string()))
+        .collect();
     let variables = json!({"entries": {"web": {"process": "web", "environ": environ}}});
     let text = application::processes_file(&from_value(variables).unwrap()).unwrap();
     // lithos's schema is not available here, so the test reads the entry's `environ` as a top-level key.
-    let entry = text.trim().strip_prefix("{\n  \"web\": ").unwrap().strip_suffix('}').unwrap();
+    let entry = text
+        .trim()
+        .strip_prefix("{\n  \"web\": ")
+        .unwrap()
+        .strip_suffix('}')
+        .unwrap();
     let document = YamlDocument::parse_bytes("processes.yaml", entry.as_bytes());
     let schema = <BTreeMap<String, String>>::KIND;
     let parsed = document.try_top_level_value("environ", &schema).unwrap().unwrap();
@@ -172,7 +217,10 @@ fn an_unreachable_node_keeps_only_the_services_that_no_other_node_has() {
     let mut variables = variables();
     variables["members"]["gamma"]["is_unreachable"] = true.into();
     let script = table("alpha", &variables);
-    assert_eq!(rules(&script, "service-10.201.0.2").last(), Some(&"dnat ip to 10.201.2.10"));
+    assert_eq!(
+        rules(&script, "service-10.201.0.2").last(),
+        Some(&"dnat ip to 10.201.2.10")
+    );
     assert_eq!(
         rules(&script, "routable")[0],
         "ct direction original ip daddr 10.201.3.0/24 ip daddr != 10.201.3.20 goto refuse"
