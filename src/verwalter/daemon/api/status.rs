@@ -94,6 +94,7 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         ("election", daemon.network.election_progress(now.monotonic)),
         ("lithos", daemon.instances.old_lithos_warning()),
         ("wireguard", daemon.instances.wireguard_key_error()),
+        ("forwarding", daemon.backends.warning()),
         ("image-dir", daemon.distribution.image_dir_warning()),
         ("release-variables", daemon.distribution.release_warning()),
         ("rollout-state", invalid_rollout_states(daemon)),

@@ -7,6 +7,7 @@ use super::topology::{is_wireguard_key, NetworkTopology};
 use super::BuiltinRenderSteps;
 use crate::sys::netlink::NetlinkSocket;
 use crate::verwalter::applications::programs::{WG, WIREGUARD_GO};
+use crate::verwalter::applications::wireguard_key;
 
 pub(super) const WIREGUARD_INTERFACE: &str = "wg-apps";
 const WIREGUARD_PORT: u16 = 51820;
@@ -71,7 +72,7 @@ pub(super) fn configure_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, peers: &s
     steps.session.log_line(peers.trim_end());
     let path = steps.scratch_dir.join("wireguard.conf");
     if !steps.is_dry_run() {
-        let key_file = steps.session.input.storage_dir.join("wireguard.key");
+        let key_file = wireguard_key::path(&steps.session.input.storage_dir);
         let key = std::fs::read_to_string(&key_file).unwrap_or_default();
         let key = key.trim();
         if !is_wireguard_key(key) {
