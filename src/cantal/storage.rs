@@ -119,7 +119,8 @@ impl MonitoringAgentStorage {
         });
         let warning = loaded.err().map(|e| {
             format!(
-                "cannot load {}: {e}; starting with an empty history",
+                "cannot load {}: {e}; starting with an empty history, so charts show only new samples; \
+                 no action is needed unless this repeats",
                 file.display()
             )
         });

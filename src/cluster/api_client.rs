@@ -134,7 +134,9 @@ impl DaemonApiClient {
             }
             self.poller
                 .wait(&mut events, self.client.deadline())
-                .map_err(|e| format!("cannot wait for a response: {e}"))?;
+                .map_err(|e| {
+                    format!("cannot wait for a response: {e}; try again, and report a bug if this repeats")
+                })?;
             self.client.process_events(&events);
         }
     }

@@ -119,7 +119,10 @@ impl DaemonLogger {
             Some(Err(e)) if !self.syslog_failed.replace(true) => {
                 self.append(
                     Level::Warn,
-                    &format!("cannot connect to syslog ({e}); logging to this file instead"),
+                    &format!(
+                        "cannot connect to syslog ({e}); logging to this file instead; check that a \
+                         syslog daemon is running"
+                    ),
                 );
             }
             _ => {}

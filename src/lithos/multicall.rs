@@ -141,7 +141,7 @@ fn link(executable: &Path, names: &[&str]) -> Result<(), String> {
         );
         let _ = fs::remove_file(&new);
         let linked = fs::hard_link(executable, &new).and_then(|()| fs::rename(&new, &path));
-        linked.map_err(|e: io::Error| format!("{}: {e}", path.display()))?;
+        linked.map_err(|e: io::Error| format!("cannot create the hard link {}: {e}", path.display()))?;
         // Remove the temporary link if it still exists. rename(2) keeps both names if they already refer to
         // the same file.
         let _ = fs::remove_file(&new);

@@ -41,20 +41,24 @@ impl fmt::Display for SshKeyParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SshKeyParseError::NoKey => {
-                write!(f, "no OpenSSH key found; generate one with ssh-keygen -t ed25519")
+                write!(
+                    f,
+                    "no OpenSSH key found; generate one with ssh-keygen -t ed25519 -N '' -f NEW_FILE"
+                )
             }
             SshKeyParseError::UnsupportedType(kind) => write!(
                 f,
-                "{kind} keys are not supported; create a key with `ssh-keygen -t ed25519`"
+                "{kind} keys are not supported; create a key with `ssh-keygen -t ed25519 -N '' -f NEW_FILE`"
             ),
             SshKeyParseError::Encrypted => write!(
                 f,
-                "the key is protected by a passphrase; remove it with `ssh-keygen -p -N ''`"
+                "the key is protected by a passphrase; such keys are not supported, so create a separate \
+                 key without one: `ssh-keygen -t ed25519 -N '' -f NEW_FILE`"
             ),
             SshKeyParseError::Corrupt(problem) => write!(
                 f,
                 "the key is corrupt: {problem}; restore the file from a backup, or generate a new key \
-                 with ssh-keygen -t ed25519"
+                 with ssh-keygen -t ed25519 -N '' -f NEW_FILE"
             ),
             SshKeyParseError::AtPosition(n, error) => write!(f, "key {n}: {error}"),
         }

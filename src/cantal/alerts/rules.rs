@@ -129,7 +129,11 @@ pub fn unmatched(rules: &BTreeMap<String, AlertRule>, history: &MetricHistory) -
                 Some(near) if near != missing => {
                     format!("unknown metric {missing}; did you mean {near}?")
                 }
-                _ => format!("the metric {missing} has not been reported on this node yet"),
+                _ => format!(
+                    "the metric {missing} has not been reported on this node yet, so the rule cannot \
+                     fire; if an application should publish it, check that the application runs and \
+                     that alerts.yaml spells the name correctly"
+                ),
             },
         )
     };

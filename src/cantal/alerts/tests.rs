@@ -172,7 +172,9 @@ fn unmatched_rules_are_logged_on_first_evaluation() {
         "a: unknown metric filesystem.availabel; did you mean filesystem.available?",
         "b: unknown metric qeueu; did you mean queue?",
         "c: no series of metric queue has the labels group=mail",
-        "d: the metric raid.disks has not been reported on this node yet",
+        "d: the metric raid.disks has not been reported on this node yet, so the rule cannot fire; if an \
+         application should publish it, check that the application runs and that alerts.yaml spells the name \
+         correctly",
     ];
     assert_eq!(
         alerts.take_warnings(),

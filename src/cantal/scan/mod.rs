@@ -233,7 +233,9 @@ impl MetricScanner {
                             if e.kind() == io::ErrorKind::TimedOut =>
                         {
                             self.warnings.push(format!(
-                                "cannot read the command line of process {pid} ({name:?}): {e}"
+                                "cannot read the command line of process {pid} ({name:?}): {e}; its \
+                                 application metrics may be missing, so check whether the process is \
+                                 stuck (state D in `ps`)"
                             ));
                         }
                         _ => {}

@@ -239,7 +239,8 @@ fn warn_about_blocked_starts(
     ) in preview.blocked_by
     {
         report.warning(&format!(
-            "{name} will start after {other} exits, because both use {what}"
+            "{name} will start after {other} exits, because both use {what}; no action is needed if a \
+             short downtime is acceptable"
         ));
     }
 }

@@ -162,7 +162,7 @@ fn inspect_volume_source(
         io::ErrorKind::NotFound => {
             ContainerSetupProblem::Error(format!("{} does not exist: {hint}", path.display()))
         }
-        _ => ContainerSetupProblem::Error(format!("{}: {e}", path.display())),
+        _ => ContainerSetupProblem::Error(format!("cannot open {}: {e}", path.display())),
     };
     let root = ConfinedRootDir::open(dir).map_err(|e| {
         to_problem(
@@ -283,7 +283,7 @@ fn check_volume_writable(
     let host = dir.join(path.strip_prefix("/").unwrap_or(path));
     Some(ContainerSetupProblem::Warning(format!(
         "volume {}: container user {} (host user {uid}) cannot write to {}, which is owned by {owner}; \
-        run chown -R {uid} on it",
+        run chown -R {uid} on that host directory",
         target.display(),
         ids.uid,
         host.display()

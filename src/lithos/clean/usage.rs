@@ -56,7 +56,7 @@ pub fn scan_image_dirs(
     path: &Path,
     rules: Option<&ImageRetentionPolicy>,
 ) -> Result<(Vec<ImageDirKeepList>, CleanupProtectedPaths), String> {
-    let path = std::path::absolute(path).map_err(|e| format!("{path:?}: {e}"))?;
+    let path = std::path::absolute(path).map_err(|e| format!("cannot resolve the path {path:?}: {e}"))?;
     let master: LithosMasterConfig = config::read(&path).map_err(|e| e.to_string())?;
     let dir = master.sandboxes_dir(&path);
     let files = sandboxes::list(&dir).map_err(|e| format!("cannot list {dir:?}: {e}"))?;

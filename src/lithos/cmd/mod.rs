@@ -235,7 +235,11 @@ impl OneOffCommand {
                     Ok(()) => process::exec(&self.knot_path, &self.argv, &env),
                     Err(e) => e,
                 };
-                print_stderr(&format!("Fatal error: {}: {error}\n", self.knot_path.display()));
+                print_stderr(&format!(
+                    "Fatal error: cannot execute the container launcher {}: {error}; check that the \
+                     file is executable, or reinstall lithos\n",
+                    self.knot_path.display()
+                ));
                 process::exit_now(EXIT_FAILURE)
             }
         }

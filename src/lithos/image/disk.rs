@@ -42,7 +42,7 @@ pub fn mount(file: &File) -> Result<OwnedFd, String> {
     )?;
     let fail = |e: io::Error| match e.kind() {
         io::ErrorKind::PermissionDenied => format!("only root can mount this {kind} image: {e}"),
-        _ => format!("{kind}: {e}"),
+        _ => format!("cannot be mounted as {kind}: {e}; check the kernel log (`dmesg`) for the reason"),
     };
     let device = LoopDevice::attach(file).map_err(fail)?;
     let flags = MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NODEV;

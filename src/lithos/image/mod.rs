@@ -169,7 +169,7 @@ pub fn read(image: &ConfinedRootDir, path: &Path) -> Result<(String, Vec<u8>), S
     image
         .open_read(path)
         .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
-        .map_err(|e| format!("{display_path}: {e}"))?;
+        .map_err(|e| format!("cannot read {display_path}: {e}"))?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
         Err(format!(
             "{display_path}: the file is larger than 1 MiB, which is the limit for configuration files in an \

@@ -35,7 +35,7 @@ pub fn read_signature(dir: &ConfinedRootDir, name: &str) -> Result<ImageSignatur
                 create it with `lithos crypt sign -i PRIVATE_KEY IMAGE`"
             )
         }
-        _ => format!("{file}: {e}"),
+        _ => format!("has an unreadable signature file {file}: {e}"),
     })?;
     ImageSignature::parse(&bytes).map_err(|e| format!("{file} {e}"))
 }

@@ -72,7 +72,7 @@ pub fn mount_missing(all: &[KernelMountSpec], log_lines: &mut Vec<String>) {
                     spec.fs_type, spec.path
                 ),
             }),
-            Err(e) => log_lines.push(format!("{}: {e}", spec.path)),
+            Err(e) => log_lines.push(format!("cannot check the mount point {}: {e}", spec.path)),
         }
     }
 }

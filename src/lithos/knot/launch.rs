@@ -343,7 +343,7 @@ impl ContainerLauncher {
             self.loaded
                 .image
                 .detach()
-                .map_err(|e| format!("{}: {e}", plan.base))?
+                .map_err(|e| format!("cannot mount the image ({}): {e}", plan.base))?
         };
         let root = plan.prepare(base).map_err(|e| e.to_string())?;
         if self.loaded.is_supervised_by_tree(channel) && self.sockets.iter().all(|(_, number)| *number != 0) {
@@ -388,7 +388,7 @@ impl ContainerLauncher {
         }
         let mut files = Vec::new();
         for file in &self.spec.files {
-            let fd = state::write_file(&state, file).map_err(|e| format!("{file}: {e}"))?;
+            let fd = state::write_file(&state, file).map_err(|e| format!("cannot write {file}: {e}"))?;
             if let Some(target) = &file.target {
                 self.spec.root.ops.push(MountOperation::Volume {
                     source: BindMountSource::Host(format!("/proc/self/fd/{}", fd.as_raw_fd()).into()),
@@ -411,7 +411,9 @@ impl ContainerLauncher {
             files.push(tree);
         }
         inherited::drop_oom_protection().map_err(|e| e.to_string())?;
-        rlimits::raise_hard_limits(&self.spec.process).map_err(|e| e.to_string())?;
+        rlimits::raise_hard_limits(&self.spec.process).map_err(|e| {
+            format!("cannot raise the resource limit {e}; lower that value in the container file")
+        })?;
         let scope = cgroup::create(&self.loaded, &self.spec, &self.report, has_tree)?;
         if let Some(scope) = &scope {
             // A failure to mount the cgroup inside the container is not fatal, because programs can run
@@ -423,7 +425,11 @@ impl ContainerLauncher {
                 }
                 Err(e) => self.report.log(
                     Level::Warn,
-                    &format!("{name}: cannot mount the container's cgroup, so its program cannot read its own resource limits: {e}"),
+                    &format!(
+                        "{name}: cannot mount the container's cgroup, so its program cannot read its \
+                         own resource limits: {e}; the container still starts with its limits, so no \
+                         action is needed unless the program reads them"
+                    ),
                 ),
             }
         }

@@ -27,7 +27,7 @@ pub fn main() -> i32 {
 ///
 /// On failure, removes everything that it created.
 fn create_dev_dir(dir: &Path) -> Result<String, String> {
-    let dir = std::path::absolute(dir).map_err(|e| format!("{dir:?}: {e}"))?;
+    let dir = std::path::absolute(dir).map_err(|e| format!("cannot resolve the path {dir:?}: {e}"))?;
     let created = create_missing_dirs(&dir)?;
     let undo = |e| {
         created.iter().rev().for_each(|path| {

@@ -109,9 +109,11 @@ pub(super) fn check(
 fn check_io(container: &LithosContainerConfig, point: &Path) -> Option<SandboxPolicyViolation> {
     let problem = match container.volumes.get(point) {
         _ if point == Path::new("/") => return None,
-        Some(LithosVolumeConfig::Tmpfs(_)) => "is a !Tmpfs volume; I/O limits apply only to disks",
+        Some(LithosVolumeConfig::Tmpfs(_)) => {
+            "is a !Tmpfs volume; I/O limits apply only to disks, so remove this limit"
+        }
         Some(_) => return None,
-        None => "is neither / nor the mount point of a volume",
+        None => "is neither / nor the mount point of a volume; use / or a path listed in `volumes`",
     };
     Some(SandboxPolicyViolation::new(
         "io-limit",

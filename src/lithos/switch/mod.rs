@@ -148,7 +148,7 @@ fn validate_and_replace(
     bytes: &[u8],
     mode: u32,
 ) -> Result<ProcessesFileConfig, String> {
-    let fail = |path: &Path, e: std::io::Error| format!("{}: {e}", path.display());
+    let fail = |path: &Path, e: std::io::Error| format!("cannot write {}: {e}", path.display());
     let temporary = target.with_file_name(format!(".tmp.{sandbox}"));
     let _lock = acquire_lock(&temporary, LOCK_TIMEOUT).map_err(|e| fail(&temporary, e))?;
     let candidate = target.with_file_name(format!(".tmp.{sandbox}.yaml"));
@@ -201,7 +201,7 @@ fn acquire_lock(path: &Path, timeout: Duration) -> io::Result<FileLock> {
 }
 
 fn read_content_and_mode(path: &Path) -> Result<(Vec<u8>, u32), String> {
-    let fail = |e: std::io::Error| format!("{}: {e}", path.display());
+    let fail = |e: std::io::Error| format!("cannot read the new processes file {}: {e}", path.display());
     let metadata = fs::metadata(path).map_err(fail)?;
     if !metadata.is_file() || metadata.len() > MAX_PROCESSES_FILE_BYTES {
         return Err(format!(
@@ -239,7 +239,12 @@ fn run_lithos_check(master: &Path, sandbox: &str, file: &Path) -> Result<(), Str
         .args(["--only", sandbox, "--sandbox", sandbox, "--alternate-config"])
         .arg(file)
         .status()
-        .map_err(|e| format!("{}: {e}", program.display()))?;
+        .map_err(|e| {
+            format!(
+                "cannot check the new processes file with {}: {e}",
+                program.display()
+            )
+        })?;
     if status.success() {
         Ok(())
     } else {

@@ -37,7 +37,8 @@ pub fn clear_processes(
     ));
     let target = master.processes_dir(master_path).join(format!("{name}.yaml"));
     let dir = master.sandboxes_dir(master_path);
-    let others = sandboxes::list(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    let others = sandboxes::list(&dir)
+        .map_err(|e| format!("cannot list the sandboxes directory {}: {e}", dir.display()))?;
     // The processes file may still be in use. A renamed sandbox can refer to its old processes file with the
     // `config-file` setting.
     let is_in_use = others.iter().any(|other| {

@@ -286,7 +286,8 @@ impl SandboxConfigRolloutWaiter {
             match container.ready {
                 Some(false) => {
                     return SandboxConfigRolloutProgress::Failed(format!(
-                        "{name} did not become ready within its readiness timeout"
+                        "{name} did not become ready within its readiness timeout; check the container's \
+                         log and its `ready` settings"
                     ))
                 }
                 Some(true)

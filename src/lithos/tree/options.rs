@@ -130,7 +130,8 @@ pub fn load(
         .unwrap_or(crate::lithos::config::master::DEFAULT_PATH);
     let path = match state {
         Some(state) => state.master.clone(),
-        None => absolute(configured_path).map_err(|e| format!("{configured_path}: {e}"))?,
+        None => absolute(configured_path)
+            .map_err(|e| format!("cannot resolve the path {configured_path}: {e}"))?,
     };
     match (read_master(&path), state) {
         (Ok((master, text)), _) => Ok(LoadedMasterConfigFile { path, master, text }),

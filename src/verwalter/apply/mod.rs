@@ -157,8 +157,12 @@ impl ScheduleApplier {
         poller: &EpollPoller,
         token: u64,
     ) -> io::Result<ScheduleApplier> {
-        let with_path =
-            |dir: &PathBuf, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", dir.display()));
+        let with_path = |dir: &PathBuf, e: io::Error| {
+            io::Error::new(
+                e.kind(),
+                format!("cannot use the directory {}: {e}", dir.display()),
+            )
+        };
         let journal = DeploymentJournal::open(&settings.log_dir, settings.dry_run)
             .map_err(|e| with_path(&settings.log_dir, e))?;
         let records =
@@ -287,7 +291,10 @@ impl ScheduleApplier {
     /// Fails if the role is not scheduled on this node or has no earlier variables.
     pub fn restore_previous(&mut self, role: &str, now: MonotonicTime) -> Result<(), String> {
         let variables = self.variables(role)?.clone();
-        let order = self.target.as_ref().ok_or("there is no schedule yet")?;
+        let order = self.target.as_ref().ok_or(
+            "there is no schedule yet; wait for a leader to compute one, and check `verwalter \
+             status` if this persists",
+        )?;
         self.sources
             .restore_previous(role, &variables, order.schedule.data())?;
         self.rescan(now);
@@ -296,7 +303,10 @@ impl ScheduleApplier {
     }
 
     fn variables(&self, role: &str) -> Result<&RoleTemplateVariables, String> {
-        let order = self.target.as_ref().ok_or("there is no schedule yet")?;
+        let order = self.target.as_ref().ok_or(
+            "there is no schedule yet; wait for a leader to compute one, and check `verwalter \
+             status` if this persists",
+        )?;
         let variables = order.renderable_roles.get(role);
         variables.ok_or_else(|| {
             format!("role {role:?} is not scheduled on this node; `verwalter roles` shows where it runs")
@@ -310,7 +320,8 @@ impl ScheduleApplier {
         self.reap(now);
         for role in self.drift.check_if_due(now) {
             log::warn!(
-                "role {role:?}: restoring {:?}, which changed outside verwalter",
+                "role {role:?}: restoring {:?}, which changed outside verwalter; to keep such a change, \
+                 make it in the role's template",
                 self.drift.changed_files(&role)
             );
             self.queue.force_role(&role, now);
@@ -574,7 +585,10 @@ impl ScheduleApplier {
     /// removed after the new role is rendered.
     fn repair_after_removal(&mut self, removed: &str, now: MonotonicTime) {
         for role in self.drift.check_now() {
-            log::warn!("role {role:?}: rendering again because the removal of {removed:?} changed its files");
+            log::warn!(
+                "role {role:?}: rendering again because the removal of {removed:?} changed files \
+                 that both roles wrote; this restores the files of {role:?}, so no action is needed"
+            );
             self.queue.force_role(&role, now);
         }
     }

@@ -53,7 +53,7 @@ impl AppliedRoleStore {
     /// Loads the variables of `role`. The error is a message for the operator.
     pub fn variables(&self, role: &str) -> Result<RoleTemplateVariables, String> {
         let file = self.file(role);
-        let text = fs::read(&file).map_err(|e| format!("{}: {e}", file.display()))?;
+        let text = fs::read(&file).map_err(|e| format!("cannot read {}: {e}", file.display()))?;
         serde_json::from_slice(&text).map_err(|e| {
             format!(
                 "cannot remove the role because {} is corrupt ({e}); stop its remaining processes on this \

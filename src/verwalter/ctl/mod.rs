@@ -320,7 +320,9 @@ fn submit_action(client: &mut VerwalterClient, action: &Value, dry_run: bool) ->
 fn try_action(client: &mut VerwalterClient, leader: SocketAddr, action: &Value) -> Result<i32, String> {
     let preview = client.post(leader, "/v1/try_action", action)?;
     let differences: Vec<ScheduledRoleChange> =
-        serde_json::from_value(preview["changes"].clone()).map_err(|e| format!("{leader}: {e}"))?;
+        serde_json::from_value(preview["changes"].clone()).map_err(|e| {
+            format!("invalid response from the leader {leader}: {e}; check its verwalter version")
+        })?;
     let notes = preview["notes"].as_array().into_iter().flatten();
     let notes: String = notes
         .filter_map(Value::as_str)

@@ -45,12 +45,14 @@ type NodeSetupConfigFile = (&'static str, String, u32);
 pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
     if !parsed.has(VerwalterCtlOption::Owner) {
         return Ok(TOOL.usage_error(
-            "--owner FILE is required; pass the .pub file of a key made with `ssh-keygen -t ed25519`",
+            "--owner FILE is required; pass the .pub file of a key made with `ssh-keygen -t ed25519 -N \
+             '' -f NEW_FILE`",
         ));
     }
     let mut rules = String::from("# What this machine takes, and from whom.\nowners:\n");
     for path in parsed.values(VerwalterCtlOption::Owner) {
-        let line = fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
+        let line =
+            fs::read_to_string(&path).map_err(|e| format!("cannot read the --owner file {path}: {e}"))?;
         accept::parse_owner_key(line.trim()).map_err(|reason| format!("{path}: {reason}"))?;
         rules += &format!("- {}\n", Value::from(line.trim()));
     }
@@ -334,7 +336,12 @@ fn fetch_welcome(
     let body = body.ok_or_else(|| {
         format!("{distribution_address} uses a different cluster key; copy {KEY_FILE} from that node")
     })?;
-    serde_json::from_slice(body).map_err(|e| format!("{distribution_address}: {e}"))
+    serde_json::from_slice(body).map_err(|e| {
+        format!(
+            "invalid response from {distribution_address}: {e}; check that it runs the same verwalter \
+             version"
+        )
+    })
 }
 
 /// Checks that `text` has no shell metacharacters, because init scripts read the option files with a shell.
@@ -405,7 +412,7 @@ fn write_missing_files(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
             ))
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => missing.push(file),
-            Err(e) => return Err(format!("{path}: {e}")),
+            Err(e) => return Err(format!("cannot read {path}: {e}")),
         }
     }
     for (path, text, mode) in &missing {

@@ -164,7 +164,7 @@ impl DeployAcceptanceRules {
         let path = settings.config.join(ACCEPT_FILE);
         let bytes = match read_limited(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(format!("{}: {e}", path.display())),
+            Err(e) => return Err(format!("cannot read {}: {e}", path.display())),
             Ok(bytes) => bytes,
         };
         check_file_permissions(&path)?;
@@ -238,7 +238,11 @@ impl DeployAcceptanceRules {
     fn add_deploy_keys(&mut self, dir: &Path) {
         let files = match fs::read_dir(dir) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return,
-            Err(e) => return self.problems.push(format!("{}: {e}", dir.display())),
+            Err(e) => {
+                return self
+                    .problems
+                    .push(format!("cannot list the deploy keys in {}: {e}", dir.display()))
+            }
             Ok(files) => files,
         };
         let mut paths: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
@@ -392,7 +396,7 @@ pub fn check_replaceable<'a>(
 }
 
 fn read_deploy_key(path: &Path, name: &str) -> Result<AuthorizedSigner, String> {
-    let bytes = read_limited(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let bytes = read_limited(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
     check_file_permissions(path)?;
     let file: DeployKeyConfig = decode(path, &bytes)?;
     let key = openssh::parse_public_key(&file.key)
@@ -426,7 +430,7 @@ fn read_deploy_key(path: &Path, name: &str) -> Result<AuthorizedSigner, String> 
 /// Fails if other users can modify the file at `path`. The file holds deployment rules, which determine which
 /// programs root runs.
 fn check_file_permissions(path: &Path) -> Result<(), String> {
-    let stat = fs::metadata(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let stat = fs::metadata(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
     let has_trusted_owner = [0, nix::unistd::geteuid().as_raw()].contains(&stat.uid());
     if has_trusted_owner && stat.mode() & 0o022 == 0 {
         Ok(())

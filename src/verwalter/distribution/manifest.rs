@@ -142,8 +142,9 @@ impl SignedReleaseManifest {
                     .into(),
             );
         }
-        let value: Value =
-            serde_json::from_str(line).map_err(|e| format!("invalid release manifest: {e}"))?;
+        let value: Value = serde_json::from_str(line).map_err(|e| {
+            format!("invalid release manifest: {e}; deploy the release again with `verwalter deploy`")
+        })?;
         if value["format"]
             .as_u64()
             .is_some_and(|format| format > MANIFEST_FORMAT)
@@ -152,8 +153,9 @@ impl SignedReleaseManifest {
                 "this node runs an older verwalter than the deploying client; upgrade the nodes first".into(),
             );
         }
-        let manifest: ReleaseManifest =
-            serde_json::from_value(value).map_err(|e| format!("invalid release manifest: {e}"))?;
+        let manifest: ReleaseManifest = serde_json::from_value(value).map_err(|e| {
+            format!("invalid release manifest: {e}; deploy the release again with `verwalter deploy`")
+        })?;
         if manifest.format < 2 && text.len() > MAX_FORMAT_1_BYTES {
             return Err(
                 "the release manifest is larger than 64 KiB; pass fewer or shorter variables with --set"

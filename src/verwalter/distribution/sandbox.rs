@@ -101,7 +101,7 @@ impl SandboxImageSettings {
                     path.display()
                 )
             }
-            _ => format!("{}: {e}", path.display()),
+            _ => format!("cannot read {}: {e}", path.display()),
         })?;
         let config = SandboxImageConfig::parse(&path, &bytes)?;
         if config.image_dir_levels != 1 {

@@ -70,7 +70,9 @@ impl fmt::Display for ElectionPacketError {
         f.write_str(match self {
             ElectionPacketError::TooLong => "longer than 512 bytes",
             ElectionPacketError::Malformed => "corrupt, or not from verwalter",
-            ElectionPacketError::WrongCluster => "from a cluster with a different name",
+            ElectionPacketError::WrongCluster => {
+                "from a cluster with a different name; check --cluster-name on both nodes"
+            }
             ElectionPacketError::InvalidMac => {
                 "not authenticated with this cluster's key; use the same cluster key on all nodes"
             }

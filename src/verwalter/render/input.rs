@@ -167,7 +167,7 @@ fn read_input_file(name: &str) -> Result<Vec<u8>, RoleRenderError> {
     };
     match result {
         Ok(_) => Ok(text),
-        Err(e) => render_error(exit::INVALID_ARGUMENTS, format!("{name}: {e}")),
+        Err(e) => render_error(exit::INVALID_ARGUMENTS, format!("cannot read {name}: {e}")),
     }
 }
 
@@ -182,7 +182,10 @@ fn string_variable(variables: &Map<String, Value>, name: &str) -> Result<String,
             exit::INVALID_ARGUMENTS,
             format!("variable {name} must be a string"),
         ),
-        None => render_error(exit::INVALID_ARGUMENTS, format!("variable {name} is missing")),
+        None => render_error(
+            exit::INVALID_ARGUMENTS,
+            format!("variable {name} is missing; add it to the role's variables"),
+        ),
     }
 }
 

@@ -87,10 +87,15 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
     let scratch = if input.dry_run {
         None
     } else {
-        Some(
-            LockedTempDir::new(&temp_dir, "verwalter")
-                .or_else(|e| render_error(exit::INVALID_ARGUMENTS, format!("{}: {e}", temp_dir.display())))?,
-        )
+        Some(LockedTempDir::new(&temp_dir, "verwalter").or_else(|e| {
+            render_error(
+                exit::INVALID_ARGUMENTS,
+                format!(
+                    "cannot create a temporary directory in {}: {e}",
+                    temp_dir.display()
+                ),
+            )
+        })?)
     };
     let scratch_dir = scratch
         .as_ref()
@@ -120,7 +125,7 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
     };
     let fail = |e: io::Error| RoleRenderError {
         code: exit::DIRECTORY_UNAVAILABLE,
-        message: format!("{}: {e}", input.log_dir.display()),
+        message: format!("cannot use the log directory {}: {e}", input.log_dir.display()),
     };
     let logs = logs.map_err(fail)?;
     // A logging failure must never prevent the role from being applied.

@@ -50,8 +50,8 @@ pub fn prepare(
     is_removal: bool,
     scratch: &Path,
 ) -> Result<Vec<RenderFileJob>, String> {
-    let names =
-        directory::list_files(template_dir).map_err(|e| format!("{}: {e}", template_dir.display()))?;
+    let names = directory::list_files(template_dir)
+        .map_err(|e| format!("cannot list the templates in {}: {e}", template_dir.display()))?;
     let mut errors = String::new();
     let mut add_error = |error: &dyn Display| {
         // Writing to a `String` cannot fail.

@@ -60,7 +60,7 @@ impl RenderCommandRunner {
             process::fork(NamespaceFlags::empty()).map_err(|e| format!("cannot start {name}: {e}"))?;
         let ForkParentOrChild::Parent(child) = forked else {
             let error = exec_in_child(&program, &argv, extra_environment, &null, log);
-            crate::report!("{}: {error}", program.display());
+            crate::report!("cannot execute {}: {error}", program.display());
             process::exit_now(127);
         };
         // Both the parent and the child set the child's process group, so that the group exists regardless of

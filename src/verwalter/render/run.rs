@@ -61,7 +61,12 @@ impl RoleRenderSession<'_> {
             } else {
                 write_text(Path::new(&text.path), &text.text)
             };
-            written.or_else(|e| render_error(exit::DIRECTORY_UNAVAILABLE, format!("{}: {e}", text.path)))?;
+            written.or_else(|e| {
+                render_error(
+                    exit::DIRECTORY_UNAVAILABLE,
+                    format!("cannot write {}: {e}", text.path),
+                )
+            })?;
         }
         Ok(())
     }
@@ -161,7 +166,7 @@ impl RoleRenderSession<'_> {
         else {
             return Ok(());
         };
-        let text = fs::read_to_string(src).map_err(|e| format!("{src}: {e}"))?;
+        let text = fs::read_to_string(src).map_err(|e| format!("cannot read {src}: {e}"))?;
         let sections = files::split(&text, section, validate).map_err(|e| format!("{src}: {e}"))?;
         if sections.is_empty() && !self.input.is_removal {
             // The source file of this `!SplitText` command has no sections. Do not treat that as a request to
@@ -310,5 +315,5 @@ fn write_text(path: &Path, text: &str) -> io::Result<()> {
 
 /// Returns the digest of a directory, or `None` if the directory does not exist.
 fn digest(dir: &str) -> Result<Option<String>, String> {
-    digest::dir_digest(Path::new(dir)).map_err(|e| format!("{dir}: {e}"))
+    digest::dir_digest(Path::new(dir)).map_err(|e| format!("cannot read {dir}: {e}"))
 }

@@ -97,7 +97,7 @@ pub fn read(storage: &Path, name: &str) -> Result<ClusterSchedule, String> {
     let decompressed = GzDecoder::new(file)
         .take(MAX_SCHEDULE_BYTES as u64 + 1)
         .read_to_end(&mut text);
-    decompressed.map_err(|e| format!("{name}: {e}"))?;
+    decompressed.map_err(|e| format!("cannot read the schedule backup {name}: {e}"))?;
     ClusterSchedule::read(&text).map_err(|e| format!("{name}: {e}"))
 }
 

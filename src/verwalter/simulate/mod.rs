@@ -50,7 +50,7 @@ pub fn main() -> i32 {
     TOOL.run(|parsed| -> Result<i32, String> {
         let config = Path::new(parsed.last(VerwalterSimulateFlag::Config).unwrap_or("/etc/verwalter"));
         let file = parsed.positionals.first().map_or("", String::as_str);
-        let script = std::fs::read_to_string(file).map_err(|e| format!("{file}: {e}"))?;
+        let script = std::fs::read_to_string(file).map_err(|e| format!("cannot read {file}: {e}"))?;
         let mut steps = script::parse(&script).map_err(|e| format!("{file}:{e}"))?;
         if let Some(seed) = parsed.last(VerwalterSimulateFlag::Seed) {
             let seed = seed.parse().map_err(|_| format!("--seed: expected a number, found {seed:?}"))?;

@@ -80,7 +80,7 @@ fn file_extension(name: &str) -> &str {
 
 fn read_template_source(dir: &Path, name: &str) -> Result<String, String> {
     let path = dir.join(name);
-    let mut bytes = read_limited(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let mut bytes = read_limited(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
     if bytes.len() > crate::config::guard::MAX_FILE_BYTES {
         return Err(format!(
             "{}: the template is larger than 1 MiB; split it into smaller templates",

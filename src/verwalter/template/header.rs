@@ -80,7 +80,10 @@ impl TemplateHeader {
         value: &str,
     ) -> Result<(), TrimmerTemplateError> {
         if name.is_empty() || !name.chars().all(is_word_char) {
-            return error_at(offset, format!("invalid {kind} name {name:?}"));
+            return error_at(
+                offset,
+                format!("invalid {kind} name {name:?}; use only letters, digits and _"),
+            );
         }
         if self.find_filter(name).is_some() {
             return error_at(

@@ -156,7 +156,9 @@ impl LoadedContainerConfig {
     }
 
     fn read_resolver_files(&self) -> Result<hosts::HostResolverFiles, String> {
-        let read = |path: &PathBuf| read_with_mode(path).map_err(|e| format!("{}: {e}", path.display()));
+        let read = |path: &PathBuf| {
+            read_with_mode(path).map_err(|e| format!("cannot copy the host's file {}: {e}", path.display()))
+        };
         let mut texts = hosts::HostResolverFiles::default();
         if self.container.hosts_file.copy_from_host {
             texts.hosts = Some(read(&self.sandbox.hosts_file)?.0);

@@ -253,7 +253,7 @@ fn mount_point_location(s: &ContainerSpecInputs<'_>, point: &Path) -> Result<Hos
             path: s.name.into(),
         }),
         Some(LithosVolumeConfig::Tmpfs(_)) => {
-            Err("is a !Tmpfs volume; I/O limits apply only to disks".into())
+            Err("is a !Tmpfs volume; I/O limits apply only to disks, so remove this limit".into())
         }
         None if point == Path::new("/") => Ok(HostVolumeLocation {
             beneath: s.sandbox.image_dir.clone(),

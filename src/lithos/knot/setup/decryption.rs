@@ -79,7 +79,11 @@ fn encrypted_environ(loaded: &LoadedContainerConfig) -> Result<BTreeMap<String, 
         return Ok(container.secret_environ.clone());
     };
     if !container.secret_environ.is_empty() {
-        return Err("secret-environ and secret-environ-file cannot be used together".into());
+        return Err(
+            "secret-environ and secret-environ-file cannot be used together; remove one of them from \
+             the container file"
+                .into(),
+        );
     }
     let config_dir = Path::new(&loaded.instance.config).parent();
     let path = config_dir.unwrap_or(Path::new("/")).join(path);

@@ -91,7 +91,12 @@ pub fn drop_oom_protection() -> io::Result<()> {
         Ok(score) if score.starts_with(b"-") => fs::write(OOM_SCORE_ADJ_PATH, "0"),
         read => read.map(drop),
     };
-    result.map_err(|e| io::Error::new(e.kind(), format!("{OOM_SCORE_ADJ_PATH}: {e}")))
+    result.map_err(|e| {
+        io::Error::new(
+            e.kind(),
+            format!("cannot reset the container's OOM score in {OOM_SCORE_ADJ_PATH}: {e}"),
+        )
+    })
 }
 
 fn read_oom_score() -> io::Result<Vec<u8>> {

@@ -192,8 +192,10 @@ fn open_configured_output(process: &ContainerProcessSpec) -> Result<Option<Owned
         return Ok(None);
     }
     let path = process.output.as_ref();
-    path.map(|path| open_output(path).map_err(step(format!("cannot open {}", path.display()))))
-        .transpose()
+    path.map(|path| {
+        open_output(path).map_err(step(format!("cannot open the output file {}", path.display())))
+    })
+    .transpose()
 }
 
 fn prepare(
@@ -215,15 +217,21 @@ fn prepare(
     }
     let (uid, gid) = (ids.uid, ids.gid);
     if process.ambient {
-        capability::keep_across_setuid().map_err(step("cannot keep capabilities"))?;
+        capability::keep_across_setuid().map_err(step(
+            "cannot keep capabilities (check that lithos runs as root, and that no security module \
+             restricts it)",
+        ))?;
     }
-    rlimits::apply_before_setup(process).map_err(step("cannot set resource limits"))?;
+    rlimits::apply_before_setup(process).map_err(step(
+        "cannot set resource limits (lower this value in the container file)",
+    ))?;
     process::set_ids(uid, gid, Some(&[])).map_err(step(format!(
         "cannot switch to user {uid} and group {gid} (`uid-map` and `gid-map` in the sandbox or container \
          file must include these container IDs)"
     )))?;
-    capability::restrict_to(process.capabilities, process.ambient)
-        .map_err(step("cannot drop capabilities"))?;
+    capability::restrict_to(process.capabilities, process.ambient).map_err(step(
+        "cannot drop capabilities (check that lithos runs as root with all capabilities)",
+    ))?;
     // Changing the user and group IDs may have made this process dumpable. That would expose its copy of the
     // memory of the container's init process.
     set_non_dumpable().map_err(step(
@@ -245,7 +253,9 @@ fn prepare(
             .zip([1, 2])
             .filter_map(|(fd, n)| Some((fd?, n))),
     );
-    process::reset_signals().map_err(step("cannot reset signal handlers"))?;
+    process::reset_signals().map_err(step(
+        "cannot reset signal handlers (this is probably a bug, please report it)",
+    ))?;
     fd_map.push((error_fd, error_fd.as_raw_fd()));
     let arranged = remap_for_exec(&fd_map).and_then(|()| inheritable(error_fd, false));
     let arranged = arranged.map_err(step(
@@ -256,7 +266,9 @@ fn prepare(
     // refer to a socket.
     std::mem::forget(file);
     arranged?;
-    rlimits::apply(process).map_err(step("cannot set resource limits"))
+    rlimits::apply(process).map_err(step(
+        "cannot set resource limits (lower this value in the container file)",
+    ))
 }
 
 /// Opens the output file as the container's user, beneath the container's root. Dangling symlinks and devices

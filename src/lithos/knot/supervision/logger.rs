@@ -177,7 +177,8 @@ impl ContainerLogger {
                 self.log(
                     Level::Warn,
                     &format!(
-                        "{}: {} lines of output were lost",
+                        "{}: {} lines of output were lost because the log could not be written; logging \
+                         works again, but check the free disk space",
                         self.formatter.name, self.dropped_lines
                     ),
                 );

@@ -242,7 +242,8 @@ impl ConfigFilesReader<'_> {
             if held.contains(process) {
                 self.warnings.push(format!(
                     "{name}/{process} is not started: it must run only once in the cluster, \
-                     and waits for verwalter to confirm this node after the boot"
+                     and waits for verwalter to confirm this node after the boot; if it does not start \
+                     soon, check `verwalter status`"
                 ));
                 return (process.clone(), ConfigReadResult::Good(without_instances(entry)));
             }

@@ -184,7 +184,7 @@ impl ContainerCleaner {
         for name in self.orphaned_state_dirs(alive) {
             match self.remove_state(&name) {
                 Ok(()) => warnings.push(format!(
-                    "removed the state directory of {name}, which is not running"
+                    "removed the state directory of {name}, which is not running; no action is needed"
                 )),
                 Err(e) => warnings.push(format!(
                     "cannot remove the state directory of {name}: {e}; the container is not running, \
@@ -211,11 +211,9 @@ impl ContainerCleaner {
                 ));
             }
         }
-        warnings.extend(
-            others
-                .iter()
-                .map(|name| format!("ignoring cgroup {name}, which was not created by lithos")),
-        );
+        warnings.extend(others.iter().map(|name| {
+            format!("ignoring cgroup {name}, which was not created by lithos; no action is needed")
+        }));
         warnings
     }
 

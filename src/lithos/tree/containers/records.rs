@@ -155,7 +155,7 @@ pub struct LoadedContainerRecords {
 
 impl LoadedContainerRecords {
     fn add_error(&mut self, kind: &str, path: &Path, error: &io::Error) {
-        let message = format!("{kind} {}: {error}", path.display());
+        let message = format!("cannot read the container {kind} {}: {error}", path.display());
         if error.kind() == io::ErrorKind::PermissionDenied {
             self.permission_error.get_or_insert(message.clone());
         }

@@ -45,7 +45,7 @@ pub fn adopt(
     warnings.for_each(|warning| journal.warn(warning));
     for (pid, name) in &findings.strays {
         journal.error(&format!(
-            "Stray container {name:?} (pid: {pid}): no lithos_tree supervises it; stop it with kill"
+            "Stray container {name:?} (pid: {pid}): no lithos_tree supervises it; stop it with kill {pid}"
         ));
     }
     lifecycle.counters.unknown = findings.strays.len() as u64;
@@ -84,7 +84,7 @@ fn adopt_one(
     if !lifecycle.adopt(container.container, MonotonicTime::now()) {
         journal.error(&format!(
             "Stray container {name:?} (pid: {pid}): another container with this name is already supervised; \
-             stop this one with kill"
+             stop this one with kill {pid}"
         ));
         lifecycle.counters.unknown += 1;
         return None;

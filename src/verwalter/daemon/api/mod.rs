@@ -266,7 +266,10 @@ fn route_value(
         VerwalterEndpoint::SchedulerInput => {
             let input = scheduler.input();
             parse_json_or_null(input.ok_or_else(|| {
-                not_found("the scheduler has not run on this node; send the request to the leader")
+                not_found(
+                    "the scheduler has not run on this node; send the request to the leader \
+                     (`verwalter status` shows which node is the leader)",
+                )
             })?)
         }
         VerwalterEndpoint::PendingActions => {

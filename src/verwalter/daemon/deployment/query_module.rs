@@ -158,7 +158,9 @@ impl WasmQueryModule {
             ),
             WasmQueryPurpose::Schedule(schedule, scheduler_output) => {
                 let roles = response.and_then(|value| {
-                    serde_json::from_value(value).map_err(|e| format!("`render_roles` of query.wasm: {e}"))
+                    serde_json::from_value(value).map_err(|e| {
+                        format!("`render_roles` of query.wasm: {e}; fix the value that this function returns")
+                    })
                 });
                 if roles.is_ok() {
                     self.previous = Some(Rc::clone(&schedule));

@@ -19,7 +19,8 @@ impl VerwalterDaemon {
         {
             let response = HttpResponse::error(
                 503,
-                "this node is no longer the leader; send the request to the new leader",
+                "this node is no longer the leader; send the request to the new leader (`verwalter \
+                 status` shows which node that is)",
             );
             self.server.respond(id, response);
         }

@@ -171,7 +171,7 @@ pub fn read_key(path: &std::path::Path) -> Result<Ed25519PrivateKey, String> {
             path.display()
         ));
     }
-    file::load_user_key(path).map_err(|e| format!("{}: {e}", path.display()))
+    file::load_user_key(path).map_err(|e| format!("cannot use key file {}: {e}", path.display()))
 }
 
 fn print_line(line: &str) {

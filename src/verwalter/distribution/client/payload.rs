@@ -356,6 +356,6 @@ fn read_signature_file(image: &Path) -> Result<Option<String>, String> {
     }) {
         Ok(_) => Ok(Some(text.trim_end().into())),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(format!("{}: {e}", path.display())),
+        Err(e) => Err(format!("cannot read {}: {e}", path.display())),
     }
 }

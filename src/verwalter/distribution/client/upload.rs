@@ -291,7 +291,7 @@ impl<'a> ReleaseUploader<'a> {
         mut rest: &[usize],
     ) -> Result<(), ReleaseUploadError> {
         let mut reader = ImageBlockReader::new(path, layout)
-            .map_err(|e| ReleaseUploadError::Fatal(format!("{}: {e}", path.display())))?;
+            .map_err(|e| ReleaseUploadError::Fatal(format!("cannot read {}: {e}", path.display())))?;
         let mut progress = UploadProgressBar::new(total_block_bytes(layout, rest));
         while !rest.is_empty() {
             let batch;

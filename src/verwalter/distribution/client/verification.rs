@@ -199,7 +199,8 @@ impl DeployedConfigVerifier {
         }
         for node in old_nodes(status) {
             lines.push(format!(
-                "warning: {node} runs release 0.10.0, so its roles are not verified"
+                "warning: {node} runs release 0.10.0, so its roles are not verified; check them with \
+                 `verwalter status --node {node}`"
             ));
         }
         if !all_applied {

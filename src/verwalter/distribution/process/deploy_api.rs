@@ -68,7 +68,10 @@ pub(super) fn authorize_request(
     process.reload_rules_and_keys();
     let signer = auth::authenticate(&process.rules, request, now.wall).map_err(|reason| (401, reason))?;
     if !is_application_name(application) && application != CONFIGURATION {
-        return Err((400, format!("invalid application name {application:?}")));
+        return Err((
+            400,
+            format!("invalid application name {application:?}; use only lowercase letters, digits and _.-"),
+        ));
     }
     process
         .rules

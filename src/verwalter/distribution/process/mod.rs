@@ -155,7 +155,9 @@ impl ImageDistributionProcess {
         };
         let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, limits);
         let address = settings.address;
-        server.listen(address).map_err(|e| format!("{address}: {e}"))?;
+        server
+            .listen(address)
+            .map_err(|e| format!("cannot listen on {address}: {e}"))?;
         server.mark_as_bulk_traffic().map_err(to_message)?;
         let dir = settings.storage.join("carry");
         Ok(ImageDistributionProcess {

@@ -240,7 +240,8 @@ fn scheduler_variables(
         return release.manifest.variables.clone();
     }
     warnings.push(format!(
-        "ignoring the variables {rejected:?} of release {}, because only an owner's key may set them",
+        "ignoring the variables {rejected:?} of release {}, because only an owner's key may set them; to \
+         apply them, deploy again with an owner's key",
         release.name()
     ));
     release_variables::permitted_variables(release)

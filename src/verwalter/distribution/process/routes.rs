@@ -113,9 +113,15 @@ fn handle_peer_request(
         }
         (HttpMethod::Post, ["v1", "news"]) => {
             let announcement = serde_json::from_slice(&request.body);
-            process.exchange.receive_announcement(
-                announcement.map_err(|e| (400, format!("invalid image announcement: {e}")))?,
-            );
+            process.exchange.receive_announcement(announcement.map_err(|e| {
+                (
+                    400,
+                    format!(
+                        "invalid image announcement: {e}; check that all nodes run compatible verwalter \
+                         versions"
+                    ),
+                )
+            })?);
             serde_json::to_vec(process.exchange.local_announcement()).ok()
         }
         (HttpMethod::Get, ["v1", "version", application, version]) => {

@@ -84,7 +84,12 @@ impl ImageAssembler {
         base_images: &[ReusableImage],
         reserve: DiskSpaceReserve,
     ) -> Result<ImageAssembler, String> {
-        let fail = |e: io::Error| format!("{}: {e}", images.join(&image.name).display());
+        let fail = |e: io::Error| {
+            format!(
+                "cannot create the image {}: {e}",
+                images.join(&image.name).display()
+            )
+        };
         check_space_for_image(images, &image.name, layout, base_images, reserve)?;
         let mut builder = fs::DirBuilder::new();
         let temporary = format!("{PARTIAL_IMAGE_PREFIX}{}", image.name);
@@ -302,7 +307,7 @@ impl ImageAssembler {
             .try_for_each(|(number, block)| self.write(number, block));
         written
             .map(|()| true)
-            .map_err(|e| format!("{}: {e}", self.image.name))
+            .map_err(|e| format!("cannot write the image {}: {e}", self.image.name))
     }
 
     fn write(&mut self, number: usize, block: &[u8]) -> io::Result<()> {
@@ -359,7 +364,8 @@ impl ImageAssembler {
         })?;
         if found != self.layout.content_digest() {
             return Err(format!(
-                "{name}: the data on disk differs from what was written; fetching the image again"
+                "{name}: the data on disk differs from what was written; fetching the image again, so no \
+                 action is needed unless this repeats (then check the disk)"
             ));
         }
         self.install().map_err(|e| fail("cannot install the image", e))

@@ -204,7 +204,8 @@ fn install(
     if listing::from_directory(target).ok().flatten() == Some(expected) {
         return Ok(());
     }
-    replace_directory(&from, name, target).map_err(|e| format!("{}: {e}", target.display()))?;
+    replace_directory(&from, name, target)
+        .map_err(|e| format!("cannot replace {}: {e}", target.display()))?;
     log::info!(
         "replaced {} with the configuration deployed as {}",
         target.display(),

@@ -70,7 +70,7 @@ impl ImageIndexStore {
             (description.index + &description.attributes).as_bytes(),
             0o600,
         )
-        .map_err(|e| format!("{}: {e}", path.display()))
+        .map_err(|e| format!("cannot write {}: {e}", path.display()))
     }
 
     /// Drops all indexes from the in-memory cache.

@@ -110,7 +110,8 @@ impl ImageStore {
         let [versions, index, config_staging_dir] =
             ["versions", "index", "configuration"].map(|name| dir.join(name));
         for path in [&versions, &index] {
-            fs::create_dir_all(path).map_err(|e| format!("{}: {e}", path.display()))?;
+            fs::create_dir_all(path)
+                .map_err(|e| format!("cannot create directory {}: {e}", path.display()))?;
         }
         Ok(ImageStore {
             releases: ReleaseManifestStore::open(&versions),
@@ -634,5 +635,5 @@ pub fn load_state<T: DeserializeOwned + Default>(file: &Path) -> T {
 
 pub fn save_state(file: &Path, value: &impl Serialize) -> Result<(), String> {
     let text = serde_json::to_vec(value).map_err(|e| e.to_string())?;
-    replace(file, &text, 0o600).map_err(|e| format!("{}: {e}", file.display()))
+    replace(file, &text, 0o600).map_err(|e| format!("cannot write {}: {e}", file.display()))
 }

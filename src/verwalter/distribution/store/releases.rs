@@ -70,7 +70,7 @@ impl ReleaseManifestStore {
         let path = self.dir.join(release.name());
         let dir = path.parent().unwrap_or(&path);
         let written = fs::create_dir_all(dir).and_then(|()| replace(&path, release.text.as_bytes(), 0o600));
-        written.map_err(|e| format!("{}: {e}", path.display()))?;
+        written.map_err(|e| format!("cannot write {}: {e}", path.display()))?;
         self.insert(release);
         Ok(())
     }

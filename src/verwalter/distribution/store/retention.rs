@@ -211,7 +211,8 @@ impl ImageRetentionTracker {
                 retained.iter().fold(String::new(), |all, name| all + name + "\n"),
             );
             if std::fs::read_to_string(&path).ok().as_ref() != Some(&text) {
-                replace(&path, text.as_bytes(), 0o644).map_err(|e| format!("{}: {e}", path.display()))?;
+                replace(&path, text.as_bytes(), 0o644)
+                    .map_err(|e| format!("cannot write {}: {e}", path.display()))?;
             }
         }
         let removable: Vec<&String> = lists.values().flat_map(|(_, removable)| removable).collect();

@@ -17,7 +17,7 @@ pub type SplitTextSections = Vec<(String, String)>;
 /// Copies `src` to `dest` atomically. Returns `false` if `dest` already has the same contents and
 /// permissions.
 pub fn copy(src: &Path, dest: &Path, mode: Option<u32>) -> Result<bool, String> {
-    let bytes = fs::read(src).map_err(|e| format!("{}: {e}", src.display()))?;
+    let bytes = fs::read(src).map_err(|e| format!("cannot read {}: {e}", src.display()))?;
     let Some(mode) = mode_if_outdated(dest, &bytes, mode) else {
         return Ok(false);
     };
@@ -75,7 +75,9 @@ pub fn split(text: &str, section: &Regex, validate: &Regex) -> Result<SplitTextS
                 ));
             }
             if sections.iter().any(|(existing, _)| existing == name) {
-                return line_error(format!("duplicate section {name:?}"));
+                return line_error(format!(
+                    "duplicate section {name:?}; give each section of the template its own name"
+                ));
             }
             sections.push((name.to_string(), String::new()));
         } else if let Some((_, text)) = sections.last_mut() {
@@ -134,7 +136,7 @@ pub fn write_sections(
     });
     let result = written.and_then(|()| {
         let rename = |(from, to): &(PathBuf, &PathBuf)| {
-            fs::rename(from, to).map_err(|e| format!("{}: {e}", to.display()))
+            fs::rename(from, to).map_err(|e| format!("cannot replace {}: {e}", to.display()))
         };
         staged.iter().try_for_each(rename)
     });
@@ -164,7 +166,9 @@ pub fn clean(pattern: &CapturingGlobPattern, keep: &BTreeSet<String>) -> Result<
     let mut removed = Vec::new();
     for (path, _) in files.into_iter().filter(|(_, part)| !keep.contains(part)) {
         match fs::remove_file(&path) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(format!("{}: {e}", path.display())),
+            Err(e) if e.kind() != io::ErrorKind::NotFound => {
+                return Err(format!("cannot remove {}: {e}", path.display()))
+            }
             _ => removed.push(path),
         }
     }
@@ -173,7 +177,7 @@ pub fn clean(pattern: &CapturingGlobPattern, keep: &BTreeSet<String>) -> Result<
 
 /// Reads the names to keep from a file, one per line. Whitespace around a name is ignored.
 pub fn read_keep_list(path: &Path) -> Result<BTreeSet<String>, String> {
-    let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
+    let text = fs::read_to_string(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
     Ok(text
         .lines()
         .flat_map(|line| [line, line.trim()])

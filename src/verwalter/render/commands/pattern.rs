@@ -82,9 +82,8 @@ impl CapturingGlobPattern {
         while let Some((dir, level)) = pending_dirs.pop() {
             let entries = match fs::read_dir(&dir) {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-                entries => {
-                    entries.map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", dir.display())))?
-                }
+                entries => entries
+                    .map_err(|e| io::Error::new(e.kind(), format!("cannot list {}: {e}", dir.display())))?,
             };
             for entry in entries {
                 scanned_count += 1;

@@ -106,7 +106,7 @@ impl SchedulerSourceFiles {
         for path in listing.files {
             if path == Path::new(WASM_SCHEDULER_FILE) {
                 let module = read_file(root, &path, MAX_CODE_BYTES)
-                    .map_err(|e| format!("{SCHEDULER_DIR}/{WASM_SCHEDULER_FILE}: {e}"))?;
+                    .map_err(|e| format!("cannot read {SCHEDULER_DIR}/{WASM_SCHEDULER_FILE}: {e}"))?;
                 code.module = Some(module);
                 continue;
             }
@@ -114,7 +114,7 @@ impl SchedulerSourceFiles {
                 continue;
             };
             let text = read_file(root, &path, remaining_bytes)
-                .map_err(|e| format!("{SCHEDULER_DIR}/{}: {e}", path.display()))?;
+                .map_err(|e| format!("cannot read {SCHEDULER_DIR}/{}: {e}", path.display()))?;
             remaining_bytes = remaining_bytes.saturating_sub(text.len());
             code.files.insert(name.to_string(), strip_bom_and_shebang(text));
         }
@@ -262,7 +262,7 @@ mod tests {
         std::os::unix::fs::symlink("../secret.lua", t.0.join("v1/leak.lua")).unwrap();
         let error = read().unwrap_err();
         assert!(
-            error.starts_with("scheduler/v1/leak.lua: No such file"),
+            error.starts_with("cannot read scheduler/v1/leak.lua: No such file"),
             "{error}"
         );
     }

@@ -67,8 +67,11 @@ impl RemoteFilesystemPollTable {
         state.has_failed = state.space.is_none();
         state.backoff = response.as_ref().map_or(next_backoff(state.backoff), |_| 0);
         state.next_request_scan = scan_number + state.backoff;
-        response
-            .err()
-            .map(|e| format!("cannot read the disk usage of {mount_point:?}: {e}"))
+        response.err().map(|e| {
+            format!(
+                "cannot read the disk usage of {mount_point:?}: {e}; the agent will try again, but \
+                 check that mount if this repeats"
+            )
+        })
     }
 }

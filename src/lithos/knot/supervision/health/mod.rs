@@ -221,7 +221,8 @@ impl ServiceHealthMonitor {
         if self.config.watchdog().is_some() && !self.is_stopping {
             if notifications.watchdog_triggered {
                 return Some(LivenessProblem::Unhealthy(
-                    "the process sent WATCHDOG=trigger".into(),
+                    "the process sent WATCHDOG=trigger to report its own failure; see the container's log"
+                        .into(),
                 ));
             }
             if let (true, Some(watch)) = (notifications.heartbeat, &mut self.liveness) {

@@ -178,7 +178,9 @@ fn service_address(
                 .into(),
         )),
         None => Err(ProbeOutcome::CannotRun(
-            "timed out finding the process that listens on this port; check for an overloaded host".into(),
+            "the check was skipped because lithos timed out finding the process that listens on this \
+             port; the service itself may be healthy, so check for an overloaded host with `top`"
+                .into(),
         )),
     }
 }

@@ -48,7 +48,8 @@ pub fn check_free_space(
     reserve: DiskSpaceReserve,
 ) -> Result<(), String> {
     let existing_dir = images.ancestors().find(|dir| dir.exists()).unwrap_or(images);
-    let disk = space(existing_dir).map_err(|e| format!("{}: {e}", existing_dir.display()))?;
+    let disk = space(existing_dir)
+        .map_err(|e| format!("cannot get the free space of {}: {e}", existing_dir.display()))?;
     let reserved = reserve.bytes_for(disk.size);
     let usable = disk.available.saturating_sub(reserved);
     if needed <= usable {
