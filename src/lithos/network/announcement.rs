@@ -66,6 +66,11 @@ impl PendingIpAnnouncement {
         loop {
             let ready = poll::wait(&fds, Some(deadline))?;
             if ready.first() != Some(&true) || Instant::now() > deadline {
+                // With br_netfilter, a connection that NAT sends back to its own container needs hairpin mode.
+                // The mode is enabled last, because the container would otherwise answer its own probe.
+                if ip.is_ipv4() {
+                    self.host.enable_hairpin(&self.attachment.host_interface())?;
+                }
                 return Ok(None);
             }
             let other = parse_probe_reply(packet_socket.receive(&mut buffer)?, ip, probe_source_mac(mac));

@@ -18,6 +18,8 @@ const IFLA_AF_SPEC: u16 = 26;
 const IFLA_NET_NS_FD: u16 = 28;
 const IFLA_INFO_KIND: u16 = 1;
 const IFLA_INFO_DATA: u16 = 2;
+const IFLA_INFO_SLAVE_DATA: u16 = 5;
+const IFLA_BRPORT_MODE: u16 = 4;
 const VETH_INFO_PEER: u16 = 1;
 const IFLA_INET_CONF: u16 = 1;
 /// Size of `struct ifinfomsg`.
@@ -140,6 +142,17 @@ impl NetlinkSocket {
             None => format!("detach device {name} from its bridge"),
         };
         self.request(&operation, m)
+    }
+
+    /// Lets a bridge send frames back through the port `name` on which they arrived, and brings the port up.
+    pub fn enable_hairpin(&mut self, name: &str) -> io::Result<()> {
+        let mut m = link_message(libc::RTM_NEWLINK, name, libc::IFF_UP as u32)?;
+        let info = m.open_nested(IFLA_LINKINFO);
+        let port = m.open_nested(IFLA_INFO_SLAVE_DATA);
+        m.put(IFLA_BRPORT_MODE, &[1]);
+        m.close_nested(port);
+        m.close_nested(info);
+        self.request(&format!("enable hairpin mode on device {name}"), m)
     }
 
     /// Sets the hardware address of a device. Ethernet-like devices take six bytes.
