@@ -8,6 +8,7 @@ DATABASES = {"default": dj_database_url.config()}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["shop"]
 ROOT_URLCONF = "shop.urls"
+TIME_ZONE = "UTC"
 
 # The proxy forwards only the application's own domains, and health checks use the container's address.
 ALLOWED_HOSTS = ["*"]

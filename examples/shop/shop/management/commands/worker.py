@@ -1,6 +1,5 @@
 from django.core.management import BaseCommand
 from rq import Worker
-
 from shop.tasks import queue
 
 

@@ -1,0 +1,109 @@
+#!/usr/bin/env bats
+# Power failures, partitions and drains. Each test has its own cluster, whose data node is gamma.
+# bats file_tags=root,young,long
+load shop
+
+setup() { shop_create alpha beta gamma; }
+
+teardown() {
+    shop_report
+    cluster_destroy
+}
+
+has_no_other_data() { [ -z "$(find "$CLUSTER"/{alpha,beta}/lib/lithos-data -path '*/shop/db' 2>/dev/null)" ]; }
+
+# move_off_data_node PROCESS
+move_off_data_node() {
+    if [ "$(node_of "$1")" = gamma ]; then
+        run on alpha verwalter drain gamma
+        on alpha verwalter undrain gamma
+    fi
+    [ "$(node_of "$1")" != gamma ]
+}
+
+# Scenario 22.
+@test "the cache is reachable by its name within 10 seconds after its node dies, and web is not restarted" {
+    move_off_data_node cache
+    node=$(node_of cache)
+    web=$(instances web | grep -v "^$node:")
+    load_start shop.example.com gamma
+    machine_kill "$node"
+    SECONDS=0
+    within 60 https gamma https://shop.example.com/cgi-bin/cache --max-time 1
+    echo "# recovery: $SECONDS s" >&3
+    [ "$SECONDS" -le $((10 * ${TEST_TIMEOUT_SCALE:-1})) ]
+    within 60 has_instances 3 web
+    [ "$(instances web | grep -cFx "$web")" -eq "$(wc -l <<<"$web")" ]
+}
+
+@test "a drain loses no request" {
+    load_start shop.example.com $NODES
+    on alpha verwalter drain beta
+    not prints beta node_of '[a-z]+'
+    load_stop
+}
+
+# Scenario 23, with a minute of silence.
+@test "a drain, a balance and an outage never start the database on another node" {
+    database=$(instances db)
+    run -10 on alpha verwalter drain gamma
+    [ "$(instances db)" = "$database" ]
+    on alpha verwalter undrain gamma
+    on alpha verwalter action shop balance
+    holds_for 10 has_no_other_data
+    [ "$(instances db)" = "$database" ]
+
+    machine_kill gamma
+    holds_for 60 has_instances 0 db
+    prints 'db.*gamma' shop _ps
+    has_no_other_data
+    server_boot gamma
+    within 90 prints '^one$' shop query migrations
+}
+
+# Scenario 24.
+@test "the database waits for the operator after its node is reinstalled" {
+    server_create gamma
+    cluster_set_up
+    within 90 prints 'action shop data host=gamma' shop _ps
+    holds_for 15 has_instances 0 db
+    on alpha verwalter action shop data host=gamma
+    within 60 has_instances 1 db
+}
+
+# Scenario 24.
+@test "the database waits for the operator after the data node is changed" {
+    sed -i 's/data: "\?gamma"\?/data: beta/' cluster/sandboxes/shop.yaml
+    apply_configuration
+    within 60 prints 'action shop data host=beta' shop _ps
+    holds_for 15 has_no_other_data
+    on alpha verwalter action shop data host=beta
+    is_on_beta() { [ "$(node_of db)" = beta ]; }
+    within 60 is_on_beta
+    [ "$(rows migrations)" = one ]
+}
+
+# Scenario 26.
+@test "a partition leaves one database and one singleton, and no duplicate remains afterwards" {
+    echo 'once: [worker]' >>shop.deploy.yaml
+    shop _deploy
+    has_no_duplicate() { [ "$(instances worker | wc -l)" -le 1 ] && has_instances 1 db; }
+    for isolated in $(node_of 'worker|db' | uniq); do
+        cluster_split "$(running_nodes | grep -vx "$isolated" | xargs)" "$isolated"
+        holds_for 40 has_no_duplicate
+        cluster_heal
+        holds_for 15 has_no_duplicate
+        for process in db cache worker; do within 60 has_instances 1 "$process"; done
+        within 60 has_instances 3 web
+    done
+    within 60 serves one
+}
+
+# Scenario 27.
+@test "after a power failure of all nodes, the data node alone starts the database" {
+    machine_kill $NODES
+    server_boot gamma
+    within 60 has_instances 1 db
+    not leader gamma
+    within 60 prints '^one$' on gamma lithos_cmd shop query migrations
+}

@@ -1,0 +1,81 @@
+#!/usr/bin/env bats
+# The main path on a single server: setup, new, _deploy and the daily commands.
+# bats file_tags=root,young,system
+load shop
+
+setup_file() { shop_create alpha; }
+teardown_file() { cluster_destroy; }
+setup() { shop_reset; }
+teardown() { shop_report; }
+
+# Scenarios 1, 3 and the first half of 31.
+@test "setup, new and _deploy give HTTPS on one server, without WireGuard" {
+    serves one
+    [ "$(rows migrations)" = one ]
+    has_instances 3 web
+    has_instances 3 'db|cache|worker'
+    https alpha https://shop.example.com/cgi-bin/cache
+    not on alpha ip link show wg-apps
+    [ -z "$(find cluster -name '*.lua' -o -name templates)" ]
+    run -0 shop _ps
+    prints '^web .*3 of 3' echo "$output"
+}
+
+# Scenario 12.
+@test "a misspelt variable and a development secret are refused before the build" {
+    sed -i 's/^    - !Tar .*/&\n    - !Sh "exit 1"/' vagga.yaml
+    sed -i 's/DB_URL/DB_ULR/' shop.deploy.yaml
+    run ! shop _deploy
+    contains "$output" DB_ULR
+    contains "$output" DB_URL
+
+    cp "$SITE_FILES/tiny/shop.deploy.yaml" .
+    run ! shop _deploy
+    contains "$output" '_secret SECRET_KEY'
+}
+
+# Part of scenarios 18 and 19.
+@test "a command reaches the database and returns its exit code, and _logs shows the services" {
+    run -0 --separate-stderr shop query migrations
+    [ "${lines[0]}" = one ]
+    run -7 --separate-stderr shop _run app sh -c 'cat; exit 7' <<<'from the workstation'
+    [ "$output" = 'from the workstation' ]
+    prints 'worker.*alpha.*worker one started|alpha.*worker.*worker one started' shop _logs worker
+}
+
+# The second half of scenario 32.
+@test "setup changes nothing on a finished server" {
+    list() { find "$CLUSTER"/alpha/{etc,local} "$CLUSTER/home/.vagga.yaml" cluster -type f -printf '%p %T@ %i\n' | sort; instances '[a-z]+'; }
+    before=$(list)
+    cluster_set_up
+    diff <(echo "$before") <(list)
+}
+
+# Scenarios 6, 14 and 34.
+@test "a failed migration stops its release, the next release works, and _rollback restores the first" {
+    database=$(instances db)
+    echo 'echo "no such column"; exit 3' >>migrate.sh
+    run -10 release broken
+    contains "$output" 'no such column'
+    serves one
+
+    git checkout -q migrate.sh
+    echo '  GREETING: welcome' >greeting
+    sed -i '/^environ:/r greeting' shop.deploy.yaml
+    run -0 release two
+    contains "${lines[-1]}" 'is running: https://shop.example.com'
+    serves two
+    [ "$(https alpha 'https://shop.example.com/cgi-bin/variable?GREETING')" = welcome ]
+
+    shop _rollback
+    serves one
+    [ "$(https alpha 'https://shop.example.com/cgi-bin/variable?GREETING')" = hello ]
+    [ "$(rows migrations | xargs)" = 'one broken two' ]
+    [ "$(instances db)" = "$database" ]
+
+    run -0 shop _releases
+    contains "$output" "$(git rev-parse --short=7 HEAD)"
+    contains "$output" Ada
+    contains "$output" 'job failed'
+    prints 'dirty|uncommitted' echo "$output"
+}

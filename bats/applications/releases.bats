@@ -1,0 +1,167 @@
+#!/usr/bin/env bats
+# Releases, rollbacks and scaling on three servers, under load.
+# bats file_tags=root,young,long
+load shop
+
+setup_file() { shop_create alpha beta gamma; }
+teardown_file() { cluster_destroy; }
+setup() { shop_reset; }
+teardown() { shop_report; }
+
+variable() { https "${2:-alpha}" "https://shop.example.com/cgi-bin/variable?$1"; }
+
+# Scenario 5.
+@test "a release with a migration loses no request, and the database keeps its process" {
+    stores=$(instances 'db|cache')
+    load_start shop.example.com $NODES
+    release migrated
+    load_stop
+    serves migrated
+    has_rows 1 migrated migrations
+    [ "$(instances 'db|cache')" = "$stores" ]
+}
+
+@test "a one-line change and its rollback each take less than 30 seconds" {
+    release before
+    SECONDS=0
+    release after
+    echo "# release: $SECONDS s" >&3
+    [ "$SECONDS" -lt $((30 * ${TEST_TIMEOUT_SCALE:-1})) ]
+    SECONDS=0
+    shop _rollback
+    echo "# rollback: $SECONDS s" >&3
+    [ "$SECONDS" -lt $((30 * ${TEST_TIMEOUT_SCALE:-1})) ]
+    serves before
+}
+
+# Scenarios 9 and 34.
+@test "a release whose readiness check gets a 500 is rolled back, in an image without /bin/sh" {
+    release healthy
+    sed -i '0,/^    - !Tar .*/s||&\n    - !Sh "rm /bin/sh"|; s/\[sh, /[ash, /' vagga.yaml
+    printf '%s\n' '#!/bin/ash' "printf 'Status: 500 Broken\r\n\r\n'" >www/cgi-bin/health
+    load_start shop.example.com $NODES
+    run -10 release unhealthy
+    contains "$output" 'rolled back'
+    load_stop
+    not grep unhealthy "$CLUSTER/load.log"
+    serves healthy
+    prints 'rolled back' shop _releases
+}
+
+# Scenario 10.
+@test "a worker finishes a task of 40 seconds during a release" {
+    cat >worker.sh <<'SH'
+trap 'sleep 40; wget -qO /dev/null --post-data finished "$DB_URL/cgi-bin/table?tasks"; exit' TERM
+sleep 100000 &
+wait
+SH
+    release slow-worker
+    git checkout -q worker.sh
+    release quick-worker
+    within 60 has_rows 1 finished tasks
+}
+
+# Scenario 11.
+@test "a changed secret restarts only the services that have it, and is stored nowhere in clear text" {
+    release secret
+    others=$(instances 'db|cache|worker') web=$(instances web)
+    shop _secret SECRET_KEY <<<correct-horse-battery
+    load_start shop.example.com $NODES
+    shop _deploy
+    load_stop
+    [ "$(instances 'db|cache|worker')" = "$others" ]
+    shares_no_line "$web" "$(instances web)"
+    [ "$(variable SECRET_KEY)" = correct-horse-battery ]
+    not grep -rlsF -D skip correct-horse-battery "$CLUSTER"/{alpha,beta,gamma}/{etc,lib,log} "$CLUSTER/home"
+}
+
+# Scenario 13.
+@test "scaling from 3 to 5 to 2 instances loses no request, restarts nothing else and runs no job" {
+    release scaled
+    others=$(instances 'db|cache|worker') web=$(instances web)
+    load_start shop.example.com $NODES
+    sed -i 's/web: 3/web: 5/' shop.deploy.yaml
+    shop _deploy
+    within 30 has_instances 5 web
+    [ "$(instances web | grep -cFx "$web")" -eq 3 ]
+    sed -i 's/web: 5/web: 2/' shop.deploy.yaml
+    shop _deploy
+    within 30 has_instances 2 web
+    load_stop
+    [ "$(instances 'db|cache|worker')" = "$others" ]
+    has_rows 1 scaled migrations
+}
+
+# Scenario 14.
+@test "a rollback restores code and variables, runs no job, and survives a new leader and configuration" {
+    release good
+    sed -i 's/^environ:/&\n  GREETING: wrong/' shop.deploy.yaml
+    release bad
+    migrations=$(rows migrations)
+    load_start shop.example.com $NODES
+    shop _rollback
+    load_stop
+    serves good
+    [ "$(variable GREETING)" = hello ]
+    replace_leader
+    workstation verwalter new blog
+    holds_for 15 serves good
+    [ "$(rows migrations)" = "$migrations" ]
+}
+
+# The first half of scenario 35.
+@test "_restart replaces every instance of one service and loses no request" {
+    others=$(instances 'db|cache|worker') web=$(instances web)
+    load_start shop.example.com $NODES
+    shop _restart web
+    load_stop
+    shares_no_line "$web" "$(instances web)"
+    [ "$(instances 'db|cache|worker')" = "$others" ]
+}
+
+# The second half of scenario 35.
+@test "streamed responses and WebSocket connections pass the proxy" {
+    run -28 https alpha https://shop.example.com/cgi-bin/stream --no-buffer --max-time 5
+    contains "$output" 'data: first'
+
+    cat >upgrade.sh <<'SH'
+#!/bin/sh
+while read -r line && [ ${#line} -gt 1 ]; do :; done
+printf 'HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n'
+exec cat
+SH
+    chmod 755 upgrade.sh
+    git add upgrade.sh
+    sed -i 's|^      worker: !Command|      live: !Command {container: app, ready: {tcp: 9000}, run: [nc, -ll, -p, "9000", -e, ./upgrade.sh]}\n&|' vagga.yaml
+    sed -i 's/shop.example.com: [^,}]*/shop.example.com: web, live.example.com: live/' cluster/sandboxes/shop.yaml
+    shop _deploy
+    apply_configuration
+    within 60 workstation python3 -c '
+import os, socket, ssl
+context = ssl.create_default_context(cafile=os.environ["CURL_CA_BUNDLE"])
+stream = context.wrap_socket(socket.create_connection(("alpha", 443), 10), server_hostname="live.example.com").makefile("rwb", 0)
+stream.write(b"GET / HTTP/1.1\r\nHost: live.example.com\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+assert b" 101 " in stream.readline()
+while stream.readline().strip():
+    pass
+stream.write(b"ping\n")
+assert stream.readline() == b"ping\n"'
+    sed -i 's/, live.example.com: live//' cluster/sandboxes/shop.yaml
+    apply_configuration
+}
+
+# Scenario 25.
+@test "web instances with a volume all run on the data node and serve the same upload" {
+    sed -i 's|^        environ: {GREETING.*|&\n        volumes: {/data: !Persistent {name: uploads}}|' vagga.yaml
+    sed -i '0,/^    - !Tar .*/s//&\n    - !EnsureDir \/data/' vagga.yaml
+    cp store/cgi-bin/table www/cgi-bin/
+    git add www
+    run -0 release uploads
+    contains "$output" volume
+    within 30 has_instances 3 web
+    [ "$(node_of web | uniq)" = gamma ]
+    https alpha 'https://shop.example.com/cgi-bin/table?upload' --data picture
+    for node in $NODES $NODES $NODES; do
+        [ "$(https "$node" 'https://shop.example.com/cgi-bin/table?upload')" = picture ]
+    done
+}

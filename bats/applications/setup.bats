@@ -1,0 +1,70 @@
+#!/usr/bin/env bats
+# `verwalter setup` and certificates. Each test has its own servers.
+# bats file_tags=root,young,long
+load shop
+
+teardown() {
+    shop_report
+    cluster_destroy
+}
+
+serial() {
+    outside openssl s_client -connect "$(machine_address "$1"):443" -servername shop.example.com </dev/null 2>/dev/null |
+        openssl x509 -noout -serial
+}
+
+# Scenario 4.
+@test "every node gets and renews a certificate although the CA validates at only one" {
+    CA=pebble CERTIFICATE_SECONDS=90 cluster_create alpha beta gamma
+    for node in $NODES; do echo 'renew_interval 5s' >"$CLUSTER/$node/etc/caddy/global.d/renew.caddy"; done
+    cluster_set_up
+    application_create shop
+    shop _deploy
+    within 120 serves one
+    is_renewed() { [ "$(serial "$1")" != "${first[$1]}" ]; }
+    declare -A first
+    for node in $NODES; do first[$node]=$(serial "$node"); done
+    for node in $NODES; do within 180 is_renewed "$node"; done
+    serves one
+}
+
+# Scenario 31.
+@test "two nodes join a single server, and the database stays" {
+    shop_create alpha
+    database=$(instances db)
+    server_create beta gamma
+    NODES='alpha beta gamma'
+    cluster_set_up beta gamma
+    within 90 serves one
+    release two
+    serves two
+    [ "$(instances db)" = "$database" ]
+    for node in $NODES; do https "$node" https://shop.example.com/cgi-bin/cache; done
+}
+
+# Scenario 32.
+@test "an interrupted setup can be repeated, and an unreachable server is named" {
+    cluster_create alpha beta gamma
+    background verwalter setup --yes root@alpha root@beta root@gamma
+    within 60 test -e "$CLUSTER/alpha/local/bin/verwalter"
+    background_stop
+
+    machine_kill gamma
+    run ! workstation verwalter setup --yes root@alpha root@beta root@gamma
+    contains "$output" gamma
+    within 60 leader beta
+
+    server_boot gamma
+    cluster_set_up
+    application_create shop
+    shop _deploy
+    within 60 serves one
+}
+
+# Part of scenario 30. bats/cluster/guide.bats runs the guide of release 0.10.0.
+@test "a missing wg is named with its package" {
+    cluster_create alpha beta
+    on beta rm /usr/bin/wg
+    run ! workstation verwalter setup --yes root@alpha root@beta
+    contains "$output" wireguard-tools
+}

@@ -1,0 +1,179 @@
+# The steps that the application tests share. A comment such as "Scenario 5" numbers the acceptance scenario that a test covers.
+#
+# The tests of a file usually share one cluster. Each of them also passes alone, and starts with the committed files of the project.
+
+bats_require_minimum_version 1.5.0
+load ../wait
+load cluster
+
+# cluster_create NODE…: empty servers, and the tiny project as the current directory. Set CA=pebble to use ACME.
+cluster_create() {
+    export NODES="$*"
+    site_begin "$(mktemp -d "$TMPDIR/site.XXXX")" "$(dirname "$(command -v verwalter)")" "${CA:-}"
+    server_create "$@"
+    export PROJECT=$CLUSTER/home/shop
+    tiny_project "$PROJECT"
+    cd "$PROJECT" || return
+    echo cluster >>.git/info/exclude
+}
+
+cluster_destroy() {
+    site_end
+    cd / && rm -rf "$CLUSTER"
+}
+
+# cluster_set_up [NODE…]
+cluster_set_up() {
+    local nodes=("$@")
+    [ $# -gt 0 ] || read -ra nodes <<<"$NODES"
+    workstation verwalter setup --yes "${nodes[@]/#/root@}"
+    # By default a node keeps a tenth of its disk free, which the test host may not have.
+    for node in "${nodes[@]}"; do
+        grep -q '^free:' "$CLUSTER/$node/etc/verwalter/accept.yaml" || echo 'free: 0%' >>"$CLUSTER/$node/etc/verwalter/accept.yaml"
+    done
+}
+
+# application_create NAME [OPTION…]: an application at NAME.example.com, with its own secret and a committed deploy file.
+application_create() {
+    workstation verwalter new "$1" --domain "$1.example.com" "${@:2}"
+    [ -e "$1.deploy.yaml" ] || cp "$SITE_FILES/tiny/shop.deploy.yaml" "$1.deploy.yaml"
+    app "$1" _secret SECRET_KEY --random
+    commit "Add $1"
+}
+
+# shop_create NODE…: a cluster that runs the shop. The last node has the data.
+shop_create() {
+    cluster_create "$@"
+    cluster_set_up
+    application_create shop --data "${*: -1}"
+    shop _deploy || { show_logs; return 1; }
+    within 60 serves one
+}
+
+# shop_reset: the `setup` of a test in a shared cluster.
+shop_reset() {
+    cd "$PROJECT" || return
+    git reset -q --hard
+    git clean -qfd
+}
+
+# shop_report: the `teardown` of a test in a shared cluster.
+shop_report() {
+    [ ! -e "$CLUSTER/load" ] || load_stop || true
+    [ ! -e "$CLUSTER/background" ] || background_stop
+    [ -n "${BATS_TEST_COMPLETED:-}" ] || show_logs
+}
+
+show_logs() {
+    workstation timeout 20 vagga --on shop _ps || true
+    tail -n 15 "$CLUSTER"/*/log/{verwalter,lithos}.log "$CLUSTER"/*/log/lithos/*.log 2>/dev/null | cut -c 1-250
+}
+
+commit() { git add -A && workstation git commit -qm "$1"; }
+
+app() { workstation timeout 600 vagga --on "$@"; }
+shop() { app shop "$@"; }
+
+# release VERSION [APPLICATION]: deploys the project with a new text at /version.
+release() {
+    echo "$1" >www/version
+    app "${2:-shop}" _deploy
+}
+
+# serves VERSION [APPLICATION]: every running node answers with this version. Several requests reach several instances.
+serves() {
+    local node url=https://${2:-shop}.example.com/version
+    for node in $(running_nodes); do
+        [ "$(https "$node" "$url" "$url" "$url" "$url" | uniq -c | xargs)" = "4 $1" ] || return
+    done
+}
+
+running_nodes() {
+    local node
+    for node in $NODES; do [ ! -e "$CLUSTER/$node/first" ] || echo "$node"; done
+}
+
+# instances PROCESS [APPLICATION]: prints NODE:PID for each running instance. PROCESS is a regular expression.
+instances() {
+    local node
+    for node in $(running_nodes); do
+        on "$node" lithos_ps | sed -nE "s#.*─([0-9]+) ${2:-shop}/($1)\.[0-9]+ .*#$node:\1#p"
+    done | sort
+}
+
+# has_instances COUNT PROCESS [APPLICATION]
+has_instances() { [ "$(instances "${@:2}" | wc -l)" -eq "$1" ]; }
+
+# node_of PROCESS [APPLICATION]
+node_of() { instances "$@" | cut -d: -f1 | grep .; }
+
+# shares_no_line A B
+shares_no_line() { [ -n "$1" ] && [ -n "$2" ] && ! grep -Fx "$1" <<<"$2"; }
+
+# rows TABLE [APPLICATION]: reads a table of the database from the disks, so it also works while the database is down.
+rows() { find "$CLUSTER"/*/lib/lithos-data/"${2:-shop}" -type f -name "$1" -exec cat {} + 2>/dev/null || true; }
+
+# has_rows COUNT TEXT TABLE
+has_rows() { [ "$(rows "$3" | grep -c -- "$2")" -eq "$1" ]; }
+
+# leader [NODE]: the leader according to NODE, or to the first running node.
+leader() {
+    outside curl -fs --noproxy '*' --max-time 2 "http://$(machine_address "${1:-$(running_nodes | head -n 1)}"):8379/v1/status.gron" |
+        sed -n 's/^json\.leader\.hostname = "\(.*\)"/\1/p' | grep .
+}
+
+has_leader_other_than() { local name; name=$(leader "${2:-}") && [ "$name" != "$1" ]; }
+
+# replace_leader: stops the leader's daemon until another node is the leader. Containers keep running.
+replace_leader() {
+    local old
+    within 60 leader
+    old=$(leader)
+    on "$old" systemctl stop verwalter
+    within 60 has_leader_other_than "$old" "$(running_nodes | grep -vx "$old" | head -n 1)"
+    on "$old" systemctl start verwalter
+}
+
+# background COMMAND…: runs a command on the workstation, with its output in $CLUSTER/output. `background_wait` prints the output and
+# returns the exit code.
+background() {
+    rm -f "$CLUSTER/exit-code"
+    setsid "$CLUSTER/workstation/run" sh -c '"$@"; echo $? >"$0"' "$CLUSTER/exit-code" "$@" </dev/null >"$CLUSTER/output" 2>&1 3>&- 4>&- &
+    echo $! >"$CLUSTER/background"
+}
+
+background_wait() {
+    within "${1:-180}" test -s "$CLUSTER/exit-code"
+    rm "$CLUSTER/background"
+    cat "$CLUSTER/output"
+    return "$(<"$CLUSTER/exit-code")"
+}
+
+background_stop() {
+    kill -KILL -- "-$(<"$CLUSTER/background")" 2>/dev/null || true
+    rm "$CLUSTER/background"
+}
+
+contains() { [[ $1 == *"$2"* ]] || { printf 'expected to contain: %s\nbut was:\n%s\n' "$2" "$1"; return 1; }; }
+
+# prints PATTERN COMMAND…: the command's output has a line that matches, whatever its exit code is.
+prints() {
+    local text
+    text=$("${@:2}" 2>&1) || true
+    grep -qE -- "$1" <<<"$text" || { printf 'expected a line that matches: %s\nbut was:\n%s\n' "$1" "$text"; return 1; }
+}
+
+# holds_for SECONDS COMMAND…: the command succeeds throughout this time. It shows that something does not happen.
+holds_for() {
+    local end=$((SECONDS + $1))
+    while [ "$SECONDS" -lt "$end" ]; do
+        "${@:2}" || return
+        sleep 1
+    done
+}
+
+# apply_configuration [OPTION…]
+apply_configuration() { owner deploy --configuration cluster "$@"; }
+
+# owner COMMAND…: a verwalter command with the owner's key, for the first running node.
+owner() { workstation verwalter "$@" --to "$(running_nodes | head -n 1)" --key "$CLUSTER/home/.config/verwalter/owner"; }

@@ -1,0 +1,136 @@
+#!/usr/bin/env bats
+# Two applications in one cluster, and the limits of a deploy key.
+# bats file_tags=root,young,long
+load shop
+
+setup_file() {
+    shop_create alpha beta gamma
+    ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/home/ci"
+    application_create staging --data beta --deploy-key "$CLUSTER/home/ci.pub"
+    release staged staging
+    within 60 serves staged staging
+    cp "$CLUSTER/home/.vagga.yaml" "$CLUSTER/owner-settings"
+}
+
+teardown_file() { cluster_destroy; }
+setup() { shop_reset; }
+
+teardown() {
+    cp "$CLUSTER/owner-settings" "$CLUSTER/home/.vagga.yaml"
+    shop_report
+}
+
+use_deploy_key() { sed -i "s|^deploy-key:.*|deploy-key: $CLUSTER/home/ci|" "$CLUSTER/home/.vagga.yaml"; }
+
+# connects APPLICATION HOST PORT
+connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo connected || echo refused' "$2" "$3"; }
+
+# Scenario 15.
+@test "staging has its own data, and reaches neither production nor the nodes" {
+    [ "$(rows migrations staging | head -n 1)" = staged ]
+    has_rows 0 staged migrations
+    database=$(awk '$2 == "db" { print $1 }' "$CLUSTER/alpha/lib/verwalter/hosts/shop")
+    prints '^connected' connects shop "$database" 5432
+    prints '^connected' connects staging db 5432
+    prints '^refused' connects staging "$database" 5432
+    for node in $NODES; do
+        prints '^refused' connects staging "$(machine_address "$node")" 8379
+        prints '^refused' connects staging "$(machine_address "$node")" 22
+        prints '^connected' connects staging "$(machine_address "$node")" 443
+    done
+}
+
+# Scenario 15.
+@test "staging cannot decrypt a secret of production" {
+    secret=$(https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY')
+    cp shop.deploy.yaml staging.deploy.yaml
+    run ! release stolen staging
+    prints 'secret|SECRET_KEY' echo "$output"
+    within 60 serves staged staging
+    [ "$(https alpha 'https://staging.example.com/cgi-bin/variable?SECRET_KEY')" != "$secret" ]
+}
+
+# Scenario 16.
+@test "a release of production completes while staging is in a crash loop" {
+    echo 'while ! wget -qO- "$DB_URL/cgi-bin/table?crash" | grep -q .; do sleep 1; done; exit 1' >worker.sh
+    release staged staging
+    app staging _run app sh -c 'wget -qO- --post-data now "$DB_URL/cgi-bin/table?crash"'
+    git checkout -q worker.sh
+    release unaffected
+    serves unaffected
+    release staged staging
+}
+
+# Scenarios 17 and 29.
+@test "an application is added and removed under load, and its data stays" {
+    load_start shop.example.com $NODES
+    run ! workstation verwalter new blog --domain shop.example.com
+    contains "$output" shop.example.com
+    [ ! -e cluster/sandboxes/blog.yaml ]
+
+    application_create blog --data alpha
+    release posted blog
+    within 60 serves posted blog
+    bridge=$(grep -o 'app-[0-9]*' cluster/sandboxes/blog.yaml)
+
+    rm cluster/sandboxes/blog.yaml
+    run ! apply_configuration
+    contains "$output" '--remove blog'
+    serves posted blog
+    run -0 apply_configuration --remove blog
+    contains "$output" /var/lib/lithos-data/blog
+    within 60 has_instances 0 '[a-z]+' blog
+    for node in $NODES; do
+        within 60 not on "$node" ip link show "$bridge"
+        within 60 not grep blog.example.com "$CLUSTER/$node/etc/caddy/Caddyfile"
+        within 60 not compgen -G "$CLUSTER/$node/lib/lithos/images/blog/*"
+    done
+    [ "$(rows migrations blog)" = posted ]
+    load_stop
+}
+
+# Scenario 36.
+@test "quotes, braces, newlines and dollar signs stay text" {
+    cat >value <<'YAML'
+  GREETING: "a\"b' {$HOME} {{ x }} $(touch /tmp/injected) `id` \\ #\n}\nflush ruleset"
+YAML
+    sed -i '/^environ:/r value' staging.deploy.yaml
+    release staged staging
+    [ "$(https alpha 'https://staging.example.com/cgi-bin/variable?GREETING')" = $'a"b\' {$HOME} {{ x }} $(touch /tmp/injected) `id` \\ #\n}\nflush ruleset' ]
+    for node in $NODES; do not on "$node" test -e /tmp/injected; done
+
+    for text in 'a b' 'a"b' 'a{b}' $'a\nb' 'a$b'; do
+        run ! workstation verwalter new other --domain "$text.example.com"
+        contains "$output" domain
+        run ! workstation verwalter new other --domain "other.example.com=$text"
+        [ ! -e cluster/sandboxes/other.yaml ]
+    done
+    sed -i 's/^      worker:/      "w{$x}":/' vagga.yaml
+    run ! app staging _deploy
+    contains "$output" 'w{$x}'
+}
+
+# Scenario 28.
+@test "a deploy key is limited to its application, and cannot log in after its removal" {
+    use_deploy_key
+    prints '^staged$' app staging query migrations
+    for command in _ps _logs report _restart _deploy; do run ! shop "$command"; done
+    has_rows 0 . reports
+
+    ssh=(workstation ssh -i "$CLUSTER/home/ci" -o IdentitiesOnly=yes)
+    run ! "${ssh[@]}" app@alpha 'echo shell-$((1 + 1))'
+    not contains "$output" shell-2
+    run ! "${ssh[@]}" app@alpha run shop report
+    has_rows 0 . reports
+    run -255 "${ssh[@]}" -W alpha:8379 app@alpha </dev/null
+    contains "$output" 'administratively prohibited'
+
+    sed -i 's/web: 3/web: 50/' staging.deploy.yaml
+    run ! app staging _deploy
+    contains "$output" max-instances
+
+    mv cluster/keys/ci.yaml "$CLUSTER/"
+    apply_configuration
+    run -255 "${ssh[@]}" app@alpha logs staging
+    contains "$output" 'Permission denied'
+}
