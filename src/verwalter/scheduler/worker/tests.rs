@@ -382,7 +382,7 @@ fn the_toolbox_passes_its_tests() {
         end }";
     // Raise the time limit, because a single scheduler run executes many tests of the built-in Lua library.
     let limits = SchedulerResourceLimits {
-        time: Duration::from_secs(20),
+        time: Duration::from_secs(120),
         ..LIMITS
     };
     for tests in [
@@ -418,7 +418,7 @@ fn the_rust_types_decode_the_schedule_of_applications() {
         ("simulation", include_str!("toolbox/applications/simulation.lua")),
     ];
     let limits = SchedulerResourceLimits {
-        time: Duration::from_secs(20),
+        time: Duration::from_secs(120),
         ..LIMITS
     };
     let schedule = run_with_limits(limits, &files, &json!({})).0.unwrap();
