@@ -1,4 +1,4 @@
-# Runs the deployment tutorial and the guides that continue it, in order, on nodes made of namespaces.
+# Runs the guides to a cluster with a custom scheduler, in order, on nodes made of namespaces.
 # bats file_tags=root,young,system
 bats_require_minimum_version 1.5.0
 load ../alpine.bash
@@ -28,13 +28,13 @@ at_the_desk() {
         shift; "$@"' - "$desk" "$@"
 }
 
-@test "the deployment tutorial and the cluster guides work, from empty servers to HTTPS" {
+@test "the guides to a cluster with a custom scheduler work, from empty servers to HTTPS" {
     needs_alpine
     command -v nginx > /dev/null || skip 'nginx is not installed'
     servers_empty "$VAGGA_SOURCE" alpha beta gamma delta
     servers_boot alpha beta gamma delta
-    run at_the_desk "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/getting-started/deploy.md \
-        "$VAGGA_DOCS"/{operations/rolling-updates,concepts/quorum,operations/{deploy-keys,scaling,https}}.md
+    run at_the_desk "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/advanced/manual-cluster.md \
+        "$VAGGA_DOCS"/{advanced/custom-releases,operations/cluster-key,advanced/custom-scaling}.md
     echo "$output"
     [ "$status" -eq 0 ]
 }

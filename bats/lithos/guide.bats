@@ -6,8 +6,8 @@ load lithos.bash
 load machine.bash
 
 setup() {
-    PAGES=("$VAGGA_DOCS"/{operations/single-server,reference/lithos-cli}.md
-        "$VAGGA_DOCS"/operations/{health-checks,logs,secrets,jobs,backups,upgrading}.md)
+    PAGES=("$VAGGA_DOCS"/{advanced/single-server,reference/lithos-cli}.md
+        "$VAGGA_DOCS"/{advanced/lithos-operations,operations/upgrading}.md)
     setup_machine
 }
 

@@ -22,7 +22,7 @@ run_pages() {
 }
 
 @test "the examples in the guide to custom schedulers work" {
-    run_pages operations/custom-schedulers.md
+    run_pages advanced/custom-schedulers.md
 }
 
 @test "the examples in the simulator reference work" {

@@ -1,0 +1,28 @@
+#!/usr/bin/env bats
+# Runs the deployment tutorial and the operations guides that continue it, with the Django shop of examples/.
+# bats file_tags=root,young,network,long
+load shop
+
+teardown() {
+    shop_report
+    cluster_destroy
+}
+
+@test "the deployment tutorial and the operations guides work, from an empty server to staging on three" {
+    cluster_create alpha beta gamma
+    local home=$CLUSTER/home
+    rm -rf "$PROJECT"
+    mkdir -p "$home/orchestration/examples"
+    cp -r "$VAGGA_BATS/../examples/shop" "$home/orchestration/examples/"
+    cd "$home/orchestration/examples/shop"
+    # Only the host's network reaches the package mirrors.
+    for container in shop postgres redis; do HOME=$home vagga _build "$container"; done
+
+    # Each command gets a new shell. The reader is in the home directory until the project exists.
+    echo 'cd ~/shop 2>/dev/null || cd' >"$CLUSTER/bash-env"
+    run workstation env BASH_ENV="$CLUSTER/bash-env" TEST_TIMEOUT_SCALE="${TEST_TIMEOUT_SCALE:-1}" \
+        "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/getting-started/deploy.md \
+        "$VAGGA_DOCS"/operations/{rolling-updates,secrets,logs,jobs,scaling,backups,deploy-keys,staging}.md
+    echo "$output"
+    [ "$status" -eq 0 ]
+}
