@@ -124,9 +124,9 @@ server_erase() {
 
 server_install() {
     local name=$1 disk=$CLUSTER/$1 unit
-    mkdir -p "$disk"/{usr,usr.work,local/{bin,sbin,lib},root/.ssh,home,lib/caddy}
+    mkdir -p "$disk"/{usr/bin,usr.work,local/{bin,sbin,lib},root/.ssh,home,lib/caddy}
     cp "$SITE_FILES/mounts" "$disk/"
-    cp "$SITE_FILES/systemctl" "$disk/local/sbin/"
+    cp "$SITE_FILES/systemctl" "$disk/usr/bin/"
     share "$name" "$disk/home" /home
     share "$name" "$disk/root" /root
     service "$name" systemd <<<"ip route add default via $CLUSTER_NET.1; systemctl boot; exec sleep infinity"

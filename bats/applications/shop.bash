@@ -66,7 +66,9 @@ shop_report() {
 
 show_logs() {
     workstation timeout 20 vagga --on shop _ps || true
-    tail -n 15 "$CLUSTER"/*/log/{verwalter,lithos}.log "$CLUSTER"/*/log/lithos/*.log 2>/dev/null | cut -c 1-250
+    for file in "$CLUSTER"/*/log/{verwalter.log,lithos.log,lithos/*.log,lithos/stderr/*.log}; do
+        grep -sv response:200 "$file" | tail -n 8 | cut -c 1-250 | sed "s|^|${file#"$CLUSTER"/}: |"
+    done
 }
 
 commit() { git add -A && workstation git commit -qm "$1"; }
