@@ -172,18 +172,26 @@ end
 
 -- Returns whether an application that is missing from the input has been removed.
 local function is_removed(state, memory)
-    if state.applications_unknown then return false end
+    if memory.is_removed or state.applications_unknown then return memory.is_removed end
     memory.missing_since = math.min(memory.missing_since or state.now, state.now)
     return memory.seen_by == state.current_id or state.now - memory.missing_since >= REMOVAL_DELAY
 end
 
--- Returns the result and the new memory of one application, or nothing if it has been removed. An error affects no other application.
+-- Removes the application's role at once, and its network when the nodes no longer need it.
+local function remove_application(app)
+    if not app.memory.is_removed then app.plan:change(app.name, "the application was removed") end
+    local retired = network.retire(app)
+    local memory = { is_removed = true, connected = app.memory.connected, emptied_at = app.memory.emptied_at }
+    return retired and { roles = {}, network = retired }, memory
+end
+
+-- Returns the result and the new memory of one application. The result is nil after its removal. An error affects no other application.
 local function run_application(app, parent, previous_memory)
     if not app.settings then
-        if is_removed(app.state, app.memory) then return app.plan:change(app.name, "the application was removed") end
+        if is_removed(app.state, app.memory) then return remove_application(app) end
         return keep_previous(app, parent), app.memory
     end
-    app.memory.seen_by, app.memory.missing_since = app.state.current_id, nil
+    app.memory.seen_by, app.memory.missing_since, app.memory.is_removed, app.memory.emptied_at = app.state.current_id, nil, nil, nil
     local is_scheduled, result = pcall(schedule_application, app)
     if is_scheduled then return result, app.memory end
     app:problem(nil, "cannot schedule the application, so it stays as it is: " .. tostring(result))
@@ -229,8 +237,8 @@ function applications.place(plan)
             plan:role(name, result.variables)
             for _, node in pairs(plan.nodes) do node.roles[name] = nil end
             for host, role in pairs(result.roles) do assign(host, name, role) end
-            result.status.problems = list_problems(plan, name)
-            memories[name], statuses[name], networks[name] = memory, json.object(result.status), result.network
+            if result.status then result.status.problems = list_problems(plan, name) end
+            memories[name], statuses[name], networks[name] = memory, result.status and json.object(result.status), result.network
             for _, timer in pairs(memory and memory.timers or {}) do
                 if timer.next_run_at > plan.state.now then next_run_at = math.min(next_run_at or timer.next_run_at, timer.next_run_at) end
             end

@@ -2,6 +2,7 @@
 local addresses = require "toolbox/applications/addresses"
 local func = require "toolbox/func"
 local jobs = require "toolbox/applications/jobs"
+local json = require "toolbox/json"
 local release = require "toolbox/applications/release"
 local upgrade = require "toolbox/upgrade"
 local entries = {}
@@ -9,6 +10,8 @@ local entries = {}
 -- This many one-off commands of an application can run on a node at the same time.
 local COMMAND_ADDRESSES = 8
 local MAX_INSTANCES_PER_NODE = 100
+-- The services of an unreachable node move only after this many seconds, so that a restart of verwalter moves nothing.
+local FAILOVER_GRACE_SECONDS = 3
 local MIB = 1024 * 1024
 
 -- Returns the services to place. During a rollout, a service gets the larger number of instances and the stricter rules of both releases.
@@ -53,7 +56,7 @@ function entries.place_services(app)
     local memory = app.memory
     local base = app.rollout.from or memory.released or memory.candidate
     local hosts = func.filter(function(host)
-        return memory.connected[host] and (app.previous_roles[host] or app:has_images(host, base))
+        return memory.connected[host] and (next(app.previous_roles[host] or {}) or app:has_images(host, base))
     end, app.plan.hosts)
     for name, service in pairs(wanted_services(app)) do
         local needs = service.memory and { memory = math.ceil(service.memory / MIB) }
@@ -61,7 +64,7 @@ function entries.place_services(app)
             place_on_data_node(app, name, service, needs)
         else
             app.serving[name] = app.plan:spread(app.name, name, service.instances, nil, {
-                hosts = hosts, needs = needs, once = service.once, persistent = false, graceful = true,
+                hosts = hosts, needs = needs, once = service.once, persistent = false, graceful = true, grace = FAILOVER_GRACE_SECONDS,
                 at_most = service.instances > MAX_INSTANCES_PER_NODE and MAX_INSTANCES_PER_NODE or nil,
             })
         end
@@ -124,26 +127,33 @@ local function add_jobs(app, host, role)
     end
 end
 
--- Returns whether an unreachable node must keep its role. Without the role, the node would stop its database or job when it returns.
-local function keeps_role(app, host)
-    for _, run in pairs(app.memory.runs) do
-        if run.node == host and jobs.is_active(run) then return true end
+-- Returns the services that stay on an unreachable node: those with a volume, and those whose failover has not begun.
+local function remaining_daemons(app, host)
+    local daemons = host == app:data_node() and func.copy(app.volume_daemons) or {}
+    for name in pairs(app.serving) do
+        local instances = (app.plan.away[app.name .. "/" .. name] or {})[host]
+        daemons[name] = daemons[name] or instances and { instances = instances }
     end
-    return host == app:data_node() and next(app.volume_daemons) ~= nil
+    return daemons
 end
 
--- Returns the application's role on each node that has one, including some unreachable nodes.
+local function has_active_run(app, host)
+    return func.filter(function(run) return run.node == host and jobs.is_active(run) end, app.memory.runs)[1] ~= nil
+end
+
+-- Returns the application's role by node. The role may be empty, because lithos needs a processes file for every sandbox.
+-- An unreachable node keeps the role while it has a service or a job, which it would otherwise stop when it returns.
 function entries.roles(app, rollout, domains)
     return func.map_pairs(function(host)
         local is_up = app.plan.nodes[host] ~= nil
-        if not is_up and not keeps_role(app, host) then return nil end
-        local daemons = is_up and app:daemons(host) or host == app:data_node() and app.volume_daemons or nil
+        local daemons = is_up and app:daemons(host) or remaining_daemons(app, host)
+        if not is_up and not next(daemons) and not has_active_run(app, host) then return nil end
         local role = { version = node_version(app, host, rollout), daemons = func.dict_or_nil(daemons), entries = {} }
         add_services(app, host, role, rollout, domains)
         add_commands(app, host, role)
         add_jobs(app, host, role)
         role.images, role.entries = role.version and app:images(role.version), func.dict_or_nil(role.entries)
-        return (role.version or role.entries or role.daemons) and role or nil
+        return json.object(role)
     end, app.memory.connected)
 end
 

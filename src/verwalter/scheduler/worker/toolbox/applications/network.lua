@@ -9,6 +9,8 @@ network.ROLE = "application-network"
 local MAX_NODE_NUMBER = 254
 -- A node keeps forwarding a service's address for this many milliseconds after its last instance there was unscheduled.
 local FORWARDING_GRACE_PERIOD = 10000
+-- The nodes get this many milliseconds to delete an empty application's sandbox, which lithos considers invalid without its bridge.
+local SANDBOX_REMOVAL_PERIOD = 5000
 
 -- Returns the lowest unused node number. If there is none, takes the number of a node that has left the cluster.
 local function allocate_number(plan, members)
@@ -121,6 +123,23 @@ function network.variables(app, services, domains, roles)
     return {
         network = app.settings.network, bridge = app.settings.bridge, services = func.dict_or_nil(variables), domains = func.dict_or_nil(domains),
     }
+end
+
+-- Returns the network of a removed application, or nil once every node has removed its role. lithos needs the bridge to stop the containers.
+function network.retire(app)
+    local plan, memory, previous = app.plan, app.memory, app.previous_network
+    if not previous then return nil end
+    for _, settings in pairs(app.state.applications or {}) do
+        if settings.network == previous.network or settings.bridge == previous.bridge then return nil end
+    end
+    for host in pairs(memory.connected) do
+        local node = plan.machines[host]
+        local is_clean = plan.nodes[host] and memory.is_removed and health.is_applied(node, app.name) and not (node.instances or {})[app.name]
+        if is_clean or not node then memory.connected[host] = nil end
+    end
+    memory.emptied_at = not next(memory.connected) and math.min(memory.emptied_at or app.now, app.now) or nil
+    if memory.emptied_at and app.now - memory.emptied_at >= SANDBOX_REMOVAL_PERIOD then return nil end
+    return { network = previous.network, bridge = previous.bridge }
 end
 
 return network

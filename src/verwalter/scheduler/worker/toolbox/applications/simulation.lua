@@ -61,8 +61,8 @@ end
 function World:report(host)
     local node = self.nodes[host]
     local report = {
-        hostname = host, id = node.id, alive = not self.down[host], since = 0, applied = true, errors = 0, role_errors = {}, instances = {},
-        schedule = { hash = self.is_replication_stalled and "old" or "new" }, services = {}, jobs = {},
+        hostname = host, id = node.id, alive = not self.down[host], applied = true, errors = 0, role_errors = {}, instances = {},
+        since = node.down_since or 0, schedule = { hash = self.is_replication_stalled and "old" or "new" }, services = {}, jobs = {},
         wireguard = { key = "key-" .. node.id, address = "192.0.2." .. host:byte() },
     }
     for _, container in pairs(node.containers) do

@@ -279,10 +279,27 @@ function tests.only_a_removed_sandbox_removes_an_application()
     world:run(2, 600)
     assert(role(world, "b").entries.db)
     world.applications_unknown = nil
-    world:step()
-    same({ role(world, "b") == nil, func.keys(network(world).networks) }, { true, { "staging" } })
+    world.down.c = true
+    world:run(3, 600)
+    same({ role(world, "b") == nil, network(world).networks.shop }, { true, { network = "10.201.0.0/16", bridge = "app-201" } })
+    world.down.c = nil
+    world:run(3, 5)
+    same(func.keys(network(world).networks), { "staging" })
     world.applications = nil
-    same(func.keys(world:step().nodes.b.roles), {})
+    same(func.keys(world:run(3, 5).nodes.b.roles), {})
+end
+
+function tests.a_short_silence_moves_nothing()
+    local world = running()
+    world.down.c, world.nodes.c.down_since = true, world.now
+    world:run(2)
+    same({ role(world, "c").entries.web.instances, weights(world, "web").c }, { 1, 0 })
+    world.down.c = nil
+    world:run(3)
+    same({ world:take_starts(), weights(world, "web").c }, { "", 1 })
+    world.down.c, world.nodes.c.down_since = true, world.now
+    world:run(3)
+    same({ world:take_starts(), role(world, "c") == nil }, { "shop/web on a", true })
 end
 
 -- Returns a scheduler with the operator's own role mail, whose versions are in the table `versions`.
