@@ -55,7 +55,8 @@ fn guessed_ports(process: &PlannedReleaseProcess) -> Vec<u16> {
     let is_listen_option = |word| ["-b", "--bind", "--listen", "-S", "runserver"].contains(&word);
     let addresses = words.windows(2).filter(|pair| is_listen_option(pair[0]));
     let mut ports: Vec<u16> = addresses.filter_map(|pair| port_of(pair[1])).collect();
-    ports.extend(port_option(&words));
+    // A small number after `-p` is usually a count of processes.
+    ports.extend(port_option(&words).filter(|port| *port >= 80));
     // A Procfile gives `PORT` to every process, also to workers that do not listen.
     if process.name == "web" || process.child.is_none() || words.iter().any(|word| word.contains("$PORT")) {
         let value = process
@@ -107,10 +108,13 @@ pub fn assign(processes: &mut [PlannedReleaseProcess], config: &ApplicationDeplo
         })
     };
     let best = services.iter().filter_map(|service| rank(service)).max();
+    if best.is_none() {
+        log::warn!("no web service has a known port; if the application has a domain, set `ports` in its deploy file");
+    }
     for service in services {
         service.release.is_web = best.is_some() && rank(service) == best;
         // Without a check, an instance would get requests before it listens.
-        let needs_check = service.release.is_web || servers::is_data_store(service);
+        let needs_check = service.release.is_web || servers::default_port(&service.info.run).is_some();
         if needs_check && service.info.ready.is_none() && service.info.common.pass_tcp_socket.is_none() {
             service.info.ready = Some(Box::new(ServiceReadinessCheck {
                 tcp: service.release.port.map(|port| port.to_string()),

@@ -11,8 +11,8 @@ use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::fetch::digest::hex;
 
-/// Linux limits one environment variable to 128 KiB, and the encrypted value is longer than the secret.
-const MAX_SECRET_BYTES: usize = 64 << 10;
+/// The limit of `verwalter app encrypt`.
+const MAX_SECRET_BYTES: usize = 32 << 10;
 const CTRL_C: u8 = 3;
 const INTERRUPTED_EXIT_CODE: u8 = 130;
 
@@ -91,7 +91,7 @@ fn read_value(name: &str) -> Result<Vec<u8>, VaggaError> {
     }
     let problem = match &value[..] {
         b"" | b"\n" => "is empty",
-        _ if value.len() > MAX_SECRET_BYTES => "is larger than 64 KiB",
+        _ if value.len() > MAX_SECRET_BYTES => "is larger than 32 KiB",
         _ if value.contains(&0) => "contains a NUL byte",
         _ => return Ok(value),
     };

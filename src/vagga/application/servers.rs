@@ -120,6 +120,7 @@ pub fn is_data_store(process: &PlannedReleaseProcess) -> bool {
 pub fn accept_connections(process: &mut PlannedReleaseProcess, deploy_file: &str) {
     let (name, run) = (process.name.clone(), process.info.run.clone());
     let words = words(&run);
+    let is_image = matches!(run, CommandScriptOrArgv::Image(_));
     let has_any = |options: &[&str]| words.iter().any(|word| options.contains(word));
     let mut append = |arguments: &[&str], effect: &str| {
         let text = arguments.join(" ");
@@ -131,6 +132,8 @@ pub fn accept_connections(process: &mut PlannedReleaseProcess, deploy_file: &str
     };
     if let Some(server) = loopback_only_server(&run) {
         let has_address = match server.words {
+            // The configuration in PostgreSQL's OCI image sets the listen address.
+            ["postgres"] if is_image => true,
             ["runserver"] => words
                 .iter()
                 .any(|word| word.rsplit(':').next().is_some_and(is_port_or_variable)),
@@ -148,7 +151,6 @@ pub fn accept_connections(process: &mut PlannedReleaseProcess, deploy_file: &str
         }
     }
     let is_redis = ["redis-server", "valkey-server"].contains(&program(&run));
-    let is_image = matches!(run, CommandScriptOrArgv::Image(_));
     if is_redis && !is_image && !has_any(&["--protected-mode", "--requirepass"]) {
         append(
             &["--protected-mode", "no"],

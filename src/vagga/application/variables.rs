@@ -8,7 +8,7 @@ use super::plan::PlannedReleaseProcess;
 use super::project_files::DeployedProjectFiles;
 use crate::config::suggest;
 use crate::vagga::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::storage::ContainerImage;
 use crate::vagga::to_lithos::{self, persistent_volumes};
 
@@ -138,7 +138,9 @@ pub fn check(
         if !value.starts_with("v2:") {
             // An excerpt of the line would print the secret.
             let error = VaggaError::new(format!("{}: the secret {name} is not encrypted", file.name));
-            return Err(error.with_hint(format!("set it with `vagga --on {application} _secret {name}`")));
+            return Err(error
+                .with_exit(exit::CONFIG)
+                .with_hint(format!("set it with `vagga --on {application} _secret {name}`")));
         }
     }
     let defined = defined_names(processes, containers);

@@ -150,7 +150,7 @@ pub fn run_on(
 ) -> Result<u8, VaggaError> {
     let usage =
         |message: String, hint: String| Err(VaggaError::new(message).with_exit(exit::USAGE).with_hint(hint));
-    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    let is_name_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_.".contains(c);
     if !application.starts_with(|c: char| c.is_ascii_alphanumeric()) || !application.chars().all(is_name_char)
     {
         let hint = "write `vagga --on APP COMMAND` with the name that `verwalter new` was given";
