@@ -106,7 +106,9 @@ impl RolloutMonitor {
             let runs = node.active_version.as_ref().map(|runs| runs.version.clone());
             format!("{} {:?} {runs:?};", node.image_fraction, node.scheduled)
         };
-        let summary: String = status.nodes.values().map(summarize).collect();
+        let mut summary: String = status.nodes.values().map(summarize).collect();
+        // A node's first failure counts as progress, because the automatic rollback follows it.
+        summary.extend(self.failures.keys().map(String::as_str));
         if summary != self.last_change.0 || application.is_some_and(application::has_running_release_job) {
             self.last_change = (summary, now);
         }
