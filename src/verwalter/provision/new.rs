@@ -134,6 +134,7 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
     if applies {
         check_against_cluster(
             directory,
+            &files,
             &fetch_configuration(&addresses, &inventory.load_owner_key()?)?,
         )?;
     }
@@ -362,12 +363,20 @@ fn key_file(directory: &Path, source: &Path, application: &str) -> Result<Pendin
 
 /// Fails if applying `directory` would remove a file from the nodes, and warns about files that it would replace.
 /// Another owner may have deployed them.
-fn check_against_cluster(directory: &Path, cluster: &DeployPreflightResponse) -> Result<(), String> {
+fn check_against_cluster(
+    directory: &Path,
+    pending: &[PendingClusterFile],
+    cluster: &DeployPreflightResponse,
+) -> Result<(), String> {
     let (mut missing, mut replaced) = (Vec::new(), Vec::new());
     for (name, active) in &cluster.directories {
         let local = listing::from_directory(&directory.join(name))?;
-        // Other directories are not sent unless they exist.
-        if local.is_none() && name != KEYS_DIR && name != SANDBOXES_DIR {
+        // A directory that does not exist is not sent, so the nodes keep theirs.
+        if local.is_none()
+            && !pending
+                .iter()
+                .any(|file| file.path.starts_with(directory.join(name)))
+        {
             continue;
         }
         let files = active
