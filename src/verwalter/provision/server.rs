@@ -16,6 +16,21 @@ use crate::verwalter::ctl::setup::network::is_host_only;
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
 /// restarted, so it also marks an interrupted upgrade.
 const STAGING_DIR: &str = ".verwalter-setup";
+/// Makes the running daemons use the programs in the current directory. verwalter restarts while cantal can still
+/// give it the node list. Otherwise it would be absent for so long that the leader moves its instances.
+///
+/// A reload of lithos replaces its program even if it reports a rejected sandbox, such as that of an application
+/// without a release.
+const RESTART: &str = r#"
+if systemctl is-active --quiet lithos; then systemctl reload lithos || :; fi
+if systemctl is-active --quiet verwalter; then
+    systemctl try-restart verwalter
+    for _ in $(seq 30); do
+        if ./verwalter status --json 2> /dev/null | grep -q '"schedule_status": "ok"'; then break; fi
+        sleep 0.5
+    done
+fi
+if systemctl is-active --quiet cantal; then systemctl try-restart cantal; fi"#;
 /// Each port that a node needs, with the prefix of the process name that may already use it.
 const PORTS: [(&str, u16, &str); 8] = [
     ("tcp", 80, "caddy"),
@@ -245,6 +260,7 @@ impl SetupServer {
         }
         let (version, bin) = (env!("CARGO_PKG_VERSION"), self.value("bin").unwrap_or_default());
         let mut changes = vec![match self.value("version") {
+            Some(old) if old == version => format!("replace the programs in {bin}; containers keep running"),
             Some(old) => {
                 format!("upgrade the programs in {bin} from {old} to {version}; containers keep running")
             }
@@ -286,16 +302,16 @@ impl SetupServer {
         ))?;
         // The daemons restart even if `prepare` fails, because verwalter needs a renderer of its own version.
         let prepared = self.verwalter("prepare", "");
-        let restart = if self.has("version") {
-            "if systemctl is-active --quiet lithos; then systemctl reload lithos; fi; \
-             for unit in cantal verwalter; do if systemctl is-active --quiet $unit; then systemctl try-restart $unit; fi; done; "
-        } else {
-            ""
-        };
         let restarted = self
             .ssh
-            .run(&format!("{restart}rm -r {}/{STAGING_DIR}", self.bin()));
+            .run(&format!("cd {}\n{RESTART}\nrm -r {STAGING_DIR}", self.bin()));
         prepared.and(restarted).map(drop)
+    }
+
+    /// Removes the unreachable node `name` from the cluster of this node.
+    pub fn remove_peer(&self, name: &str) -> Result<String, String> {
+        self.ssh
+            .run(&format!("{}/cantal remove-host -- {}", self.bin(), quote(name)))
     }
 
     /// Creates a file with `text`, unless the file exists.

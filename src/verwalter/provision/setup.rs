@@ -147,12 +147,14 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
     if setup.failed.is_empty() {
         return Ok(0);
     }
-    Err(format!(
-        "cannot set up {}; fix the errors above and repeat this command. If a node is gone for good, remove it \
-         from {}/nodes.yaml",
-        setup.failed.join(", "),
-        setup.directory.display()
-    ))
+    let mut error = setup.failure_message();
+    if recorded.nodes.iter().any(|node| setup.failed.contains(&node.ssh)) {
+        error += &format!(
+            ". If a node is gone for good, remove it from {}/nodes.yaml",
+            setup.directory.display()
+        );
+    }
+    Err(error)
 }
 
 fn confirm() -> Result<(), String> {
@@ -171,6 +173,13 @@ impl ClusterSetup {
         self.failed.push(destination.into());
     }
 
+    fn failure_message(&self) -> String {
+        format!(
+            "cannot set up {}; fix the errors above and repeat this command",
+            self.failed.join(", ")
+        )
+    }
+
     /// Runs `step` for each server. A server that fails is reported and takes no part in later steps.
     fn for_each_server(
         &mut self,
@@ -183,16 +192,14 @@ impl ClusterSetup {
             }
         }
         if self.servers.is_empty() {
-            return Err(format!(
-                "cannot set up {}; fix the errors above and repeat this command",
-                self.failed.join(", ")
-            ));
+            return Err(self.failure_message());
         }
         Ok(())
     }
 
     fn check_servers(&mut self, destinations: &[&String]) -> Result<(), String> {
         for destination in destinations {
+            print_line(&format!("checking {destination}"));
             match SetupServer::probe(destination) {
                 Ok(server) => {
                     // A recorded node may be given again with another user or address.
@@ -286,7 +293,17 @@ impl ClusterSetup {
                 server.install(&setup.programs)?;
                 match (server.is_member(), setup.servers.first()) {
                     (true, _) => resume(server)?,
-                    (false, Some(member)) => join(server, member)?,
+                    (false, Some(member)) => {
+                        // The old machine ID of a reinstalled node would count towards the quorum forever. The
+                        // removal fails harmlessly if the cluster does not know that ID.
+                        if setup.was_reinstalled(server) && member.remove_peer(&server.name).is_ok() {
+                            print_line(&format!(
+                                "{}: removed its previous installation from the cluster",
+                                server.name
+                            ));
+                        }
+                        join(server, member)?;
+                    }
                     (false, None) if has_cluster => {
                         return Err("no node of the cluster is available to join".into())
                     }
@@ -300,6 +317,14 @@ impl ClusterSetup {
             setup.record(server)
         })?;
         self.distribute_secrets_key()
+    }
+
+    fn was_reinstalled(&self, server: &SetupServer) -> bool {
+        let node = server.inventory_node();
+        self.inventory
+            .nodes
+            .iter()
+            .any(|old| old.name == node.name && old.ips == node.ips)
     }
 
     fn record(&mut self, server: &SetupServer) -> Result<(), String> {
@@ -417,7 +442,10 @@ impl ClusterSetup {
         let names: Vec<&str> = self.servers.iter().map(|server| server.name.as_str()).collect();
         print_line(&format!("nodes: {} (leader: {leader})", names.join(", ")));
         if !has_changed {
-            return print_line("nothing to change");
+            if self.failed.is_empty() {
+                print_line("nothing to change");
+            }
+            return;
         }
         print_line(&format!(
             "\nKeep {}/ in git. If you use a firewall, open these ports:\n  \
