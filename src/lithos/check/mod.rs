@@ -299,8 +299,12 @@ fn check_sandbox(
         }
     }
     if let Some(bridged) = &sandbox.bridged_network {
-        if let Err(e) = NetlinkSocket::route().and_then(|mut n| n.link(&bridged.bridge)) {
-            report.error(format!("sandbox {name}: bridged-network: {e}"));
+        // It must be possible to stop all containers of a sandbox whose bridge has been deleted.
+        let is_unused = || config::read::<ProcessesFileConfig>(processes).is_ok_and(|all| all.is_empty());
+        match NetlinkSocket::route().and_then(|mut n| n.link(&bridged.bridge)) {
+            Ok(_) => {}
+            Err(e) if is_unused() => report.warning(&format!("sandbox {name}: bridged-network: {e}")),
+            Err(e) => report.error(format!("sandbox {name}: bridged-network: {e}")),
         }
         let hook = bridged.after_setup_command.first().map(Path::new);
         if let Some(hook) = hook.filter(|hook| !hook.is_absolute() || !hook.exists()) {
