@@ -193,7 +193,7 @@ impl NodeLogStream {
             let reason = Vec::from_iter(stderr.lines()).join(" ");
             let reason = reason.trim_start_matches("Fatal error: ").trim_end_matches('.');
             let reason = if reason.is_empty() {
-                "the connection was closed"
+                "the connection was lost"
             } else {
                 reason
             };

@@ -24,9 +24,9 @@ use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
 use self::protocol::ApplicationLogQuery;
 use super::ctl::{resolve_addresses, rollout_timeout};
-use super::distribution::application_report::SECRETS_PUBLIC_KEY_FILE;
 use super::distribution::client::redeploy;
 use super::distribution::manifest::is_application_name;
+use super::secrets_key::PUBLIC_KEY_FILE;
 use crate::cli::output::{print, stdout_error};
 use crate::cli::ParsedArgs;
 use crate::secrets::{self, openssh};
@@ -141,10 +141,10 @@ fn encrypt(target: &ApplicationTarget) -> Result<i32, String> {
         .values()
         .find_map(|report| report.secrets_key.as_ref());
     let key = key.ok_or_else(|| {
-        format!("no node has the secrets key {SECRETS_PUBLIC_KEY_FILE}; run `verwalter setup` to create it")
+        format!("no node has the secrets key {PUBLIC_KEY_FILE}; run `verwalter setup` to create it")
     })?;
     let key = openssh::parse_public_key(key)
-        .map_err(|e| format!("cannot use {SECRETS_PUBLIC_KEY_FILE} of the nodes: {e}"))?;
+        .map_err(|e| format!("cannot use {PUBLIC_KEY_FILE} of the nodes: {e}"))?;
     let mut input = Zeroizing::new(String::new());
     let read = io::stdin()
         .take(MAX_SECRET_BYTES as u64 + 1)

@@ -12,9 +12,6 @@ use crate::sys::time::UnixTime;
 use crate::verwalter::applications::status::ApplicationStatus;
 use crate::verwalter::instances::ServiceInstanceStatus;
 
-/// The public key for which secrets are encrypted.
-pub const SECRETS_PUBLIC_KEY_FILE: &str = "/etc/lithos/keys/cluster.pub";
-
 /// The state of one application, as seen by one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -37,7 +34,7 @@ pub struct ApplicationReport {
     pub data_node: Option<String>,
     /// The releases, newest first.
     pub releases: Vec<ApplicationReportRelease>,
-    /// The content of [`SECRETS_PUBLIC_KEY_FILE`].
+    /// The public key for which secrets are encrypted, as in a `.pub` file.
     pub secrets_key: Option<String>,
     /// The last output lines of each release job whose latest run was on the responding node.
     pub job_output: BTreeMap<String, Vec<String>>,

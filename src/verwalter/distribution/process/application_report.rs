@@ -15,11 +15,11 @@ use crate::verwalter::applications::output_log;
 use crate::verwalter::applications::status::ApplicationStatus;
 use crate::verwalter::distribution::application_report::{
     ApplicationReport, ApplicationReportNode, ApplicationReportProcess, ApplicationReportRelease,
-    SECRETS_PUBLIC_KEY_FILE,
 };
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 use crate::verwalter::instances::lithos::{LithosInstanceStatusReader, DEFAULT_METRICS_PREFIX};
+use crate::verwalter::secrets_key;
 
 /// Number of bytes at the end of the output log that are searched for the output of jobs.
 const JOB_OUTPUT_SEARCH_BYTES: u64 = 512 << 10;
@@ -69,7 +69,7 @@ pub(super) fn handle_request(
         releases: releases
             .map(|release| describe_release(process, release, &status))
             .collect(),
-        secrets_key: fs::read_to_string(SECRETS_PUBLIC_KEY_FILE).ok(),
+        secrets_key: fs::read_to_string(secrets_key::PUBLIC_KEY_FILE).ok(),
         status,
         ..ApplicationReport::default()
     };
