@@ -121,6 +121,10 @@ pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
 }
 
 /// Without keep-alive, each request is a new connection, which nftables sends to an instance that is ready now.
+///
+/// The size limit works around a race in Go's HTTP/1.1 proxying. After it has sent a request body, the proxy reads
+/// the body once more. If a fast response has already closed the body, that read fails, and the client gets an empty
+/// response. The reader that enforces the limit remembers the end of the body, so it never reads the closed body.
 fn proxy_to_service(upstream: SocketAddr) -> String {
     format!(
         "reverse_proxy {upstream} {{
@@ -131,6 +135,9 @@ fn proxy_to_service(upstream: SocketAddr) -> String {
 \t\t\tdial_timeout 2s
 \t\t\tkeepalive off
 \t\t}}
+\t}}
+\trequest_body {{
+\t\tmax_size 1TB
 \t}}"
     )
 }
