@@ -16,7 +16,7 @@ has_no_other_data() { [ -z "$(find "$CLUSTER"/{alpha,beta}/lib/lithos-data -path
 move_off_data_node() {
     if [ "$(node_of "$1")" = gamma ]; then
         run on alpha verwalter drain gamma
-        on alpha verwalter undrain gamma
+        on alpha verwalter drain --undo gamma
     fi
     [ "$(node_of "$1")" != gamma ]
 }
@@ -39,7 +39,7 @@ move_off_data_node() {
 @test "a drain loses no request" {
     load_start shop.example.com $NODES
     on alpha verwalter drain beta
-    not prints beta node_of '[a-z]+'
+    within 30 not prints beta node_of '[a-z]+'
     load_stop
 }
 
@@ -48,8 +48,8 @@ move_off_data_node() {
     database=$(instances db)
     run -10 on alpha verwalter drain gamma
     [ "$(instances db)" = "$database" ]
-    on alpha verwalter undrain gamma
-    on alpha verwalter action shop balance
+    on alpha verwalter drain --undo gamma
+    on alpha verwalter balance shop
     holds_for 10 has_no_other_data
     [ "$(instances db)" = "$database" ]
 

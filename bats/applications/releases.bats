@@ -42,6 +42,7 @@ variable() { https "${2:-alpha}" "https://shop.example.com/cgi-bin/variable?$1";
     load_start shop.example.com $NODES
     run -10 release unhealthy
     contains "$output" 'rolled back'
+    prints 'web.*(ready|readiness)' echo "$output"
     load_stop
     not grep unhealthy "$CLUSTER/load.log"
     serves healthy
@@ -133,7 +134,7 @@ SH
     chmod 755 upgrade.sh
     git add upgrade.sh
     sed -i 's|^      worker: !Command|      live: !Command {container: app, ready: {tcp: 9000}, run: [nc, -ll, -p, "9000", -e, ./upgrade.sh]}\n&|' vagga.yaml
-    sed -i 's/shop.example.com: [^,}]*/shop.example.com: web, live.example.com: live/' cluster/sandboxes/shop.yaml
+    sed -i 's/^  domains:/&\n    live.example.com: live/' cluster/sandboxes/shop.yaml
     shop _deploy
     apply_configuration
     within 60 workstation python3 -c '
@@ -146,7 +147,7 @@ while stream.readline().strip():
     pass
 stream.write(b"ping\n")
 assert stream.readline() == b"ping\n"'
-    sed -i 's/, live.example.com: live//' cluster/sandboxes/shop.yaml
+    sed -i '/live.example.com/d' cluster/sandboxes/shop.yaml
     apply_configuration
 }
 

@@ -24,9 +24,9 @@ cluster_destroy() {
 
 # cluster_set_up [NODE…]
 cluster_set_up() {
-    local nodes=("$@")
+    local node nodes=("$@")
     [ $# -gt 0 ] || read -ra nodes <<<"$NODES"
-    workstation verwalter setup --yes "${nodes[@]/#/root@}"
+    workstation verwalter setup --yes "${nodes[@]/#/root@}" >/dev/null
     # By default a node keeps a tenth of its disk free, which the test host may not have.
     for node in "${nodes[@]}"; do
         grep -q '^free:' "$CLUSTER/$node/etc/verwalter/accept.yaml" || echo 'free: 0%' >>"$CLUSTER/$node/etc/verwalter/accept.yaml"
