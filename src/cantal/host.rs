@@ -39,7 +39,14 @@ pub fn advertised_addresses(listen_address: SocketAddr) -> Vec<SocketAddr> {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
         IpAddr::V6(ip) => listen_address.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
     };
-    let all = interfaces::addresses().unwrap_or_default();
+    let mut all = interfaces::addresses().unwrap_or_default();
+    // The bridges of verwalter's applications are closed to gossip, and their gateways are the same on all nodes.
+    let named = interfaces::named_addresses().unwrap_or_default();
+    all.retain(|ip| {
+        !named
+            .iter()
+            .any(|(name, address)| address == ip && name.starts_with("app-"))
+    });
     let routable: Vec<_> = all.into_iter().filter(is_routable).map(with_port).collect();
     if routable.is_empty() {
         vec![with_port([127, 0, 0, 1].into())]
