@@ -14,7 +14,7 @@ use crate::config::{ConfigValueSchema, YamlDocument};
 use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::lithos_config::sandboxes;
 use crate::verwalter::applications::input::ApplicationSettings;
-use crate::verwalter::applications::variables::NETWORK_ROLE;
+use crate::verwalter::applications::variables::{BRIDGE_PREFIX, NETWORK_ROLE};
 
 /// The name of the configuration directory that holds the sandbox files.
 pub const SANDBOXES_DIR: &str = "sandboxes";
@@ -152,10 +152,11 @@ fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
             "invalid network {network:?}; an application needs an IPv4 /16 network such as 10.201.0.0/16"
         ));
     }
-    if !is_process_name(bridge) || bridge.len() > MAX_BRIDGE_NAME_BYTES {
+    if !is_process_name(bridge) || !bridge.starts_with(BRIDGE_PREFIX) || bridge.len() > MAX_BRIDGE_NAME_BYTES
+    {
         return Err(format!(
             "invalid bridge name {bridge:?}; use at most {MAX_BRIDGE_NAME_BYTES} lowercase letters, digits, \
-             \"-\" and \"_\""
+             \"-\" and \"_\", starting with {BRIDGE_PREFIX:?}"
         ));
     }
     for (domain, service) in &settings.domains {
@@ -236,6 +237,7 @@ mod tests {
             (valid.replace("/16", "/24"), "invalid network"),
             (valid.replace("0.0/16", "3.0/16"), "invalid network"),
             (valid.replace("app-1", "a;b"), "invalid bridge"),
+            (valid.replace("app-1", "br0"), "invalid bridge"),
             (valid.replace("web", "a/b"), "invalid service"),
             ("application: {}".into(), "needs its own network"),
         ]) {

@@ -94,7 +94,7 @@ mod tests {
         options.removed_applications.insert("shop".into());
         assert_eq!(check_configuration(&options, &preflight), Ok(()));
         assert!(removal_notices(&options, &preflight)[0].contains("/srv/shop"));
-        let sandbox = "bridged-network: {bridge: b, network: 10.1.0.0/16}\napplication: {}";
+        let sandbox = "bridged-network: {bridge: app-1, network: 10.1.0.0/16}\napplication: {}";
         fs::write(dir.0.join("sandboxes/blog.yaml"), sandbox).unwrap();
         assert!(check_configuration(&options, &preflight)
             .unwrap_err()

@@ -11,11 +11,9 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 use crate::verwalter::applications::variables::{
-    ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode,
+    ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode, BRIDGE_PREFIX,
 };
 
-/// The prefix keeps a sandbox from naming one of the host's own interfaces.
-const BRIDGE_PREFIX: &str = "app-";
 const MAX_INTERFACE_NAME_BYTES: usize = 15;
 
 /// The private network as seen from one node.
