@@ -39,6 +39,7 @@ fn pages() -> impl Iterator<Item = &'static ReferencePage> {
 mod vagga {
     use super::{KeyTable, ReferencePage};
     use orchestration::config::keys::{split, HasConfigSchema};
+    use orchestration::vagga::application::deploy_file::ApplicationDeployConfig;
     use orchestration::vagga::config::command::{CapsuleCommandConfig, CommonCommandOptions};
     use orchestration::vagga::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
     use orchestration::vagga::config::{
@@ -47,6 +48,11 @@ mod vagga {
     };
 
     pub const PAGES: &[ReferencePage] = &[
+        ReferencePage {
+            name: "applications.md",
+            tagged: &[],
+            keys,
+        },
         ReferencePage {
             name: "build-steps.md",
             tagged: &[SetupStep::KIND],
@@ -78,6 +84,7 @@ mod vagga {
             "settings" => KEY_GROUPS.0,
             "own" => KEY_GROUPS.1,
             "sites" => USER_ONLY_KEYS,
+            "deploy-file" => ApplicationDeployConfig::KEYS,
             _ => return None,
         };
         Some(("", keys))
