@@ -37,6 +37,7 @@ use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::time::UnixTime;
 use crate::verwalter::runtime::cache::RuntimeMetadataCache;
+use crate::verwalter::applications::status::{has_application_state, STATE_KEY};
 use crate::verwalter::runtime::{self, files, LoadedRuntimeMetadata};
 use crate::verwalter::schedule::canonical;
 
@@ -57,6 +58,10 @@ pub const BUILTIN_SCHEDULER_ENV_VAR: &str = "VERWALTER_BUILTIN_SCHEDULER";
 
 /// The maximum number of unreadable metadata files that are reported individually.
 const MAX_PROBLEMS: usize = 100;
+
+const DROPPED_APPLICATIONS_ERROR: &str =
+    "the scheduler does not place the cluster's applications, which would stop them; in \
+     scheduler/v1/main.lua, call `require(\"toolbox/applications\").place(plan)` before `plan:schedule()`";
 
 /// The result of a scheduler run, as sent from the worker to the daemon.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -111,12 +116,35 @@ impl LoadedScheduler {
 
     /// Runs the scheduler with the JSON input `state`.
     pub fn run(&mut self, state: &str) -> SchedulerResultAndOutput {
-        match self {
+        let mut outcome = match self {
             LoadedScheduler::Lua(loaded_scheduler) => loaded_scheduler.run(state),
             #[cfg(feature = "wasm")]
             LoadedScheduler::Wasm(module) => module.run(state),
+        };
+        if matches!(&outcome.schedule, Ok(schedule) if drops_applications(state, schedule)) {
+            outcome.schedule = Err(DROPPED_APPLICATIONS_ERROR.into());
+            outcome.responses.clear();
         }
+        outcome
     }
+}
+
+/// Returns whether `schedule` omits the applications that the previous schedule in the input `state` has.
+fn drops_applications(state: &str, schedule: &Map<String, Value>) -> bool {
+    // The substring search avoids parsing the input again in clusters without applications.
+    if has_application_state(schedule) || !state.contains(STATE_KEY) {
+        return false;
+    }
+    let state: Value = serde_json::from_str(state).unwrap_or_default();
+    let has_entries = |value: &Value| value.as_object().is_some_and(|entries| !entries.is_empty());
+    let had_applications = |parent: &Value| {
+        parent.as_object().is_some_and(has_application_state)
+            && has_entries(&parent[STATE_KEY]["applications"])
+    };
+    // A leader that has just started has not read the sandboxes yet.
+    let has_applications = has_entries(&state["applications"]) || state["applications_unknown"] == true;
+    let mut parents = state["parents"].as_array().into_iter().flatten();
+    has_applications && parents.any(had_applications)
 }
 
 #[cfg(feature = "wasm")]

@@ -446,6 +446,31 @@ fn the_rust_types_decode_the_schedule_of_applications() {
 }
 
 #[test]
+fn a_scheduler_that_omits_the_running_applications_fails() {
+    let run = |statement: &str, applications: Value, stored: Value| {
+        let main = format!(
+            "return {{ scheduler = function(state)
+                local plan = require('toolbox/cluster').plan(state)
+                {statement}
+                return plan:schedule()
+            end }}"
+        );
+        let stored = json!({"written_by": "toolbox/applications", "applications": stored});
+        let mut state = json!({"now": 1, "current_host": "a", "current_id": "id-a", "peers": {}});
+        state["parents"] = json!([{ "application_state": stored }]);
+        state["applications"] = applications;
+        let code = code::SchedulerSourceFiles::from_texts(&[("main", main.as_str())]);
+        let mut scheduler = super::LoadedScheduler::load(code, LIMITS).unwrap();
+        scheduler.run(&state.to_string()).schedule
+    };
+    let shop = || json!({"shop": {"network": "10.201.0.0/16", "bridge": "app-201"}});
+    assert!(run("", shop(), shop()).unwrap_err().contains(".place(plan)"));
+    run("require('toolbox/applications').place(plan)", shop(), shop()).unwrap();
+    run("", json!({}), shop()).unwrap();
+    run("", shop(), json!({})).unwrap();
+}
+
+#[test]
 fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
     use crate::verwalter::schedule::rollout::RoleRolloutProgress;
     let body = r#"
