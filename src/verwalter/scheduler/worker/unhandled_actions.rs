@@ -111,12 +111,14 @@ fn check_toolbox_action(button: &Value, state: &Value, schedule: &Map<String, Va
         "balance" | "drain" | "off" => None,
         "move" => check_move(role, button, state).err(),
         "data" => check_data(role, button, state, schedule),
-        action @ ("restart" | "rollback") => check_operation(action, role, state, schedule),
+        "rolling-restart" => check_operation("restart", role, state, schedule),
+        "rolling-rollback" => check_operation("rollback", role, state, schedule),
         "retry" => Some(format!(
             "action \"retry\" needs the version that was rolled back; use `verwalter retry {role}`"
         )),
         action => Some(format!(
-            "unknown action {action:?}; this scheduler handles balance, data, drain, move, off, restart, retry and rollback"
+            "unknown action {action:?}; this scheduler handles balance, data, drain, move, off, retry, \
+             rolling-restart and rolling-rollback"
         )),
     }
 }
@@ -234,8 +236,15 @@ mod tests {
                 json!({"role": "shop", "action": "reload"}),
                 "unknown action \"reload\"",
             ),
-            (json!({"role": "shop", "action": "restart"}), "cannot restart"),
-            (json!({"role": "shop", "action": "rollback"}), "cannot roll back"),
+            (json!({"role": "shop", "action": "restart"}), "unknown action"),
+            (
+                json!({"role": "shop", "action": "rolling-restart"}),
+                "cannot restart",
+            ),
+            (
+                json!({"role": "shop", "action": "rolling-rollback"}),
+                "cannot roll back",
+            ),
             (
                 json!({"role": "shop", "action": "data", "host": "a"}),
                 "is not an application",

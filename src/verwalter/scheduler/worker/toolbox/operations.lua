@@ -1,4 +1,4 @@
--- The operator's actions `rollback` and `restart` for a role of a custom scheduler. Both are rolling updates.
+-- The operator's actions `rolling-rollback` and `rolling-restart` for a role of a custom scheduler. Both are rolling updates.
 --
 -- The schedule stores `rollbacks`, { ROLE = { version, newest, requested = ms } }, and `restarts`, { ROLE = { requested = ms, rollout } }.
 -- `newest` is the version that would run without the rollback. `rollout` is a state of toolbox/upgrade whose versions are revisions.
@@ -37,7 +37,7 @@ function operations.rollback(plan, role, versions, newest, rollout)
         local retry = operations.requests(state, "retry")[role]
         if is_superseded or retry and retry.version == rollback.newest or not versions[rollback.version] then rollback = nil end
     end
-    local request = operations.requests(state, "rollback")[role]
+    local request = operations.requests(state, "rolling-rollback")[role]
     local target = request and (request.version or earlier_version(versions, rollout, (parent.watched or {})[role], rollback))
     if target and versions[target] and target ~= newest then
         rollback = { version = target, newest = newest, requested = state.now }
@@ -57,7 +57,7 @@ end
 function operations.restart(plan, healthy)
     local state = plan.state
     local restarts = func.deepcopy((state.parents[1] or {}).restarts or {})
-    for role in pairs(operations.requests(state, "restart")) do
+    for role in pairs(operations.requests(state, "rolling-restart")) do
         if can_restart(plan, role) then
             restarts[role] = { requested = state.now, rollout = (restarts[role] or {}).rollout or { from = INITIAL_REVISION, to = INITIAL_REVISION } }
         end

@@ -329,7 +329,7 @@ function tests.a_custom_role_is_rolled_back_node_by_node_until_the_next_version(
     local world = running(nil, custom_scheduler(versions))
     versions.v2 = {}
     world:run(4)
-    world:step { role = "mail", action = "rollback" }
+    world:step { role = "mail", action = "rolling-rollback" }
     same(mail(world, "version"), "v1 v2 v2")
     world.leader = "b"
     same(world:run(5).upgrades.mail.failed, "v2")
@@ -337,20 +337,29 @@ function tests.a_custom_role_is_rolled_back_node_by_node_until_the_next_version(
     world:step { role = "mail", action = "retry", version = "v2" }
     world:run(4)
     same(mail(world, "version"), "v2 v2 v2")
-    world:step { role = "mail", action = "rollback" }
+    world:step { role = "mail", action = "rolling-rollback" }
     versions.v3 = {}
     world:run(5)
     same(mail(world, "version"), "v3 v3 v3")
 end
 
+function tests.the_actions_restart_and_rollback_are_left_to_the_custom_scheduler()
+    local versions = { v1 = {} }
+    local world = running(nil, custom_scheduler(versions))
+    versions.v2 = {}
+    world:run(4)
+    for _, action in ipairs { "restart", "rollback" } do world:step { role = "mail", action = action } end
+    same({ mail(world, "version"), mail(world, "revision") }, { "v2 v2 v2", "- - -" })
+end
+
 function tests.a_custom_role_is_restarted_node_by_node()
     local world = running(nil, custom_scheduler { v1 = {} })
-    world:step { role = "mail", action = "restart" }
+    world:step { role = "mail", action = "rolling-restart" }
     local revision = "restart-" .. world.now
     same(mail(world, "revision"), revision .. " - -")
     world:run(5)
     same(mail(world, "revision"), (revision .. " "):rep(2) .. revision)
-    same(world:step { role = "shop", action = "restart" }.restarts.shop, nil)
+    same(world:step { role = "shop", action = "rolling-restart" }.restarts.shop, nil)
 end
 
 return tests
