@@ -26,6 +26,8 @@ local MEMORY_TABLES = {
 }
 -- A new leader that lacks an application removes it only after this many milliseconds, because its configuration may be outdated.
 local REMOVAL_DELAY = 60000
+-- The records of a removed application are kept for this many milliseconds, because its sandbox may be missing only briefly.
+local RECORD_RETENTION = 600000
 
 -- One application during one run of the scheduler.
 local Application = {}
@@ -177,12 +179,49 @@ local function is_removed(state, memory)
     return memory.seen_by == state.current_id or state.now - memory.missing_since >= REMOVAL_DELAY
 end
 
+-- Returns the memory with which an application that is being removed can continue later.
+local function retain_records(app)
+    local records, rollout = func.deepcopy(app.memory), app.rollout
+    records.connected, records.draining = nil, nil
+    -- The rollout state is dropped, so only these fields keep a rolled-back release from starting again.
+    if rollout.failed and rollout.failed == records.released and rollout.failed ~= rollout.from then
+        records.released = rollout.from
+        if records.candidate == rollout.failed then records.failure = rollout.why or "it was rolled back" end
+    end
+    for _, run in pairs(records.runs) do
+        if run.state == "running" then run.state, run.since, run.missing_since = "interrupted", app.now, nil end
+    end
+    return { removed_at = app.now, records = records }
+end
+
+local function unexpired(app, retained)
+    return retained and math.abs(app.now - retained.removed_at) < RECORD_RETENTION and retained or nil
+end
+
+-- Restores the records of an application that has reappeared. An application that was created again has other releases, and gets only its
+-- data node and its service addresses.
+local function restore_records(app)
+    local records = (unexpired(app, app.memory.retained) or {}).records
+    app.memory.retained = nil
+    if not records then return end
+    local deployed = (((app.state.runtime or {})[app.name] or {})[records.candidate] or {}).processes or {}
+    local is_same = next(deployed) ~= nil
+    for name, process in pairs(records.releases[records.candidate] or {}) do
+        is_same = is_same and deployed[name] and app:fingerprint(deployed[name]) == app:fingerprint(process)
+    end
+    for key, value in pairs(is_same and records or { data = records.data, numbers = records.numbers }) do app.memory[key] = value end
+end
+
 -- Removes the application's role at once, and its network when the nodes no longer need it.
 local function remove_application(app)
-    if not app.memory.is_removed then app.plan:change(app.name, "the application was removed") end
-    local retired = network.retire(app)
-    local memory = { is_removed = true, connected = app.memory.connected, emptied_at = app.memory.emptied_at }
-    return retired and { roles = {}, network = retired }, memory
+    if not app.memory.is_removed then
+        app.plan:change(app.name, "the application was removed")
+        app.memory.retained = retain_records(app)
+    end
+    local retired, retained = network.retire(app), unexpired(app, app.memory.retained)
+    if not retired then return nil, retained and { is_removed = true, retained = retained } end
+    local memory = { is_removed = true, connected = app.memory.connected, emptied_at = app.memory.emptied_at, retained = retained }
+    return { roles = {}, network = retired }, memory
 end
 
 -- Returns the result and the new memory of one application. The result is nil after its removal. An error affects no other application.
@@ -191,6 +230,7 @@ local function run_application(app, parent, previous_memory)
         if is_removed(app.state, app.memory) then return remove_application(app) end
         return keep_previous(app, parent), app.memory
     end
+    restore_records(app)
     app.memory.seen_by, app.memory.missing_since, app.memory.is_removed, app.memory.emptied_at = app.state.current_id, nil, nil, nil
     local is_scheduled, result = pcall(schedule_application, app)
     if is_scheduled then return result, app.memory end
@@ -233,12 +273,13 @@ function applications.place(plan)
     for name in pairs(func.merge_tables(stored.applications or {}, plan.state.applications or {})) do
         local previous_memory = (stored.applications or {})[name]
         local result, memory = run_application(new_application(plan, parent, members, name, previous_memory), parent, previous_memory)
+        memories[name] = memory
         if result then
             plan:role(name, result.variables)
             for _, node in pairs(plan.nodes) do node.roles[name] = nil end
             for host, role in pairs(result.roles) do assign(host, name, role) end
             if result.status then result.status.problems = list_problems(plan, name) end
-            memories[name], statuses[name], networks[name] = memory, result.status and json.object(result.status), result.network
+            statuses[name], networks[name] = result.status and json.object(result.status), result.network
             for _, timer in pairs(memory and memory.timers or {}) do
                 if timer.next_run_at > plan.state.now then next_run_at = math.min(next_run_at or timer.next_run_at, timer.next_run_at) end
             end
@@ -265,7 +306,8 @@ function applications.scheduler(state)
     -- A main.lua that is lost or has not arrived on this node must not stop the operator's roles.
     for _, node in pairs((state.parents[1] or {}).nodes or {}) do
         for role in pairs(node.roles or {}) do
-            if role ~= network.ROLE and not ((stored or {}).applications or {})[role] then
+            local memory = ((stored or {}).applications or {})[role]
+            if role ~= network.ROLE and (not memory or memory.is_removed) then
                 error(("scheduler/v1/main.lua does not exist, but its role %s is still scheduled; restore the file, and remove the role there first")
                     :format(role), 0)
             end

@@ -289,6 +289,57 @@ function tests.only_a_removed_sandbox_removes_an_application()
     same(func.keys(world:run(3, 5).nodes.b.roles), {})
 end
 
+-- Removes the sandbox of shop for a number of steps of 5 seconds, and then restores it.
+local function hide_sandbox(world, steps)
+    local settings = world.applications.shop
+    world.applications.shop = nil
+    same(world:step().nodes.b.roles.shop, nil)
+    world:run(steps - 1, 5)
+    world:take_starts()
+    world.applications.shop = settings
+    world:run(12)
+end
+
+function tests.an_application_that_reappears_within_ten_minutes_continues()
+    for _, steps in ipairs { 1, 10 } do
+        local world = running()
+        world:deploy("shop", "v2", shop(nil, { web = { image = "shop.broken" } }))
+        world:run(16)
+        local hosts, entries = world.schedule.roles.shop.hosts, role(world, "b").entries
+        hide_sandbox(world, steps)
+        same({ world.schedule.roles.shop.hosts, role(world, "b").entries }, { hosts, entries })
+        same({ world.schedule.upgrades.shop.from, world.schedule.upgrades.shop.failed }, { "v1", "v2" })
+        assert(not world:take_starts():find "migrate")
+    end
+end
+
+function tests.a_job_that_a_removal_interrupts_is_not_repeated()
+    local world = running()
+    world.job_seconds = 300
+    world:deploy("shop", "v2", shop "shop.2")
+    world:run(4)
+    hide_sandbox(world, 1)
+    contains(world.schedule.upgrades.shop.why, "migrate was interrupted")
+    same({ role(world, "b").version, world:take_starts():find "migrate" ~= nil }, { "v1", false })
+end
+
+function tests.the_data_node_of_a_removed_application_is_forgotten_after_ten_minutes()
+    for steps, is_remembered in pairs { [110] = true, [125] = false } do
+        local world = running()
+        world.applications.shop.data = "c"
+        hide_sandbox(world, steps)
+        same(role(world, "c").entries ~= nil and role(world, "c").entries.db ~= nil, not is_remembered)
+    end
+end
+
+function tests.an_application_that_is_created_again_does_not_run_its_old_release()
+    local world = running()
+    world:deploy("shop", "v1", shop "shop.new")
+    hide_sandbox(world, 10)
+    contains(world:take_starts(), "migrate")
+    same(role(world, "b").entries.web.image, "shop.new")
+end
+
 function tests.a_short_silence_moves_nothing()
     local world = running()
     world.down.c, world.nodes.c.down_since = true, world.now
