@@ -40,6 +40,12 @@ local function place_on_data_node(app, name, service, needs)
     if not host or not app.memory.connected[host] then return end
     app.serving[name], app.volume_daemons[name] = { [host] = service.instances }, { instances = service.instances }
     if not plan.nodes[host] then return end
+    local capacity = plan.room.has[host].memory
+    if needs and capacity and needs.memory * service.instances > capacity then
+        app:problem(name, ("it needs %.0f MiB of memory, but its data node %s has %.0f MiB, so none is reserved; lower its `memory`")
+            :format(needs.memory * service.instances, host, capacity))
+        needs = nil
+    end
     plan.room:take(key, needs, app.serving[name])
     plan.load[host] = (plan.load[host] or 0) + service.instances
     local roles = plan.nodes[host].roles

@@ -340,6 +340,20 @@ function tests.an_application_that_is_created_again_does_not_run_its_old_release
     same(role(world, "b").entries.web.image, "shop.new")
 end
 
+function tests.a_service_with_a_volume_reserves_no_more_memory_than_its_node_has()
+    for memory, is_reserved in pairs { [512] = true, [4096] = false } do
+        local world = simulation.new()
+        world.node_memory = 1024
+        world:deploy("shop", "v1", shop(nil, { db = { memory = memory << 20 } }))
+        world:run(12)
+        world:deploy("staging", "v1", { web = { kind = "service", image = "staging.1", instances = 3, memory = 512 << 20 } })
+        world:run(12)
+        assert(role(world, "b").entries.db)
+        same({ world.schedule.needs["shop/db"] ~= nil, world.schedule.nodes.b.roles.staging.entries.web.instances }, { is_reserved, 1 })
+        if not is_reserved then contains(world.schedule.problems["shop/db"], "needs 4096 MiB of memory, but its data node b has 1024 MiB") end
+    end
+end
+
 function tests.a_short_silence_moves_nothing()
     local world = running()
     world.down.c, world.nodes.c.down_since = true, world.now
