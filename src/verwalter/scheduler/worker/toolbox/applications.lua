@@ -182,7 +182,7 @@ end
 -- Returns the memory with which an application that is being removed can continue later.
 local function retain_records(app)
     local records, rollout = func.deepcopy(app.memory), app.rollout
-    records.connected, records.draining = nil, nil
+    records.connected, records.draining, records.retained = nil, nil, nil
     -- The rollout state is dropped, so only these fields keep a rolled-back release from starting again.
     if rollout.failed and rollout.failed == records.released and rollout.failed ~= rollout.from then
         records.released = rollout.from
@@ -201,22 +201,27 @@ end
 -- Restores the records of an application that has reappeared. An application that was created again has other releases, and gets only its
 -- data node and its service addresses.
 local function restore_records(app)
-    local records = (unexpired(app, app.memory.retained) or {}).records
-    app.memory.retained = nil
-    if not records then return end
+    local memory = app.memory
+    -- The releases may arrive later than the sandbox, so the records stay until the application has a candidate.
+    memory.retained = not memory.candidate and unexpired(app, memory.retained) or nil
+    if not memory.retained then return end
+    local records = memory.retained.records
+    memory.data, memory.numbers = memory.data or records.data, records.numbers
     local deployed = (((app.state.runtime or {})[app.name] or {})[records.candidate] or {}).processes or {}
     local is_same = next(deployed) ~= nil
     for name, process in pairs(records.releases[records.candidate] or {}) do
         is_same = is_same and deployed[name] and app:fingerprint(deployed[name]) == app:fingerprint(process)
     end
-    for key, value in pairs(is_same and records or { data = records.data, numbers = records.numbers }) do app.memory[key] = value end
+    if not is_same then return end
+    records.data, memory.retained = memory.data, nil
+    for key, value in pairs(records) do memory[key] = value end
 end
 
 -- Removes the application's role at once, and its network when the nodes no longer need it.
 local function remove_application(app)
     if not app.memory.is_removed then
         app.plan:change(app.name, "the application was removed")
-        app.memory.retained = retain_records(app)
+        app.memory.retained = not app.memory.candidate and app.memory.retained or retain_records(app)
     end
     local retired, retained = network.retire(app), unexpired(app, app.memory.retained)
     if not retired then return nil, retained and { is_removed = true, retained = retained } end

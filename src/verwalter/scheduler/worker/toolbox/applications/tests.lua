@@ -354,6 +354,16 @@ function tests.a_service_with_a_volume_reserves_no_more_memory_than_its_node_has
     end
 end
 
+function tests.the_job_history_waits_for_releases_that_arrive_after_the_sandbox()
+    local world = running()
+    local releases = world.runtime.shop
+    world.runtime.shop = nil
+    hide_sandbox(world, 1)
+    world.runtime.shop = releases
+    same(world:run(8).upgrades.shop, { from = "v1", to = "v1" })
+    assert(not world:take_starts():find "migrate")
+end
+
 function tests.a_short_silence_moves_nothing()
     local world = running()
     world.down.c, world.nodes.c.down_since = true, world.now
