@@ -36,8 +36,8 @@ use crate::sys::inotify::InotifyWatcher;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::time::UnixTime;
-use crate::verwalter::runtime::cache::RuntimeMetadataCache;
 use crate::verwalter::applications::status::{has_application_state, STATE_KEY};
+use crate::verwalter::runtime::cache::RuntimeMetadataCache;
 use crate::verwalter::runtime::{self, files, LoadedRuntimeMetadata};
 use crate::verwalter::schedule::canonical;
 
