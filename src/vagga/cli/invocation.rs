@@ -70,7 +70,7 @@ mod tests {
         let e = utf8_args(args()).unwrap_err();
         assert_eq!(
             (e.exit, e.message.as_str()),
-            (122, "argument 2 is not valid UTF-8: \"\\xFF\"")
+            (122, "argument 2 is not valid UTF-8: \"\\xFF\"; vagga accepts only UTF-8 arguments, so convert the text or rename the file")
         );
     }
 }

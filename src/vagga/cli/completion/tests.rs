@@ -85,7 +85,11 @@ fn matches_the_completion_table_in_the_manual() {
             "--exclude --no-image-download --no-build --no-version-check",
         ),
         ("", "_", BUILTINS),
-        ("", "_r", "_run _run_in_netns _relative_work_dir _restart"),
+        (
+            "",
+            "_r",
+            "_run _run_in_netns _relative_work_dir _restart _releases _rollback",
+        ),
         ("", "_ran", ""),
         ("_build", "", "data ubuntu"),
         ("_build", "-", "--force"),
