@@ -16,6 +16,14 @@ pub const KEY: &str = "application_status";
 /// The schedule key under which `toolbox/applications` keeps its own state from one run to the next.
 pub const STATE_KEY: &str = "application_state";
 
+/// Phrases of the problems that leave every service running: a drained node that keeps its instances, a node
+/// that gets none, and memory that is not reserved. The scheduler reports problems only as text.
+const WARNING_PHRASES: [&str; 3] = [
+    ", which is drained",
+    " is not used, because ",
+    ", so none is reserved",
+];
+
 /// Returns whether `toolbox/applications` contributed to `schedule`. A custom scheduler may use the same keys for
 /// other data.
 pub fn has_application_state(schedule: &Map<String, Value>) -> bool {
@@ -70,6 +78,18 @@ pub struct ApplicationReleaseResult {
 }
 
 impl ApplicationStatus {
+    /// Returns the problems that may keep a service or domain from working, which includes every unknown one.
+    pub fn blocking_problems(&self) -> impl Iterator<Item = &String> {
+        self.problems.iter().filter(|problem| !self.is_warning(problem))
+    }
+
+    fn is_warning(&self, problem: &str) -> bool {
+        let job = problem.split_once(": ").and_then(|(name, _)| self.jobs.get(name));
+        // The scheduler joins several problems into one string, so "cannot serve" may follow a warning.
+        job.is_some_and(|job| job.next_run_at.is_some())
+            || (WARNING_PHRASES.iter().any(|phrase| problem.contains(phrase)) && !problem.contains("cannot "))
+    }
+
     /// Reads the status of `application` from the data of a schedule.
     pub fn for_application(schedule: &Map<String, Value>, application: &str) -> Option<ApplicationStatus> {
         let value = schedule.get(KEY)?.get(application)?;

@@ -14,7 +14,7 @@ use crate::verwalter::distribution::messages::{NodeRolloutStatus, ReleaseRollout
 
 /// Exit code for a release that failed and was rolled back.
 const EXIT_ROLLED_BACK: i32 = 10;
-/// Exit code for a rollout that timed out or was superseded by a newer release.
+/// Exit code for a rollout that timed out, was superseded, or left a service or domain unavailable.
 pub const EXIT_UNFINISHED: i32 = 11;
 
 /// Time for which all instances must stay ready before the rollout counts as successful.

@@ -87,6 +87,15 @@ impl RolloutMonitor {
         if !is_stable || rollout.from != rollout.to {
             return self.check_replaced(status, is_timed_out);
         }
+        let problems = application.blocking_problems();
+        let mut lines: Vec<String> = problems.map(|problem| format!("error: {problem}")).collect();
+        if !lines.is_empty() {
+            lines.push(format!(
+                "{} was rolled out, but is not fully available; fix the errors above",
+                self.name()
+            ));
+            return Some((EXIT_UNFINISHED, lines));
+        }
         let urls: Vec<String> = status
             .domains
             .iter()

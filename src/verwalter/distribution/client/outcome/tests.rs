@@ -265,3 +265,41 @@ fn an_application_is_observed_for_five_seconds() {
     let line = "shop v2 is running: https://shop.example.com";
     assert_eq!(monitor.step(&status, at(5000)), (vec![line.into()], Some(0)));
 }
+
+/// Returns the last lines and the exit code of a complete rollout during which the scheduler reports `problem`.
+fn outcome_with_problem(problem: &str) -> (Vec<String>, Option<i32>) {
+    let job = serde_json::json!({"version": "v1", "state": "failed", "next_run_at": 1});
+    let application = serde_json::json!({"jobs": {"report": job}, "problems": [problem]});
+    let status = application_status("v2", application);
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    let (lines, code) = monitor.step(&status, at(0));
+    assert_eq!((lines.last(), code), (Some(&format!("warning: {problem}")), None));
+    monitor.step(&status, at(5000))
+}
+
+#[test]
+fn an_unavailable_domain_or_service_fails_the_deployment() {
+    for problem in [
+        "cannot serve shop.example.com: the release has no web service",
+        "beta is not used, because its network setup fails; cannot serve shop.example.com: no port",
+        "db: its data node gamma is unreachable; bring it back",
+        "db: its data is on gamma, but the sandbox names beta",
+    ] {
+        let last = "shop v2 was rolled out, but is not fully available; fix the errors above";
+        let lines = vec![format!("error: {problem}"), last.into()];
+        assert_eq!(outcome_with_problem(problem), (lines, Some(11)));
+    }
+}
+
+#[test]
+fn a_problem_that_affects_no_service_is_only_a_warning() {
+    for problem in [
+        "report: the scheduled job report failed on beta with exit code 3",
+        "db: its data is on gamma, which is drained; it stays there",
+        "db: it needs 4096 MiB of memory, but its data node gamma has 1024 MiB, so none is reserved",
+        "beta is not used, because its network setup fails",
+    ] {
+        let line = "shop v2 is running: https://shop.example.com";
+        assert_eq!(outcome_with_problem(problem), (vec![line.into()], Some(0)));
+    }
+}
