@@ -97,6 +97,16 @@ pub fn check_sandbox(
              environment variables or secrets; deploy with an owner's key"
         ));
     }
+    // A job or schedule would run one of the image's commands, which only an owner may run.
+    let automatic = processes
+        .iter()
+        .find(|(_, one)| one.kind == ReleaseProcessKind::Job || one.schedule.is_some());
+    if let Some((name, _)) = automatic.filter(|_| has_image_keys && !by_owner) {
+        return Err(format!(
+            "sandbox {application} runs only signed images (`image-keys`), so a deploy key cannot run {name:?} \
+             as a job or on a schedule; deploy with an owner's key"
+        ));
+    }
     Ok(())
 }
 
@@ -203,6 +213,29 @@ pub(super) mod tests {
 
         manifest.variables.insert("commit".into(), "$(id)".into());
         assert!(parse(manifest).unwrap().check_shell_safe().is_err());
+    }
+
+    #[test]
+    fn image_keys_reserve_jobs_and_schedules_for_owners() {
+        let settings = ApplicationSettings {
+            max_instances: 3,
+            ..ApplicationSettings::default()
+        };
+        for (process, is_reserved) in [
+            (json!({"image": WEB_IMAGE, "kind": "job"}), true),
+            (
+                json!({"image": WEB_IMAGE, "kind": "command", "schedule": "03:30"}),
+                true,
+            ),
+            (json!({"image": WEB_IMAGE, "kind": "command"}), false),
+        ] {
+            let release = parse(application_manifest("v1", json!({"reset": process}))).unwrap();
+            let check =
+                |has_image_keys, by_owner| check_sandbox(&release, Some(&settings), has_image_keys, by_owner);
+            assert_eq!((check(true, true), check(false, false)), (Ok(()), Ok(())));
+            let is_refused = check(true, false).map_err(|error| error.contains("cannot run \"reset\""));
+            assert_eq!(is_refused, if is_reserved { Err(true) } else { Ok(()) });
+        }
     }
 
     #[test]
