@@ -12,6 +12,8 @@ pub const PROCESSES_VARIABLE: &str = "processes";
 const MAX_PROCESS_NAME_BYTES: usize = 48;
 /// Each process needs addresses from a node's /24 network.
 const MAX_PROCESSES: usize = 100;
+/// The schedule has a copy of the environment for each node, and all applications share its size limit.
+const MAX_ENVIRONMENT_BYTES: usize = 128 * 1024;
 
 /// The processes of a release by name.
 pub type ReleaseProcesses = BTreeMap<String, ReleaseProcess>;
@@ -93,7 +95,26 @@ pub fn validate(processes: &ReleaseProcesses) -> Result<(), String> {
         validate_process(name, process, processes)
             .map_err(|problem| format!("process {name:?}: {problem}"))?;
     }
+    let variables = processes
+        .values()
+        .flat_map(|process| process.environ.iter().chain(&process.secrets));
+    let bytes: usize = variables
+        .map(|(name, value)| json_len(name) + json_len(value))
+        .sum();
+    if bytes > MAX_ENVIRONMENT_BYTES {
+        return Err(format!(
+            "the environment variables and secrets of all processes total {} KiB, but the limit is {} KiB; move \
+             large values into files, or set them only for the services that need them",
+            bytes.div_ceil(1024),
+            MAX_ENVIRONMENT_BYTES / 1024
+        ));
+    }
     Ok(())
+}
+
+/// Returns the size of `text` in the schedule, where an escaped character takes up to six bytes.
+fn json_len(text: &str) -> usize {
+    serde_json::Value::from(text).to_string().len()
 }
 
 fn validate_process(name: &str, process: &ReleaseProcess, all: &ReleaseProcesses) -> Result<(), String> {
@@ -154,6 +175,19 @@ mod tests {
             );
         }
         assert_eq!(problem(json!({"web-2_a": {"environ": {"A": "\"{$x}\n"}}})), None);
+    }
+
+    #[test]
+    fn the_environment_of_all_processes_is_limited() {
+        let with_values = |value: String| {
+            problem(json!({"web": {"environ": {"A": value}}, "db": {"secrets": {"B": value}}}))
+        };
+        // The name and the quotes take five bytes.
+        let largest = MAX_ENVIRONMENT_BYTES / 2 - 5;
+        assert_eq!(with_values("x".repeat(largest)), None);
+        for value in ["x".repeat(largest + 1), "\u{1}".repeat(largest / 5)] {
+            assert!(with_values(value).unwrap().contains("the limit is 128 KiB"));
+        }
     }
 
     #[test]
