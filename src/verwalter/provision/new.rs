@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
-use super::sandbox::{with_application, SandboxAllocation};
+use super::sandbox::{with_application, ReservedHostIds, SandboxAllocation};
 use super::{print_line, read_optional, with_yaml_key, write_file, yaml_list, yaml_string};
 use crate::application::process::is_process_name;
 use crate::cli::output::print_stderr;
@@ -112,7 +112,16 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
         inventory.set_owner_key(path)?;
     }
     let data = parsed.last(NewApplicationOption::Data);
-    let mut files = vec![sandbox_file(directory, &inventory, name, &domains, data)?];
+    let mut host_ids = ReservedHostIds::read(directory)?;
+    let reserved_count = host_ids.applications.len();
+    let mut files = vec![sandbox_file(
+        directory,
+        &inventory,
+        name,
+        &domains,
+        data,
+        &mut host_ids,
+    )?];
     for path in parsed.values(NewApplicationOption::DeployKey) {
         let file = key_file(directory, Path::new(&path), name)?;
         if files
@@ -137,6 +146,9 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
             &files,
             &fetch_configuration(&addresses, &inventory.load_owner_key()?)?,
         )?;
+    }
+    if host_ids.applications.len() > reserved_count {
+        host_ids.write(directory)?;
     }
     for PendingClusterFile { path, text, summary } in &files {
         if read_optional(path)?.as_ref() == Some(text) {
@@ -215,6 +227,7 @@ fn sandbox_file(
     name: &str,
     domains: &BTreeMap<String, String>,
     data: Option<&str>,
+    host_ids: &mut ReservedHostIds,
 ) -> Result<PendingClusterFile, String> {
     let dir = directory.join(SANDBOXES_DIR);
     let path = dir.join(format!("{name}.yaml"));
@@ -236,7 +249,8 @@ fn sandbox_file(
     let text = match read_optional(&path)? {
         Some(text) => text,
         None => {
-            let allocation = SandboxAllocation::first_free(&dir, &node_ips(inventory))?;
+            let allocation = SandboxAllocation::first_free(&dir, &node_ips(inventory), name, host_ids)?;
+            host_ids.applications.insert(name.into(), allocation.first_id);
             details.push(format!(
                 "user IDs from {}, network 10.{}.0.0/16",
                 allocation.first_id, allocation.network_number

@@ -1,10 +1,12 @@
 //! Writes the lithos sandbox file of an application.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use super::{read_optional, with_yaml_key, yaml_string};
+use super::{read_optional, with_yaml_key, write_file, yaml_string};
 use crate::cluster::subnet::IpSubnet;
+use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::YamlDocument;
 use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::lithos_config::images::SandboxImageConfig;
@@ -18,6 +20,40 @@ const HOST_ID_STEP: u32 = 100_000;
 /// Images use IDs up to 65534, which is `nobody`.
 const ID_COUNT: u32 = 65_536;
 
+const HOST_IDS_FILE: &str = "host-ids.yaml";
+
+keys! {
+    /// The content of `host-ids.yaml`. Volumes outlive their application's sandbox, so its IDs stay reserved.
+    pub struct ReservedHostIds {
+        /// The first host ID of each application that `verwalter new` has created.
+        applications: BTreeMap<String, u32>,
+    }
+}
+
+impl ReservedHostIds {
+    pub fn read(directory: &Path) -> Result<ReservedHostIds, String> {
+        let path = directory.join(HOST_IDS_FILE);
+        if !path.exists() {
+            return Ok(ReservedHostIds {
+                applications: BTreeMap::new(),
+            });
+        }
+        crate::config::load(&path, &ReservedHostIds::KIND).map_err(|problems| problems.first_line())
+    }
+
+    pub fn write(&self, directory: &Path) -> Result<(), String> {
+        let mut text = String::from(
+            "# Written by `verwalter new`: the first user and group ID of each application on the nodes.\n\
+             # Keep the line of a removed application until you have deleted its volumes.\n\
+             applications:\n",
+        );
+        for (name, first_id) in &self.applications {
+            text += &format!("  {}: {first_id}\n", yaml_string(name));
+        }
+        write_file(&directory.join(HOST_IDS_FILE), &text, 0o644)
+    }
+}
+
 /// The host IDs and the network that are reserved for one application.
 pub struct SandboxAllocation {
     pub first_id: u32,
@@ -27,7 +63,13 @@ pub struct SandboxAllocation {
 
 impl SandboxAllocation {
     /// Returns the first IDs and network that no sandbox in `dir` uses. The network contains none of `node_ips`.
-    pub fn first_free(dir: &Path, node_ips: &[IpAddr]) -> Result<SandboxAllocation, String> {
+    /// The application `name` gets its `reserved` IDs if it has any, and never those of another application.
+    pub fn first_free(
+        dir: &Path,
+        node_ips: &[IpAddr],
+        name: &str,
+        reserved: &ReservedHostIds,
+    ) -> Result<SandboxAllocation, String> {
         let (mut id_maps, mut bridges, mut subnets) = (Vec::new(), Vec::new(), Vec::<IpSubnet>::new());
         let mut used_ips = node_ips.to_vec();
         for file in sandboxes::list(dir).unwrap_or_default() {
@@ -41,10 +83,12 @@ impl SandboxAllocation {
             used_ips.extend(network.split('/').next().and_then(|ip| ip.parse::<IpAddr>().ok()));
         }
         let has_free_ids = |first: &u32| {
-            let own = *first..first + ID_COUNT;
-            !id_maps
-                .iter()
-                .any(|map| map.contains_outside(*first) || own.contains(&map.outside))
+            let own = *first..first.saturating_add(ID_COUNT);
+            let mut others = reserved.applications.iter().filter(|(other, _)| *other != name);
+            others.all(|(_, id)| id.abs_diff(*first) >= ID_COUNT)
+                && !id_maps
+                    .iter()
+                    .any(|map| map.contains_outside(*first) || own.contains(&map.outside))
         };
         let is_free_network = |number: &u8| {
             let gateway = IpAddr::V4(Ipv4Addr::new(10, *number, 0, 1));
@@ -53,9 +97,15 @@ impl SandboxAllocation {
                 && !used_ips.iter().any(is_inside)
                 && (subnets.is_empty() || !IpSubnet::allow(&subnets, gateway))
         };
-        let first_id = (FIRST_HOST_ID..(1 << 31) - 2 * HOST_ID_STEP)
-            .step_by(HOST_ID_STEP as usize)
-            .find(has_free_ids);
+        let previous_id = reserved.applications.get(name).copied();
+        if let Some(id) = previous_id.filter(|id| !has_free_ids(id)) {
+            return Err(format!(
+                "the user IDs from {id} own the volumes of {name}, but another application uses them; delete \
+                 those volumes or change their owner, and remove {name} from {HOST_IDS_FILE}"
+            ));
+        }
+        let mut candidates = (FIRST_HOST_ID..(1 << 31) - 2 * HOST_ID_STEP).step_by(HOST_ID_STEP as usize);
+        let first_id = previous_id.or_else(|| candidates.find(has_free_ids));
         let network_number = (201..=254).chain((100..=200).rev()).find(is_free_network);
         let (first_id, network_number) = first_id.zip(network_number).ok_or_else(|| {
             format!(
@@ -114,4 +164,31 @@ pub fn with_application(text: &str, settings: &SandboxApplicationConfig) -> Stri
     }
     value += &format!("\n  max-instances: {}", settings.max_instances);
     with_yaml_key(text, "application", &value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn a_removed_application_keeps_its_host_ids() {
+        let temporary = TestTempDir::new();
+        let (directory, blog_id) = (temporary.0.as_path(), FIRST_HOST_ID + HOST_ID_STEP);
+        let mut reserved = ReservedHostIds::read(directory).unwrap();
+        reserved.applications = [("shop".into(), FIRST_HOST_ID), ("blog".into(), blog_id)].into();
+        reserved.write(directory).unwrap();
+
+        let (reserved, dir) = (
+            ReservedHostIds::read(directory).unwrap(),
+            directory.join("sandboxes"),
+        );
+        let allocate = |name| SandboxAllocation::first_free(&dir, &[], name, &reserved);
+        let blog = allocate("blog").unwrap();
+        assert_eq!(blog.first_id, blog_id);
+        assert_eq!(allocate("wiki").unwrap().first_id, blog_id + HOST_ID_STEP);
+
+        write_file(&dir.join("copy.yaml"), &blog.sandbox_text("copy"), 0o644).unwrap();
+        assert!(allocate("blog").is_err_and(|error| error.contains("another application uses them")));
+    }
 }
