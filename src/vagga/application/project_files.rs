@@ -16,6 +16,9 @@ use crate::vagga::failure::VaggaError;
 use crate::vagga::to_lithos::release::ExportedProjectFileSelection;
 
 const PROJECT_DIR: &str = "/work";
+/// The directory that `verwalter setup` creates, and the file that identifies it.
+const CLUSTER_DIR: &str = "cluster";
+const CLUSTER_NODES_FILE: &str = "nodes.yaml";
 /// Files that only keep an empty directory in git.
 const PLACEHOLDER_FILES: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
@@ -32,6 +35,11 @@ fn list_files(project: &VaggaProject, options: &[&str]) -> Option<Vec<PathBuf>> 
     let names = names.filter(|name| !name.is_empty() && !name.ends_with(deploy_file::SUFFIX.as_bytes()));
     let paths = names.map(|name| PathBuf::from(OsStr::from_bytes(name)));
     Some(paths.filter(|path| !path.starts_with(".vagga")).collect())
+}
+
+/// Returns whether the project file `path` belongs to the cluster's configuration, which no release needs.
+fn is_cluster_file(root: &Path, path: &Path) -> bool {
+    path.starts_with(CLUSTER_DIR) && root.join(CLUSTER_DIR).join(CLUSTER_NODES_FILE).exists()
 }
 
 /// Returns the release variables `commit`, `dirty` and `author`.
@@ -135,7 +143,7 @@ impl DeployedProjectFiles {
     /// Warns about files that the user has probably forgotten to add to git.
     pub fn warn_about_untracked(&self, project: &VaggaProject) {
         let mut untracked = list_files(project, &["--others", "--exclude-standard"]).unwrap_or_default();
-        untracked.retain(|path| !self.selection.contains(path));
+        untracked.retain(|path| !self.selection.contains(path) && !is_cluster_file(&project.root, path));
         if let Some(first) = untracked.first() {
             let others = match untracked.len() - 1 {
                 0 => String::new(),
@@ -208,5 +216,22 @@ pub fn add_writable_dirs(process: &mut PlannedReleaseProcess, writable: &[PathBu
         });
         let mount_point = Path::new(PROJECT_DIR).join(dir).components().collect();
         process.info.volumes.entry(mount_point).or_insert(tmpfs);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn the_cluster_directory_is_recognized_by_its_nodes_file() {
+        let temporary = TestTempDir::new();
+        let (root, sandbox) = (temporary.0.as_path(), Path::new("cluster/sandboxes/shop.yaml"));
+        std::fs::create_dir(root.join("cluster")).unwrap();
+        assert!(!is_cluster_file(root, sandbox));
+        std::fs::write(root.join("cluster/nodes.yaml"), "").unwrap();
+        assert!(is_cluster_file(root, sandbox));
+        assert!(!is_cluster_file(root, Path::new("cluster.py")));
     }
 }
