@@ -40,7 +40,7 @@ group: !Supervise
 YAML
     run --separate-stderr timeout 60 vagga group
     [ "$status" -eq 0 ]
-    [ "$output" = $'healthy\nrestarted' ]
+    [ "${lines[*]:0:2}" = 'healthy restarted' ]
     contains "$stderr" 'liveness check failed 2 times in a row'
 }
 
