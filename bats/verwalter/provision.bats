@@ -88,7 +88,7 @@ public_key() {
     run -1 new shop --data gamma
     [[ $output == *'unknown node "gamma"; pass one of these to --data: alpha, beta'* ]]
     run -1 new shop --directory elsewhere
-    [[ $output == *'the directory elsewhere does not exist'* ]]
+    [[ $output == *'the directory "elsewhere" does not exist'* ]]
     run -1 verwalter new shop
     [[ $output == *'cannot use the owner key ~/.config/verwalter/owner'* ]]
     [ "$(ls cluster)" = nodes.yaml ]

@@ -85,14 +85,21 @@ impl fmt::Display for SecretDecryptError {
             ),
             SecretDecryptError::NoNamespace => write!(
                 f,
-                "the decrypted payload contains no namespace; encrypt the secret again"
+                "the decrypted payload contains no namespace (the label that selects which sandboxes may \
+                 use the secret), so it is malformed; replace it with the output of `lithos crypt encrypt`, \
+                 which adds the label"
             ),
             SecretDecryptError::HashMismatch(field) => {
-                write!(f, "the {field} hash does not match; encrypt the secret again")
+                write!(
+                    f,
+                    "the {field} hash does not match, so the encrypted value is corrupt or was \
+                     modified; encrypt the secret again with `lithos crypt encrypt`"
+                )
             }
             SecretDecryptError::NamespaceNotAllowed(name) => write!(
                 f,
-                "its namespace {name:?} is not allowed; add it to secrets-namespaces in the sandbox"
+                "its namespace {name:?} is not allowed; add it to secrets-namespaces in the sandbox (the \
+                 namespace is the label set with `lithos crypt encrypt --namespace`)"
             ),
             SecretDecryptError::InvalidText => {
                 write!(

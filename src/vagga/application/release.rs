@@ -149,7 +149,7 @@ fn adapt_to_production(
             .and_then(|network| network.hostname.as_ref());
         if let Some(hostname) = hostname.filter(|hostname| **hostname != process.name) {
             log::warn!(
-                "{0}: the hostname {hostname} does not exist in production; connect to {0}",
+                "{0}: the hostname {hostname:?} does not exist in production; connect to {0:?} instead",
                 process.name
             );
         }

@@ -109,7 +109,8 @@ fn authorize(
     let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
     if SandboxApplicationConfig::read(&document, &path)?.is_none() {
         return Err(format!(
-            "sandbox {application} has no key `application`; log in to the node to use lithos directly"
+            "sandbox {application} has no key `application` in its YAML file; log in to the node to use \
+             lithos directly"
         ));
     }
     let is_command = matches!(request.action, ApplicationSshAction::Run { .. });

@@ -45,8 +45,8 @@ pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> R
     };
     if code == ssh::SSH_FAILURE {
         crate::report!(
-            "ssh exited with code {code}. Unless {command} itself exited with that code, the connection to {node} \
-             failed or was lost; {}",
+            "ssh exited with code {code}. Unless the command {command:?} itself exited with that code, the \
+             connection to {node} failed or was lost; {}",
             ssh::failure_hint(host)
         );
     }
@@ -79,7 +79,10 @@ fn choose_node<'a>(
         .keys()
         .min_by_key(|node| !view.reports.contains_key(*node));
     node.ok_or_else(|| {
-        format!("no node can run {command} yet; run `vagga --on {application} _ps` to see the reason")
+        format!(
+            "no node can run the command {command:?} yet; run `vagga --on {application} _ps` to see the \
+             reason"
+        )
     })
 }
 

@@ -128,8 +128,8 @@ impl RoleSnapshotSelector {
         states.hold = Some(hold).filter(|hold| hold.source != self.scheduled(role, variables, schedule));
         self.history.save(role, &states).map_err(|e| {
             format!(
-                "cannot save the earlier state of the role: {e}; check free space and permissions in \
-                 the daemon's --storage-dir (default /var/lib/verwalter)"
+                "the role was not restored: cannot save the earlier state of the role: {e}; check free \
+                 space and permissions in the daemon's --storage-dir (default /var/lib/verwalter)"
             )
         })?;
         self.restored.remove(role);
@@ -177,8 +177,9 @@ impl RoleSnapshotSelector {
     fn save_or_warn(&self, role: &str, states: &super::records::AppliedRoleHistory) {
         if let Err(e) = self.history.save(role, states) {
             log::warn!(
-                "role {role:?}: cannot save its state for rollbacks: {e}; check free space and \
-                 permissions in --storage-dir (default /var/lib/verwalter)"
+                "role {role:?}: cannot save its state for rollbacks: {e}; rendering continues, but \
+                 `verwalter restore` may use an outdated state; check free space and permissions in \
+                 --storage-dir (default /var/lib/verwalter)"
             );
         }
     }

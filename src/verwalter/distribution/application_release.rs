@@ -72,8 +72,8 @@ pub fn check_sandbox(
         }
         (Some(_), None) if !by_owner => {
             return Err(format!(
-                "sandbox {application} has no key `application`, so a deploy key cannot set `processes`; ask \
-                 the cluster's owner to add that key, or deploy without --on"
+                "sandbox {application} has no key `application`, so a deploy key cannot set `processes`; \
+                 ask the cluster's owner to add `application` to the sandbox file, or deploy without --on"
             ))
         }
         (_, None) => return Ok(()),

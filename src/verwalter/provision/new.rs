@@ -103,7 +103,8 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
     );
     if !directory.is_dir() {
         return Err(format!(
-            "the directory {} does not exist; run this command where you ran `verwalter setup`, or pass --directory DIR",
+            "the directory \"{}\" does not exist; run this command where you ran `verwalter setup`, or pass \
+             --directory DIR",
             directory.display()
         ));
     }
@@ -189,7 +190,7 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
 
 fn check_name(name: &str) -> Result<(), String> {
     if name == NETWORK_ROLE {
-        Err(format!("the name {name} is reserved; choose another one"))
+        Err(format!("the name {name:?} is reserved; choose another one"))
     } else if is_application_name(name) {
         Ok(())
     } else {
@@ -410,14 +411,16 @@ fn check_against_cluster(
     let (node, directory) = (&cluster.node, directory.display());
     if !missing.is_empty() {
         return Err(format!(
-            "nothing was changed, because applying {directory} would remove {} from the cluster; get these files \
-             with `git pull` or from {node}. To remove them, use `verwalter deploy --configuration {directory}`",
+            "nothing was changed, because applying the directory \"{directory}\" would remove {} from the \
+             cluster; get these files with `git pull` or from {node}. To remove them, use `verwalter deploy \
+             --configuration {directory}`",
             missing.join(", ")
         ));
     }
     if !replaced.is_empty() {
         print_stderr(&format!(
-            "Warning: {node} has another version of {}, which the one in {directory} replaces\n",
+            "Warning: {node} has another version of {}, which will be replaced by the version in the \
+             directory \"{directory}\"\n",
             replaced.join(", ")
         ));
     }

@@ -115,8 +115,8 @@ fn has_app_user() -> Result<bool, String> {
     let users = read_optional(Path::new("/etc/passwd"))?.unwrap_or_default();
     match users.lines().find(|line| line.starts_with("app:")) {
         Some(line) if line.split(':').nth(5) != Some("/") => Err(
-            "the user app already exists, and verwalter needs this name for logs and commands; rename the \
-             account with `usermod --login NAME app`"
+            "the user app already exists, and verwalter needs the user name \"app\" for logs and commands; \
+             rename the account with `usermod --login NAME app`"
                 .into(),
         ),
         line => Ok(line.is_some()),
@@ -278,7 +278,11 @@ Match all
             activate_sshd_rule(&command).map_err(|reason| {
                 let restored = match &previous {
                     Some(text) => write_file(path, text, 0o644),
-                    None => fs::remove_file(path).map_err(|e| format!("cannot remove the file again: {e}")),
+                    None => fs::remove_file(path).map_err(|e| {
+                        format!(
+                            "the new sshd configuration is still in place: cannot remove {SSHD_DROP_IN}: {e}"
+                        )
+                    }),
                 };
                 format!(
                     "{reason}; {}",
@@ -313,13 +317,18 @@ fn activate_sshd_rule(command: &str) -> Result<(), String> {
     run("sshd", ["-t"])?;
     let settings = run("sshd", ["-T", "-C", "user=app,host=localhost,addr=127.0.0.1"])?;
     if !settings.contains(&format!("authorizedkeyscommand {command}\n")) {
-        return Err("sshd does not use the file; add `Include /etc/ssh/sshd_config.d/*.conf` at the top of /etc/ssh/sshd_config".into());
+        return Err(
+            "sshd does not use the file that verwalter added to /etc/ssh/sshd_config.d; add \
+             `Include /etc/ssh/sshd_config.d/*.conf` at the top of /etc/ssh/sshd_config"
+                .into(),
+        );
     }
     for list in ["AllowUsers", "AllowGroups"] {
         let prefix = format!("\n{} ", list.to_lowercase());
         if settings.contains(&prefix) && !settings.contains(&format!("{prefix}app\n")) {
             print_stderr(&format!(
-                "Warning: sshd's {list} does not list app; add it, or logs and commands will not work\n"
+                "Warning: sshd's {list} does not list app; add \"app\" to {list} in the sshd configuration, \
+                 or logs and commands will not work\n"
             ));
         }
     }

@@ -100,8 +100,9 @@ impl SandboxAllocation {
         let previous_id = reserved.applications.get(name).copied();
         if let Some(id) = previous_id.filter(|id| !has_free_ids(id)) {
             return Err(format!(
-                "the user IDs from {id} own the volumes of {name}, but another application uses them; delete \
-                 those volumes or change their owner, and remove {name} from {HOST_IDS_FILE}"
+                "the volumes of {name:?} belong to the user IDs starting at {id}, but another application \
+                 uses those IDs; delete those volumes or change their owner, and remove {name} from \
+                 {HOST_IDS_FILE}"
             ));
         }
         let mut candidates = (FIRST_HOST_ID..(1 << 31) - 2 * HOST_ID_STEP).step_by(HOST_ID_STEP as usize);
@@ -189,6 +190,6 @@ mod tests {
         assert_eq!(allocate("wiki").unwrap().first_id, blog_id + HOST_ID_STEP);
 
         write_file(&dir.join("copy.yaml"), &blog.sandbox_text("copy"), 0o644).unwrap();
-        assert!(allocate("blog").is_err_and(|error| error.contains("another application uses them")));
+        assert!(allocate("blog").is_err_and(|error| error.contains("another application uses those IDs")));
     }
 }

@@ -122,9 +122,10 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
             .owner_key_path()
             .is_ok_and(|key| key.starts_with(dir))
     }) {
-        return Ok(
-            TOOL.usage_error("the owner key must be outside the cluster directory, which belongs in git")
-        );
+        return Ok(TOOL.usage_error(
+            "the owner key must be outside the cluster directory, which belongs in git; \
+             pass --key with a path outside that directory",
+        ));
     }
     setup.programs = LocalNodeProgram::find_all()?;
     setup.check_servers(&destinations)?;

@@ -28,7 +28,7 @@ pub fn check_configuration(
         }
         if !dir.is_dir() {
             return Err(format!(
-                "cannot remove {name}: {} is missing; create it, even if it stays empty",
+                "cannot remove {name}: the directory \"{}\" is missing; create it, even if it stays empty",
                 dir.display()
             ));
         }
@@ -39,8 +39,8 @@ pub fn check_configuration(
         |name: &String| applications.contains_key(name) || options.removed_applications.contains(name);
     match existing.find(|name| !is_wanted(name)) {
         Some(name) => Err(format!(
-            "the cluster has the application {name}, but {} does not; restore {name}.yaml, or pass `--remove \
-             {name}` to stop the application and delete its releases",
+            "the cluster has the application {name}, but the directory \"{}\" does not; restore \
+             {name}.yaml, or pass `--remove {name}` to stop the application and delete its releases",
             dir.display()
         )),
         None => Ok(()),
