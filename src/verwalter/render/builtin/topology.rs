@@ -1,7 +1,7 @@
 //! The validated variables of `builtin/network`, and their copy in the storage directory.
 //!
 //! The generators of nftables rules, `ip` commands and the Caddyfile accept only a [`NetworkTopology`], so every
-//! string that they write has passed [`NetworkTopology::new`].
+//! string that they write has passed `NetworkTopology::new`.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
