@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use super::knots::{identify_knot, LithosKnotProcess, LithosKnotProcessRole};
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::instance::{ContainerInstanceName, InstanceNameSuffix};
-use crate::lithos::knot::message::{INSTANCE, START_FD};
+use crate::lithos::knot::message::{ContainerExitStatus, RunningContainerStatusRecord, INSTANCE, START_FD};
 use crate::lithos::tree::containers::records::{ContainerRecord, ContainerRecordStore};
 use crate::lithos::tree::lifecycle::DiscoveredContainer;
 use crate::sys::proc::{self, ProcfsReader};
@@ -101,17 +101,22 @@ pub fn scan_containers(
     };
     add_unrecorded(&mut result, processes);
     for adopted_container in &mut result.adopted {
-        adopted_container.container.ready = readiness(records, &adopted_container.container.name);
+        adopted_container.container.ready = readiness(records, &adopted_container.container);
     }
     result
 }
 
-/// Returns the readiness that the container `name` has reported so far in its status file. Older versions of
-/// `lithos_knot` do not write this file, so their containers are assumed to be ready.
-fn readiness(records: &ContainerRecordStore, name: &str) -> Option<bool> {
-    records
-        .knot_status(name)
-        .map_or(Some(true), |living| living.ready)
+/// Returns the readiness that `container` has reported so far in its status file. Older versions of
+/// `lithos_knot` do not report it, so their containers are assumed to be ready while they run.
+fn readiness(records: &ContainerRecordStore, container: &DiscoveredContainer) -> Option<bool> {
+    let text = records.exit_text(&container.name).unwrap_or_default();
+    if let Some(status) = RunningContainerStatusRecord::parse(&text) {
+        return status.ready;
+    }
+    // The status is also missing if the container has exited since the scan found it. The exit status replaces
+    // it first, and then `lithos_tree` removes the file.
+    let has_exited = ContainerExitStatus::parse(&text).is_some_and(|exit| !exit.restarts);
+    (!has_exited && proc::is_alive(container.pid)).then_some(true)
 }
 
 /// Opens a pidfd for the process in `record`. Returns `None` if that process has exited or its PID has been
@@ -318,7 +323,6 @@ pub fn command_pid(name: &str) -> Option<i32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::knot::message::RunningContainerStatusRecord;
     use crate::lithos::tree::containers::records::SavedRestartBackoff;
 
     fn record(pid: i32, start_time: u64) -> ContainerRecord {
@@ -385,6 +389,15 @@ mod tests {
     }
 
     #[test]
+    fn container_that_exits_during_the_scan_is_not_ready() {
+        let t = crate::sys::fs::tests::TestTempDir::new();
+        let records = ContainerRecordStore::new(&t.0);
+        let without_status_file = |pid| readiness(&records, &container_from_record(&record(pid, 0)));
+        assert_eq!(without_status_file(std::process::id() as i32), Some(true));
+        assert_eq!(without_status_file(i32::MAX), None);
+    }
+
+    #[test]
     fn record_matches_only_its_own_process() {
         let t = crate::sys::fs::tests::TestTempDir::new();
         let records = ContainerRecordStore::new(&t.0);
@@ -417,6 +430,7 @@ mod tests {
             (living(Some(false)).to_line(), Some(false)),
             (living(Some(true)).to_line(), Some(true)),
             (String::new(), Some(true)),
+            (ContainerExitStatus::INIT_OOM_KILLED.to_line(), None),
         ] {
             std::fs::write(&exit, &text).unwrap();
             let found = find(&record(me, start));
