@@ -96,7 +96,7 @@ is_ready() { grep -q "\"ready\":$2" "$L/run/knots/app/$1.0.exit"; }
 @test "HTTP checks follow the response status, and a program outside the container cannot pass them" {
     shell web 'exec httpd -f -p 127.0.0.1:17311 -h /data' 'volumes: {/data: !Persistent /data}' 'restart-timeout: 60' \
         'ready: {http: "17311/up"}' 'health: {http: ":17311/up", interval: 1, failures: 1}'
-    shell broken 'exec httpd -f -p 17312 -h /tmp' 'ready: {http: "17312/up", timeout: 1.5}'
+    shell broken 'exec httpd -f -p 17312 -h /tmp' 'ready: {http: "17312/up", timeout: 4}'
     sleeper foreign 'ready: {http: "17311/up", timeout: 1.5}'
     mkdir -m 755 "$L/host/data"
     install -m 644 /dev/null "$L/host/data/up"
@@ -120,7 +120,7 @@ SH
     mkdir -m 777 "$L/host/data"
     sleeper good 'environ: {GREETING: hello}' 'workdir: /data' 'volumes: {/data: !Persistent /data}' \
         'ready: {command: [sh, /config/ready.sh]}' 'health: {command: ["true"], interval: 1, failures: 1}'
-    sleeper bad 'ready: {command: [sh, -c, "echo no database >&2; exit 3"], timeout: 1.5}'
+    sleeper bad 'ready: {command: [sh, -c, "echo no database >&2; exit 3"], timeout: 4}'
     sleeper hung 'restart-timeout: 60' 'health: {command: ["yes"], interval: 1, timeout: 1, failures: 1}'
     sleeper typo 'health: {command: [missing], interval: 1, failures: 1}'
     sleeper slow 'kill-timeout: 600' 'ready: {command: [sh, -c, "trap : TERM; while :; do sleep 1; done"]}'

@@ -160,20 +160,27 @@ fn service_address(
     if !address.ip().is_loopback() {
         return Ok(address);
     }
-    let is_foreign = |address: SocketAddr| {
-        Some(match listen_address::socket_owner(address, ids)? {
-            ListenerOwnerCheckResult::Other => true,
-            ListenerOwnerCheckResult::Unknown => has_only_preexisting(
+    let owner = |address: SocketAddr| match listen_address::socket_owner(address, ids)? {
+        ListenerOwnerCheckResult::Unknown
+            if has_only_preexisting(
                 &ready_notification::listening_sockets(&address),
                 preexisting_sockets,
-            ),
-            ListenerOwnerCheckResult::Candidate | ListenerOwnerCheckResult::NoListener => false,
-        })
+            ) =>
+        {
+            Some(ListenerOwnerCheckResult::Other)
+        }
+        owner => Some(owner),
     };
-    let address = listen_address::find(address, |other| is_foreign(other) != Some(true));
-    match is_foreign(address) {
-        Some(false) => Ok(address),
-        Some(true) => Err(ProbeOutcome::Failed(
+    let address = listen_address::find(address, |other| {
+        owner(other) != Some(ListenerOwnerCheckResult::Other)
+    });
+    match owner(address) {
+        Some(ListenerOwnerCheckResult::Candidate | ListenerOwnerCheckResult::Unknown) => Ok(address),
+        // Do not connect, because another program could open the port before the request is sent.
+        Some(ListenerOwnerCheckResult::NoListener) => {
+            Err(ProbeOutcome::Failed("no process listens on this port".into()))
+        }
+        Some(ListenerOwnerCheckResult::Other) => Err(ProbeOutcome::Failed(
             "a program outside the container listens on this port (find it with `ss -ltnp` on the host)"
                 .into(),
         )),
@@ -239,6 +246,15 @@ mod tests {
             Some(ProbeOutcome::Failed(reason))
         );
         assert_eq!(runner.deadline(), None);
+    }
+
+    #[test]
+    fn port_without_a_listener_gets_no_request() {
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        assert_eq!(
+            service_address(address, (geteuid().as_raw(), getegid().as_raw()), &[]),
+            Err(ProbeOutcome::Failed("no process listens on this port".into()))
+        );
     }
 
     #[test]
