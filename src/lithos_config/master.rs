@@ -25,6 +25,7 @@ pub struct LithosDirectories {
     pub sandboxes: PathBuf,
     pub processes: PathBuf,
     pub devfs: PathBuf,
+    pub stdio_logs: PathBuf,
 }
 
 impl LithosDirectories {
@@ -50,6 +51,7 @@ impl LithosDirectories {
             sandboxes: resolve(dir("sandboxes_dir", DEFAULT_SANDBOXES_DIR)),
             processes: resolve(dir("processes_dir", DEFAULT_PROCESSES_DIR)),
             devfs: dir("devfs_dir", DEFAULT_DEVFS_DIR),
+            stdio_logs: dir("stdio_log_dir", DEFAULT_STDIO_LOG_DIR),
         }
     }
 

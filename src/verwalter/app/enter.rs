@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use super::daemon_dirs::VerwalterDaemonDirs;
 use super::log_reader::ApplicationLogReader;
 use super::protocol::{
     ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest,
@@ -27,27 +28,30 @@ use crate::verwalter::distribution::accept::{AuthorizedSigner, DeployAcceptanceR
 use crate::verwalter::distribution::ipc::ImageDistributionSettings;
 use crate::verwalter::events::ClusterEventLog;
 
-const CONFIG_DIR: &str = "/etc/verwalter";
-const STORAGE_DIR: &str = "/var/lib/verwalter";
 /// Interval at which a log is read and the connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a client that follows a log gets its cursor, and its key is checked again.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
-fn read_rules(config: &Path) -> Result<DeployAcceptanceRules, String> {
+fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, String> {
     // Only the paths matter for reading the rules.
     let settings = ImageDistributionSettings {
-        config: config.into(),
-        storage: STORAGE_DIR.into(),
+        config: dirs.config.clone(),
+        storage: dirs.storage.clone(),
         schedule: Default::default(),
         address: ([0; 4], 0).into(),
         hostname: String::new(),
         zone: String::new(),
         cluster: String::new(),
         key: None,
+        lithos_metrics: None,
     };
-    DeployAcceptanceRules::read(&settings)?
-        .ok_or_else(|| format!("{CONFIG_DIR}/accept.yaml is missing; run `verwalter setup` for this node"))
+    DeployAcceptanceRules::read(&settings)?.ok_or_else(|| {
+        format!(
+            "{}/accept.yaml is missing; run `verwalter setup` for this node",
+            dirs.config.display()
+        )
+    })
 }
 
 fn is_valid(signer: &AuthorizedSigner, now: UnixTime) -> bool {
@@ -59,7 +63,7 @@ fn is_valid(signer: &AuthorizedSigner, now: UnixTime) -> bool {
 /// Prints the valid keys in the format of `authorized_keys`.
 pub fn print_authorized_keys() -> Result<i32, String> {
     print_text(&authorized_keys(
-        &read_rules(CONFIG_DIR.as_ref())?,
+        &read_rules(&VerwalterDaemonDirs::of_this_node()?)?,
         &executable::current_path()?,
         UnixTime::now(),
     ))
@@ -127,9 +131,10 @@ fn authorize(
 pub fn serve(fingerprint: &str) -> Result<i32, String> {
     let request = ApplicationSshRequest::decode(&std::env::var("SSH_ORIGINAL_COMMAND").unwrap_or_default())?;
     let sandboxes = LithosDirectories::of_this_host();
+    let dirs = VerwalterDaemonDirs::of_this_node()?;
     let check = || {
         authorize(
-            &read_rules(CONFIG_DIR.as_ref())?,
+            &read_rules(&dirs)?,
             &sandboxes,
             fingerprint,
             &request,
@@ -137,24 +142,27 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
         )
     };
     let application = &request.application;
-    let key =
-        check().inspect_err(|reason| record(&format!("access to {application} was refused: {reason}")))?;
+    let key = check()
+        .inspect_err(|reason| record(&dirs, &format!("access to {application} was refused: {reason}")))?;
     match &request.action {
         ApplicationSshAction::Logs(query) => {
-            record(&format!("key {key} read the logs of {application}"));
+            record(&dirs, &format!("key {key} read the logs of {application}"));
             send_log(application, query, check)
         }
         ApplicationSshAction::Run { command, arguments } => {
             // The arguments are left out, because they may contain passwords.
-            record(&format!("key {key} ran the command {command} of {application}"));
+            record(
+                &dirs,
+                &format!("key {key} ran the command {command} of {application}"),
+            );
             run_command(application, command, arguments)
         }
     }
 }
 
 /// Adds `text` to this node's `verwalter events`. A failure is not fatal, so that a backup works on a full disk.
-fn record(text: &str) {
-    if let Err(error) = ClusterEventLog::new(STORAGE_DIR.as_ref()).add(UnixTime::now(), text) {
+fn record(dirs: &VerwalterDaemonDirs, text: &str) {
+    if let Err(error) = ClusterEventLog::new(&dirs.storage).add(UnixTime::now(), text) {
         crate::report!("cannot record this login in {error}; check the free space on the node");
     }
 }
@@ -238,7 +246,11 @@ mod tests {
         let file = format!("key: {line}\napplications: [shop, signed, plain]\nuntil: 2031-04-05");
         replace(&dir.join("keys/ci.yaml"), file.as_bytes(), 0o644).unwrap();
         let fingerprint = |index: usize| openssh::fingerprint(keys[index].public());
-        (read_rules(dir).unwrap(), fingerprint(0), fingerprint(1))
+        let dirs = VerwalterDaemonDirs {
+            config: dir.into(),
+            storage: dir.join("storage"),
+        };
+        (read_rules(&dirs).unwrap(), fingerprint(0), fingerprint(1))
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
+use crate::lithos_config::master::LithosDirectories;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
 
@@ -67,7 +67,9 @@ impl ApplicationLogLine {
 
 /// Returns the path of the output log of `application` on this node.
 pub fn path(application: &str) -> PathBuf {
-    Path::new(DEFAULT_STDIO_LOG_DIR).join(format!("{application}.log"))
+    LithosDirectories::of_this_host()
+        .stdio_logs
+        .join(format!("{application}.log"))
 }
 
 /// Returns the path of a rotated copy of `log`.

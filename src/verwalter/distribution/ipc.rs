@@ -42,6 +42,8 @@ pub struct ImageDistributionSettings {
     pub cluster: String,
     /// Path of the cluster key file, if it differs from the default.
     pub key: Option<String>,
+    /// The path of lithos's metric files, without the extension. A daemon of release 0.10.0 does not pass it.
+    pub lithos_metrics: Option<PathBuf>,
 }
 
 /// The cluster and schedule state that the verwalter daemon sends to the distribution process.

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::state::ReportedInstanceExitCause;
 use super::{InstancesByRole, ServiceInstanceStatus};
-use crate::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
+use crate::lithos_config::master::LithosDirectories;
 use crate::metrics::instance::InstanceExitCause;
 use crate::sys::path::ConfinedRootDir;
 
@@ -30,7 +30,7 @@ pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<
     };
     // If lithos is configured with `output-log: process`, each service has its own log file instead of
     // sharing the application's file.
-    let dir = ConfinedRootDir::open(DEFAULT_STDIO_LOG_DIR)?;
+    let dir = ConfinedRootDir::open(LithosDirectories::of_this_host().stdio_logs)?;
     let names = [format!("{role}.log"), format!("{role}.{daemon}.log")];
     let files = names.into_iter().filter_map(|name| dir.open_read(name).ok());
     let modified = |file: &File| file.metadata().and_then(|metadata| metadata.modified()).ok();

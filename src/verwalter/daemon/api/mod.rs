@@ -24,7 +24,7 @@ use crate::cluster::{api_client, ClockReading};
 use crate::http::{
     self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,
 };
-use crate::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
+use crate::lithos_config::master::LithosDirectories;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::poller::EpollEventBuffer;
 use crate::verwalter::logs::external::ExternalLogDirs;
@@ -451,17 +451,16 @@ fn serve_log(
     })
 }
 
-/// Serves the stderr log of the containers of `role` (an application), from the default log directory of
-/// lithos.
+/// Serves the stderr log of the containers of `role` (an application), from the log directory of lithos.
 fn serve_container_log(role: &str) -> Result<HttpResponse, HttpResponse> {
-    let file =
-        ConfinedRootDir::open(DEFAULT_STDIO_LOG_DIR).and_then(|root| root.open_read(format!("{role}.log")));
+    let dir = LithosDirectories::of_this_host().stdio_logs;
+    let file = ConfinedRootDir::open(&dir).and_then(|root| root.open_read(format!("{role}.log")));
     let response = file.and_then(|file| HttpResponse::file("text/plain; charset=utf-8", file));
     response.map_err(|_| {
-        not_found(
-            "no such log in /var/log/lithos/stderr; check the role name, and that the role has run on this \
-         node",
-        )
+        not_found(&format!(
+            "no such log in {}; check the role name, and that the role has run on this node",
+            dir.display()
+        ))
     })
 }
 

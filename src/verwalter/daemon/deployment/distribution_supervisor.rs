@@ -359,6 +359,7 @@ fn settings(options: &VerwalterDaemonOptions) -> ImageDistributionSettings {
         zone: options.zone.clone(),
         cluster: options.cluster.clone(),
         key: options.key_file.clone(),
+        lithos_metrics: Some(options.lithos.clone()),
     }
 }
 

@@ -18,6 +18,7 @@ pub fn settings(dir: &Path) -> ImageDistributionSettings {
         zone: String::new(),
         cluster: String::new(),
         key: None,
+        lithos_metrics: None,
     }
 }
 

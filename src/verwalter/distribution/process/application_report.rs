@@ -48,7 +48,8 @@ pub(super) fn handle_request(
     let status = ApplicationStatus::for_application(data.as_object().unwrap_or(&Map::new()), application)
         .unwrap_or_default();
     let settings = process.applications.get(application);
-    let mut lithos = LithosInstanceStatusReader::new(DEFAULT_METRICS_PREFIX.into());
+    let metrics = process.settings.lithos_metrics.clone();
+    let mut lithos = LithosInstanceStatusReader::new(metrics.unwrap_or(DEFAULT_METRICS_PREFIX.into()));
     let mut instances = lithos.poll(|_| true, now);
     let releases = process.store.releases.for_application(application).into_iter();
     let mut report = ApplicationReport {
