@@ -1,7 +1,7 @@
 //! Generates the Caddyfile and reloads Caddy.
 //!
-//! Caddy loses requests when it reloads. Each domain therefore has one fixed upstream, the service's address, and
-//! nftables selects the instance. The file changes only with the domains, their ports and the list of nodes.
+//! A reload delays new connections and closes WebSockets. Each domain therefore has one fixed upstream, the service's
+//! address, and nftables selects the instance. The file changes only with the domains, their ports and the list of nodes.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use super::topology::NetworkTopology;
-use super::BuiltinRenderSteps;
+use super::{caddy_reload, BuiltinRenderSteps};
 use crate::verwalter::applications::programs::CADDY;
 use crate::verwalter::applications::variables::NetworkMember;
 
@@ -65,10 +65,7 @@ pub(super) fn apply(
         return Ok(());
     }
     if UnixStream::connect(ADMIN_SOCKET).is_ok() {
-        steps.run(
-            &CADDY.find()?,
-            &["reload", "--config", CADDYFILE, "--adapter", "caddyfile"],
-        )
+        caddy_reload::reload(steps, CADDYFILE)
     } else {
         // Caddy is stopped, or still runs the package's default, which has another admin address.
         steps
@@ -103,13 +100,14 @@ pub(super) fn origin(text: &str) -> CaddyfileOrigin {
 pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
     let mut body = format!("{{\n\tadmin unix/{ADMIN_SOCKET}\n\timport /etc/caddy/global.d/*.caddy\n}}\n");
     let mut plain_sites = Vec::new();
+    let reload_directives = caddy_reload::site_directives();
     for (_, _, network) in topology.networks() {
         for (domain, service) in &network.domains {
             let service = network.services.get(service);
             let upstream =
                 service.and_then(|service| Some(SocketAddr::from((service.address, service.port?))));
             let handler = upstream.map_or("respond \"No release is deployed.\" 503".into(), proxy_to_service);
-            body += &format!("\nhttps://{domain} {{\n\t{handler}\n}}\n");
+            body += &format!("\nhttps://{domain} {{\n\t{handler}\n{reload_directives}}}\n");
             plain_sites.push(format!("http://{domain}"));
         }
     }
@@ -165,10 +163,11 @@ fn plain_http_site(topology: &NetworkTopology, addresses: &str) -> String {
 \thandle {{
 \t\tredir https://{{host}}{{uri}} 308
 \t}}
-}}
+{}}}
 ",
         proxy_to_first_reachable(&others[higher..]),
-        proxy_to_first_reachable(&others)
+        proxy_to_first_reachable(&others),
+        caddy_reload::site_directives()
     )
 }
 

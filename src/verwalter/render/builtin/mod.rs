@@ -8,10 +8,12 @@
 //! | `interfaces` | bridges, routes and WireGuard |
 //! | `ruleset` | the nftables table, which isolates applications and balances connections |
 //! | `caddy` | the Caddyfile |
+//! | `caddy_reload` | reloads Caddy without failing requests |
 //! | `host_checks` | finds host settings that break the containers' network |
 
 mod application;
 mod caddy;
+mod caddy_reload;
 mod host_checks;
 mod interfaces;
 mod network;
