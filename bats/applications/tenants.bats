@@ -89,6 +89,15 @@ connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo conne
     load_stop
 }
 
+@test "a deployment fails while Caddy is stopped on one node" {
+    on beta systemctl stop caddy
+    run release staged staging
+    on beta systemctl start caddy
+    [ "$status" -eq 11 ]
+    contains "$output" 'HTTPS is unavailable on beta: Caddy is not running'
+    release staged staging
+}
+
 # Scenario 36.
 @test "quotes, braces, newlines and dollar signs stay text" {
     cat >value <<'YAML'

@@ -18,6 +18,7 @@ use super::volumes::StatefulContainerConfigPaths;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::input::ApplicationSettings;
 use crate::verwalter::applications::status::ApplicationStatus;
+use crate::verwalter::applications::variables::NETWORK_ROLE;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -83,6 +84,28 @@ pub struct DaemonToDistributionUpdate {
     /// Whether this node's scheduler and roles (applications) work with the most recently installed
     /// configuration.
     pub activation: ConfigActivationReport,
+    /// `None` on a node without applications.
+    pub proxy: Option<NodeProxyStatus>,
+}
+
+/// The state of Caddy on one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeProxyStatus {
+    /// The domains in the Caddyfile. Empty if `error` is set.
+    pub domains: BTreeSet<String>,
+    /// The reason why Caddy is not running with the current configuration, with the next step.
+    pub error: Option<String>,
+}
+
+impl NodeProxyStatus {
+    /// Returns an error if the node does not serve one of `domains`.
+    pub fn error_for<'a>(&self, mut domains: impl Iterator<Item = &'a String>) -> Option<String> {
+        let missing = domains.find(|domain| !self.domains.contains(*domain))?;
+        Some(self.error.clone().unwrap_or_else(|| {
+            format!("the Caddyfile lacks {missing}; run `verwalter render {NETWORK_ROLE}` there")
+        }))
+    }
 }
 
 /// A node's report on whether its scheduler and its roles (applications) work with a newly installed

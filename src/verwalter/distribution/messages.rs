@@ -9,7 +9,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::accept::DeployKeyGrants;
 use super::application_sandboxes::ApplicationSettingsByName;
-use super::ipc::{ConfigActivationReport, RoleHealthLevel, RolloutSummary};
+use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel, RolloutSummary};
 use super::listing::ConfigDirListing;
 use super::manifest::ReleaseManifest;
 use super::sandbox::SandboxIdMaps;
@@ -54,6 +54,9 @@ pub struct NodeReleaseAnnouncement {
     /// Whether the node's scheduler and roles (applications) work with its most recently installed
     /// configuration. verwalter 0.10.0 does not send this field.
     pub activation: Option<ConfigActivationReport>,
+    /// The state of Caddy. Only a node with applications sends this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<NodeProxyStatus>,
     /// For each image that is complete on the node, the paths of the lithos container configuration files
     /// that declare a persistent volume. Empty if the node runs release 0.10.
     pub persistent: StatefulContainerConfigPaths,
@@ -194,6 +197,9 @@ pub struct NodeRolloutStatus {
     /// In a configuration deployment, whether the node's scheduler and roles (applications) work with the new
     /// configuration. `None` if the node runs verwalter 0.10.0.
     pub activation: Option<ConfigActivationReport>,
+    /// The reason why the node's Caddy does not serve the application's domains.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy_error: Option<String>,
 }
 
 /// The settings that a new node needs to join the cluster.

@@ -20,6 +20,7 @@ use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::applications::status::{self, ApplicationStatus};
+use crate::verwalter::applications::variables::NETWORK_ROLE;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::daemon::health::instances::InstanceHealthTracker;
@@ -28,11 +29,12 @@ use crate::verwalter::daemon::scheduling::SchedulerDriver;
 use crate::verwalter::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
 use crate::verwalter::distribution::ipc::{
     ConfigActivationReport, DaemonToDistributionUpdate, DeployedReleaseCatalog, ImageDistributionReport,
-    ImageDistributionSettings, JsonLineChannel, RoleHealthLevel, RoleImagesAndHealth,
+    ImageDistributionSettings, JsonLineChannel, NodeProxyStatus, RoleHealthLevel, RoleImagesAndHealth,
 };
 use crate::verwalter::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
 use crate::verwalter::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::instances::{self, instance_problems, InstancesByRole, ServiceInstanceStatus};
+use crate::verwalter::render::builtin::served_domains;
 use crate::verwalter::schedule::disk;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
@@ -48,6 +50,8 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which each new instance must run before a deployment counts as successful. Without a readiness
 /// check, a process counts as ready immediately, but applications often crash at the end of their startup.
 const OBSERVATION_PERIOD: Duration = Duration::from_secs(20);
+/// Minimum interval between two checks of Caddy.
+const PROXY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of lines of a role's error message that are reported.
 const MAX_ERROR_LINES: usize = 4;
 
@@ -62,6 +66,7 @@ pub struct ImageDistributionSupervisor {
     files_revision: u64,
     last_inputs: DaemonToDistributionUpdate,
     next_update_at: MonotonicTime,
+    next_proxy_check_at: MonotonicTime,
     /// Whether the daemon may have newer cluster state than it last sent to the image distribution process.
     update_pending: bool,
     report: ImageDistributionReport,
@@ -101,6 +106,7 @@ impl ImageDistributionSupervisor {
             files_revision: 0,
             last_inputs: DaemonToDistributionUpdate::default(),
             next_update_at: MonotonicTime::ZERO,
+            next_proxy_check_at: MonotonicTime::ZERO,
             update_pending: false,
             report: ImageDistributionReport::default(),
             configuration: None,
@@ -238,7 +244,14 @@ impl ImageDistributionSupervisor {
         self.update_pending = now < self.next_update_at;
         if !self.update_pending {
             self.next_update_at = now + UPDATE_INTERVAL;
+            let proxy = if now < self.next_proxy_check_at {
+                self.last_inputs.proxy.clone()
+            } else {
+                self.next_proxy_check_at = now + PROXY_CHECK_INTERVAL;
+                proxy_status(active_schedule, now)
+            };
             let inputs = DaemonToDistributionUpdate {
+                proxy,
                 files_revision: self.files_revision,
                 activation: self
                     .configuration
@@ -425,7 +438,24 @@ fn collect_inputs(
         no_leader_reason: network.no_leader_error(now),
         files_revision: 0,
         activation: ConfigActivationReport::default(),
+        proxy: None,
     }
+}
+
+fn proxy_status(active_schedule: &ActiveScheduleManager, now: MonotonicTime) -> Option<NodeProxyStatus> {
+    let mut roles = active_schedule.status(now).into_iter();
+    let served = match roles.find(|status| status.role == NETWORK_ROLE)?.error {
+        // After a failed reload, the Caddyfile is not the configuration that Caddy runs.
+        Some(error) => Err(format!(
+            "role {NETWORK_ROLE} fails: {}",
+            error.lines().next().unwrap_or_default()
+        )),
+        None => served_domains(),
+    };
+    Some(NodeProxyStatus {
+        error: served.as_ref().err().cloned(),
+        domains: served.unwrap_or_default(),
+    })
 }
 
 fn application_status(schedule: &Map<String, Value>) -> BTreeMap<String, ApplicationStatus> {

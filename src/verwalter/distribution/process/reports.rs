@@ -93,6 +93,7 @@ pub(super) fn build_announcement(
         active_versions: active,
         grants: Some(process.rules.grants()),
         activation: Some(process.inputs.activation.clone()),
+        proxy: process.inputs.proxy.clone(),
         persistent: process.persistent_configs.clone(),
     };
     for (application, (release, reason)) in &process.rejected_releases {
@@ -385,6 +386,11 @@ pub(super) fn rollout_status(
             });
             node.error = refusal.or(error.cloned());
             node.active_version = announcement.active_versions.get(application).cloned();
+            let proxy = announcement
+                .proxy
+                .as_ref()
+                .zip(process.applications.get(application));
+            node.proxy_error = proxy.and_then(|(proxy, settings)| proxy.error_for(settings.domains.keys()));
         }
     }
     let mut roles = process

@@ -3,11 +3,14 @@
 //! A reload delays new connections and closes WebSockets. Each domain therefore has one fixed upstream, the service's
 //! address, and nftables selects the instance. The file changes only with the domains, their ports and the list of nodes.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::os::unix::net::UnixStream;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
+use nix::errno::Errno;
+use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, UnixAddr};
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
@@ -42,11 +45,7 @@ pub(super) fn apply(
     steps: &mut BuiltinRenderSteps<'_, '_>,
     topology: &NetworkTopology,
 ) -> Result<(), String> {
-    let existing = match std::fs::read(CADDYFILE) {
-        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
-        Err(e) if e.kind() == ErrorKind::NotFound => String::new(),
-        Err(e) => return Err(format!("cannot read {CADDYFILE}: {e}; check its permissions")),
-    };
+    let existing = read_caddyfile()?;
     let origin = origin(&existing);
     if !has_domains(topology) && (origin != CaddyfileOrigin::Generated || CADDY.find().is_err()) {
         return Ok(());
@@ -64,7 +63,7 @@ pub(super) fn apply(
     } else if !steps.session.input.previous_unfinished {
         return Ok(());
     }
-    if UnixStream::connect(ADMIN_SOCKET).is_ok() {
+    if connect_to_admin_socket().is_ok() {
         caddy_reload::reload(steps, CADDYFILE)
     } else {
         // Caddy is stopped, or still runs the package's default, which has another admin address.
@@ -72,6 +71,38 @@ pub(super) fn apply(
             .run(Path::new("systemctl"), &["restart", "caddy"])
             .map_err(|e| format!("cannot start Caddy: {e}; see `journalctl -u caddy`"))
     }
+}
+
+/// Returns the domains in the Caddyfile, or an error if Caddy is not running with a generated file. It never blocks
+/// on Caddy, because the daemon calls it.
+pub fn served_domains() -> Result<BTreeSet<String>, String> {
+    let text = read_caddyfile()?;
+    let sites = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("https://")?.strip_suffix(" {"));
+    let domains: BTreeSet<String> = sites.map(String::from).collect();
+    match connect_to_admin_socket() {
+        Err(e) if !domains.is_empty() => Err(format!(
+            "Caddy is not running ({ADMIN_SOCKET}: {}); see `journalctl -u caddy` and run `systemctl restart caddy` there",
+            e.desc()
+        )),
+        _ => Ok(domains),
+    }
+}
+
+fn read_caddyfile() -> Result<String, String> {
+    match std::fs::read(CADDYFILE) {
+        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(String::new()),
+        Err(e) => Err(format!("cannot read {CADDYFILE}: {e}; check its permissions")),
+    }
+}
+
+/// A blocking socket would wait forever once the backlog of a hung Caddy is full.
+fn connect_to_admin_socket() -> Result<(), Errno> {
+    let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
+    let client = socket(AddressFamily::Unix, SockType::Stream, flags, None)?;
+    connect(client.as_raw_fd(), &UnixAddr::new(ADMIN_SOCKET)?)
 }
 
 fn header(body: &str) -> String {

@@ -27,6 +27,7 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+pub use self::caddy::served_domains;
 pub use self::interfaces::has_all_interfaces;
 pub(super) use self::network::restore as restore_network;
 use super::commands::PreparedRenderCommand;

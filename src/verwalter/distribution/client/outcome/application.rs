@@ -1,9 +1,14 @@
 //! Follows the release of an application: its jobs, its problems and its URLs.
 
+use std::time::Duration;
+
 use super::{count_running, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED, MIN_READY_TIME};
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::applications::status::{ApplicationJobStatus, ApplicationStatus};
 use crate::verwalter::distribution::messages::ReleaseRolloutStatus;
+
+/// Time that Caddy gets to serve the domains on every node, after all instances are running.
+const PROXY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Scheduled commands run independently of a release.
 fn release_jobs(status: &ApplicationStatus) -> impl Iterator<Item = (&String, &ApplicationJobStatus)> {
@@ -89,6 +94,16 @@ impl RolloutMonitor {
         }
         let problems = application.blocking_problems();
         let mut lines: Vec<String> = problems.map(|problem| format!("error: {problem}")).collect();
+        let proxy_errors = status.nodes.iter().filter_map(|(name, node)| {
+            let error = node.proxy_error.as_ref()?;
+            Some(format!("error: HTTPS is unavailable on {name}: {error}"))
+        });
+        if lines.is_empty() {
+            lines.extend(proxy_errors);
+            if !lines.is_empty() && now < self.all_running_since? + PROXY_TIMEOUT {
+                return None;
+            }
+        }
         if !lines.is_empty() {
             lines.push(format!(
                 "{} was rolled out, but is not fully available; fix the errors above",

@@ -266,6 +266,20 @@ fn an_application_is_observed_for_five_seconds() {
     assert_eq!(monitor.step(&status, at(5000)), (vec![line.into()], Some(0)));
 }
 
+#[test]
+fn a_node_whose_proxy_stays_down_fails_the_deployment() {
+    let mut status = application_status("v2", serde_json::json!({}));
+    let (name, node) = status.nodes.iter_mut().next().unwrap();
+    node.proxy_error = Some("Caddy is not running".into());
+    let expected = format!("error: HTTPS is unavailable on {name}: Caddy is not running");
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    for millis in [0, 5000] {
+        assert_eq!(monitor.step(&status, at(millis)).1, None);
+    }
+    let (lines, code) = monitor.step(&status, at(15_000));
+    assert_eq!((&lines[0], code), (&expected, Some(11)));
+}
+
 /// Returns the last lines and the exit code of a complete rollout during which the scheduler reports `problem`.
 fn outcome_with_problem(problem: &str) -> (Vec<String>, Option<i32>) {
     let job = serde_json::json!({"version": "v1", "state": "failed", "next_run_at": 1});
