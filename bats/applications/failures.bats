@@ -39,7 +39,7 @@ move_off_data_node() {
 @test "a drain loses no request" {
     load_start shop.example.com $NODES
     on alpha verwalter drain beta
-    within 30 not prints beta node_of '[a-z]+'
+    not prints beta node_of '[a-z]+'
     load_stop
 }
 

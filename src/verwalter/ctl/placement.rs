@@ -9,8 +9,12 @@ use serde_json::{json, Map, Value};
 use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{submit_action, VerwalterClient};
 use crate::cli::output::{print, stdout_error};
+use crate::metrics::instance::ServiceInstancePhase;
 use crate::verwalter::applications::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
 use crate::verwalter::apply::RenderState;
+use crate::verwalter::instances::state::ReportedInstancePhase;
+use crate::verwalter::instances::NodeHealthReport;
+use crate::verwalter::remote::parse_address;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
@@ -18,9 +22,8 @@ use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of consecutive failed polls that are tolerated. A leader election takes less time than this.
 const MAX_FAILED_POLLS: u32 = 30;
-/// Maximum number of polls for which `drain` waits for a node to apply its schedule, if that node reports
-/// errors. Such a node may never apply its whole schedule.
-const MAX_POLLS_WITH_ERRORS: u32 = 30;
+/// Maximum number of polls for which `drain` waits while a [`DrainObstacle`] may keep it from ever finishing.
+const MAX_POLLS_WITH_OBSTACLE: u32 = 30;
 
 /// The arguments of the `drain` command.
 pub struct NodeDrainArgs<'a> {
@@ -72,7 +75,7 @@ impl NodeDrainArgs<'_> {
     /// instances cannot be moved.
     fn wait_until_drained(&self, client: &mut VerwalterClient) -> Result<i32, String> {
         let (mut last_printed, mut failures) = (String::new(), 0);
-        let mut polls_with_errors = 0;
+        let mut polls_with_obstacle = 0;
         loop {
             match NodeDrainProgress::fetch(client, self.host) {
                 Ok(None) => {
@@ -92,16 +95,12 @@ impl NodeDrainArgs<'_> {
                         return Ok(code);
                     }
                     failures = 0;
-                    polls_with_errors = if progress.has_errors && progress.remaining.is_empty() {
-                        polls_with_errors + 1
-                    } else {
-                        0
-                    };
-                    if polls_with_errors == MAX_POLLS_WITH_ERRORS {
-                        print_line(&format!(
-                            "cannot verify that {0} is empty, because a role fails there; see verwalter status --node {0}",
-                            self.host
-                        ))?;
+                    let obstacle = progress.obstacle.filter(|_| progress.remaining.is_empty());
+                    polls_with_obstacle = obstacle.map_or(0, |_| polls_with_obstacle + 1);
+                    if let Some(obstacle) =
+                        obstacle.filter(|_| polls_with_obstacle == MAX_POLLS_WITH_OBSTACLE)
+                    {
+                        print_line(&obstacle.text(self.host))?;
                         return Ok(EXIT_PROBLEMS_FOUND);
                     }
                 }
@@ -110,6 +109,27 @@ impl NodeDrainArgs<'_> {
             }
             sleep(POLL_INTERVAL);
         }
+    }
+}
+
+/// A reason why a node may never be verified as empty.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum DrainObstacle {
+    Unreachable,
+    FailingRole,
+    InstancesNotStopping,
+}
+
+impl DrainObstacle {
+    fn text(self, host: &str) -> String {
+        let reason = match self {
+            Self::Unreachable => {
+                "it is unreachable; it stays drained, so check that it is switched off".into()
+            }
+            Self::FailingRole => format!("a role fails there; see verwalter status --node {host}"),
+            Self::InstancesNotStopping => "its instances are not stopping; see `lithos ps` there".into(),
+        };
+        format!("cannot verify that {host} is empty, because {reason}")
     }
 }
 
@@ -124,10 +144,9 @@ struct NodeDrainProgress {
     /// The roles (applications) that the scheduler still assigns to the node although the node is being
     /// drained.
     roles: Vec<String>,
-    /// Whether the node has applied the current schedule, which means that the instances that were moved away
-    /// have exited.
+    /// Whether the node has applied the current schedule, and the instances that were moved away have exited.
     is_settled: bool,
-    has_errors: bool,
+    obstacle: Option<DrainObstacle>,
 }
 
 impl NodeDrainProgress {
@@ -149,13 +168,43 @@ impl NodeDrainProgress {
         } else {
             member["applied"] == true && member["schedule"]["hash"] == schedule["hash"]
         };
-        // There are no instances to wait for on a node that is down.
-        let progress =
-            NodeDrainProgress::from_schedule(&schedule["data"], host, is_settled || member["alive"] == false);
-        Ok(progress.map(|progress| NodeDrainProgress {
-            has_errors,
-            ..progress
-        }))
+        let Some(mut progress) = NodeDrainProgress::from_schedule(&schedule["data"], host, is_settled) else {
+            return Ok(None);
+        };
+        progress.obstacle = has_errors.then_some(DrainObstacle::FailingRole);
+        // Containers keep running on a node whose daemon is down.
+        let address = member["primary_addr"].as_str().and_then(parse_address);
+        let Some(address) = address.filter(|_| member["alive"] != false) else {
+            (progress.is_settled, progress.obstacle) = (false, Some(DrainObstacle::Unreachable));
+            return Ok(Some(progress));
+        };
+        if is_settled && progress.remaining.is_empty() {
+            let report = serde_json::from_value(client.get_from(address, "/v1/instances")?).map_err(|e| {
+                format!("{host} sent an invalid list of instances: {e}; upgrade verwalter there")
+            })?;
+            progress.check_instances(&schedule["data"], &report);
+        }
+        Ok(Some(progress))
+    }
+
+    /// Keeps the drain unfinished while the node reports instances or jobs of a role that has left it. A role
+    /// counts as applied as soon as lithos has been asked to stop its instances.
+    fn check_instances(&mut self, schedule: &Value, report: &NodeHealthReport) {
+        let has_left = |role: &String| !schedule["roles"][role].is_null() && !self.roles.contains(role);
+        let (mut has_instances, mut is_stopping) = (false, false);
+        for (role, services) in &report.instances {
+            for instance in services.values().flatten() {
+                has_instances |= has_left(role);
+                is_stopping |=
+                    instance.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Stopping);
+            }
+        }
+        let jobs = report.applications.jobs.iter().filter(|(role, _)| has_left(role));
+        let has_jobs = jobs
+            .flat_map(|(_, runs)| runs.values())
+            .any(|run| run.state == "running");
+        self.is_settled = !(has_instances || is_stopping || has_jobs);
+        self.obstacle = (has_instances && !is_stopping).then_some(DrainObstacle::InstancesNotStopping);
     }
 
     fn from_schedule(schedule: &Value, host: &str, is_settled: bool) -> Option<NodeDrainProgress> {
@@ -181,7 +230,7 @@ impl NodeDrainProgress {
                 .collect(),
             remaining,
             is_settled,
-            has_errors: false,
+            obstacle: None,
         })
     }
 
@@ -208,6 +257,9 @@ impl NodeDrainProgress {
             return lines.collect::<Vec<_>>().join("\n");
         }
         match (self.is_settled, self.roles.is_empty()) {
+            (false, _) if self.obstacle == Some(DrainObstacle::Unreachable) => {
+                format!("{host} is unreachable")
+            }
             (false, _) => format!("{host}: waiting for its instances to exit"),
             (true, true) => format!("{host} is empty"),
             (true, false) => format!(
@@ -285,5 +337,25 @@ mod tests {
         empty["nodes"] = json!({});
         assert_eq!(summary(&empty, true), ("beta is empty".into(), Some(0)));
         assert_eq!(NodeDrainProgress::from_schedule(&empty, "gamma", true), None);
+    }
+
+    #[test]
+    fn drain_waits_for_the_instances_and_jobs_that_the_node_reports() {
+        let schedule = json!({"drained": {"beta": {}}, "roles": {"shop": {}}});
+        let check = |report: Value| {
+            let mut progress = NodeDrainProgress::from_schedule(&schedule, "beta", true).unwrap();
+            progress.check_instances(&schedule, &serde_json::from_value(report).unwrap());
+            (progress.exit_code(), progress.obstacle)
+        };
+        let instance = |role: &str, state: &str| json!({"instances": {role: {"web": [{"state": state}]}}});
+        let job = |state: &str| json!({"jobs": {"shop": {"report": {"revision": "1", "state": state, "since": 1}}}});
+        assert_eq!(check(instance("shop", "stopping")), (None, None));
+        assert_eq!(
+            check(instance("shop", "ready")),
+            (None, Some(DrainObstacle::InstancesNotStopping))
+        );
+        assert_eq!(check(instance("unmanaged", "ready")), (Some(0), None));
+        assert_eq!(check(job("running")), (None, None));
+        assert_eq!(check(job("done")), (Some(0), None));
     }
 }
