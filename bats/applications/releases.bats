@@ -34,6 +34,14 @@ variable() { https "${2:-alpha}" "https://shop.example.com/cgi-bin/variable?$1";
     serves before
 }
 
+@test "a second rollback goes further back" {
+    for version in first second third; do release "$version"; done
+    shop _rollback
+    serves second
+    shop _rollback
+    serves first
+}
+
 # Scenarios 9 and 34.
 @test "a release whose readiness check gets a 500 is rolled back, in an image without /bin/sh" {
     release healthy

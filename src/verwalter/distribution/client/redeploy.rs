@@ -178,16 +178,24 @@ fn repeat(
     Ok((manifest, format!("{summary} as release {new_version}")))
 }
 
+/// Returns the newest successful release before `current` that differs from it. A rollback takes the place of the
+/// release that it has restored, so repeated rollbacks go further back.
 fn previous_release<'a>(
     history: &'a ApplicationReleaseHistory,
     current: &ReleaseManifest,
 ) -> Option<&'a ReleaseManifest> {
     let content = |release: &ReleaseManifest| repeatable_variables(release).remove(PROCESSES_VARIABLE);
-    let releases = history.releases.iter();
-    let mut earlier = releases.skip_while(|release| release.version != current.version);
-    earlier.find(|release| {
+    let mut resume_at = Some(current.version.as_str());
+    history.releases.iter().find(|release| {
+        if resume_at.is_some_and(|version| version != release.version) {
+            return false;
+        }
         let result = history.status.results.get(&release.version);
-        result.is_some_and(|outcome| outcome.result == "deployed") && content(release) != content(current)
+        let has_run =
+            release.version == current.version || result.is_some_and(|outcome| outcome.result == "deployed");
+        let restored = release.variables.get(ROLLBACK_VARIABLE).filter(|_| has_run);
+        resume_at = restored.and_then(|version| version.as_str());
+        has_run && content(release) != content(current)
     })
 }
 
@@ -245,6 +253,28 @@ mod tests {
         );
         assert!(rollback(Some("v2")).unwrap_err().contains("no longer on any"));
         assert!(rollback(Some("v9")).unwrap_err().contains("no release"));
+    }
+
+    #[test]
+    fn a_second_rollback_goes_further_back() {
+        // v6 is a rollback to v3, and v7 is a restart of v6.
+        let mut history = history();
+        let deployed = history.status.results["v1"].clone();
+        history.status.results.insert("v5".into(), deployed.clone());
+        let restored = history.releases[2].clone();
+        for (version, marker, original) in [("v6", ROLLBACK_VARIABLE, "v3"), ("v7", RESTART_VARIABLE, "v6")] {
+            let mut release = restored.clone();
+            release.version = version.into();
+            release.variables.insert(marker.into(), original.into());
+            history.releases.insert(0, release);
+            history.status.results.insert(version.into(), deployed.clone());
+            assert_eq!(
+                previous_release(&history, &history.releases[0]).unwrap().version,
+                "v1"
+            );
+        }
+        history.releases.pop();
+        assert!(previous_release(&history, &history.releases[0]).is_none());
     }
 
     #[test]

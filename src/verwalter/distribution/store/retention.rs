@@ -155,8 +155,11 @@ impl ImageRetentionTracker {
         let mut reasons = BTreeMap::new();
         for application in store.releases.applications() {
             let mut releases = store.releases.for_application(application);
-            // A restart or a changed variable must not displace the images that a rollback needs.
-            releases.dedup_by(|a, b| a.processes().is_some() && a.images() == b.images());
+            // A restart, a rollback or a changed variable must not displace the images that a rollback needs.
+            let mut seen = BTreeSet::new();
+            releases.retain(|release| {
+                release.processes().is_none() || seen.insert(Vec::from_iter(release.image_names()))
+            });
             releases.truncate(rules.retained_versions(application));
             let images = releases.into_iter().flat_map(|release| release.image_names());
             reasons.extend(images.map(|image| (image.clone(), ImageRetentionReason::Recent)));
