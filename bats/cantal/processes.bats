@@ -46,10 +46,14 @@ print(*[one["percent"] for one in json.load(open("top"))["processes"] if one["pr
     AGENTS+=($!)
     local cron=$!
     agent 1 --interval 200
-    within 30 holds 1 /v2/processes '[p for p in a["all"] if p["cmdline"].endswith("job.py\0") and (p["write_bytes"] or 0) > 20e6]'
+    # The job opens the FIFO after its write. Bytes that no scan has seen would count for the parent.
+    exec 7> go
+    written=$(awk '$1 == "write_bytes:" { print $2 }' "/proc/$(pgrep -P "$(pgrep -P "$cron")")/io")
+    [ "$written" -gt 20000000 ]
+    within 30 holds 1 /v2/processes "[p for p in a['all'] if p['cmdline'].endswith('job.py\0') and p['write_bytes'] == $written]"
     # No scan sees one of them without the other.
     kill -STOP "${AGENTS[1]}"
-    echo > go
+    exec 7>&-
     eventually grep -qx sleep "/proc/$cron/comm" || true
     kill -CONT "${AGENTS[1]}"
     eventually holds 1 /v2/processes "[p for p in a['all'] if p['pid'] == $cron and p['name'] == 'sleep']"

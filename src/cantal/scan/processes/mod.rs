@@ -142,7 +142,7 @@ impl ProcessMetricCollector {
                 missed.process_updated(&tracked.process, before);
             } else {
                 missed.process_exited(&tracked.process);
-                exited.insert(*pid, (tracked.process.ppid, tracked.io_with_children));
+                exited.insert(*pid, (tracked.process.ppid, tracked.reported_io()));
             }
             is_alive
         });
@@ -152,13 +152,9 @@ impl ProcessMetricCollector {
             // job and its shell exit together, cron inherits the I/O of both.
             let ancestors = std::iter::successors(Some(parent), |pid| Some(exited.get(pid)?.0));
             let parent = ancestors.take(exited.len() + 1).last().unwrap_or(parent);
-            let sums = self
-                .tracked
-                .get_mut(&parent)
-                .into_iter()
-                .flat_map(|parent| &mut parent.children_io);
-            sums.zip(bytes)
-                .for_each(|(sum, bytes)| *sum = sum.saturating_add(bytes));
+            if let Some(parent) = self.tracked.get_mut(&parent) {
+                parent.add_children_io(bytes);
+            }
         }
         self.track_new(proc, pids);
         for (pid, tracked) in &mut self.tracked {

@@ -32,10 +32,12 @@ pub struct ProcessStatsReader {
     io: Option<OpenProcFile>,
     /// Bytes read and bytes written, as the kernel reports them for this process. They include the I/O of its
     /// reaped children.
-    pub(super) io_with_children: [u64; 2],
-    /// The part of `io_with_children` (bytes read and written) that belongs to exited child processes and was
-    /// already reported in their own metrics.
-    pub(super) children_io: [u64; 2],
+    io_with_children: [u64; 2],
+    /// Bytes read and written by exited child processes, which were already reported in their own metrics.
+    children_io: [u64; 2],
+    /// Whether the current scan added to `children_io`. The scan may have read this process before it reaped
+    /// the child.
+    has_new_children_io: bool,
     pub(super) is_kernel_thread: bool,
     /// Address of the command-line arguments in the process's memory. A change of this address indicates an
     /// execve(2).
@@ -73,6 +75,7 @@ impl ProcessStatsReader {
             io: None,
             io_with_children: [0; 2],
             children_io: [0; 2],
+            has_new_children_io: false,
             is_kernel_thread: false,
             arguments_address: 0,
             scan_count: 0,
@@ -161,12 +164,29 @@ impl ProcessStatsReader {
         Some(())
     }
 
+    /// Returns the bytes read and written that were reported for this process and its exited children.
+    pub(super) fn reported_io(&self) -> [u64; 2] {
+        let own = [self.process.read_bytes, self.process.write_bytes];
+        [0, 1].map(|index| {
+            let sum = own[index].unwrap_or(0).saturating_add(self.children_io[index]);
+            sum.max(self.io_with_children[index])
+        })
+    }
+
+    /// Records the `reported_io` of an exited child.
+    pub(super) fn add_children_io(&mut self, bytes: [u64; 2]) {
+        self.children_io = [0, 1].map(|index| self.children_io[index].saturating_add(bytes[index]));
+        self.has_new_children_io = true;
+    }
+
     /// Subtracts the I/O of exited children from this process's I/O counters. The kernel adds that I/O to the
     /// parent, which would make shells and supervisors look like heavy writers.
     ///
     /// If the process has not reaped an exited child, its counters do not include that child's I/O. The
-    /// subtracted amount is therefore limited to the observed increase of this process's counters.
+    /// subtracted amount is therefore limited to the observed increase of this process's counters. The rest
+    /// is discarded only if the counters are known to be newer than the child's exit.
     pub(super) fn subtract_children_io(&mut self) {
+        let may_be_stale = std::mem::take(&mut self.has_new_children_io) || self.is_in_exec;
         let reported = [&mut self.process.read_bytes, &mut self.process.write_bytes];
         for ((reported, total), children_io) in reported
             .into_iter()
@@ -174,8 +194,11 @@ impl ProcessStatsReader {
             .zip(&mut self.children_io)
         {
             let Some(reported) = reported else { continue };
-            *children_io = total.saturating_sub(*reported).min(*children_io);
-            *reported = total - *children_io;
+            let included = total.saturating_sub(*reported).min(*children_io);
+            *reported = total - included;
+            if !may_be_stale {
+                *children_io = included;
+            }
         }
     }
 
