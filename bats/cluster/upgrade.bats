@@ -7,12 +7,14 @@ load servers.bash
 NAMES=(alpha beta gamma)
 
 setup() {
-    PREVIOUS=$("$VAGGA_BATS/fixtures/previous-release")
+    PREVIOUS=${PREVIOUS_RELEASE:-}
+    [ -d "$PREVIOUS/packaging" ] || skip 'needs PREVIOUS_RELEASE, the directory that bats/fixtures/previous-release prints'
     CURRENT=$(dirname "$(command -v lithos_tree)")
     cluster_begin "$BATS_TEST_TMPDIR/c" "$PREVIOUS/bin"
     cd "$BATS_TEST_TMPDIR" || return
 }
 teardown() {
+    [ -n "${CLUSTER:-}" ] || return 0
     touch "$BATS_TEST_TMPDIR/stop"
     [ -n "${BATS_TEST_COMPLETED:-}" ] || tail -n 12 "$CLUSTER"/*/log/{*.log,lithos/master.log} "$BATS_TEST_TMPDIR/failed"
     cluster_end
