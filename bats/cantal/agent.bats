@@ -10,13 +10,17 @@ teardown() { end_cantal; }
 @test "the machine and its processes are shown as JSON" {
     agent 1 --interval 200
     eventually holds 1 /status.json 'a["series"] > 100 and a["processes"] > 1 and a["boot_time"] > 10**9'
-    holds 1 /all_processes.json "[p for p in a['all'] if p['pid'] == ${AGENTS[0]}][0]['cmdline'].startswith('cantal-agent\0--host')"
+    # Command lines come from the helper process, which a scan does not always wait for.
+    eventually holds 1 /all_processes.json "[p for p in a['all'] if p['pid'] == ${AGENTS[0]}][0]['cmdline'].startswith('cantal-agent\0--host')"
     holds 1 /all_metrics.json 'any(m["key"] == {"metric": "memory.MemTotal"} and m["value"] > 10**6 for m in a["metrics"])'
     # A rate: all processors together count a hundred ticks a second each.
     rule='{"series":{"source":"Fine","condition":["RegexLike","metric","^cpu\\.(user|nice|system|idle|iowait|irq|softirq|steal)$"]},
         "extract":["HistoryByNum",5],"functions":[["NonNegativeDerivative"],["Sum","Ignore"]]}'
-    eventually holds 1 /status.json 'a["time"] - a["startup_time"] > 1500'
-    get 1 /query.json -d "{\"rules\": {\"cpu\": $rule}}" > answer
+    has_four_rates() {
+        get 1 /query.json -d "{\"rules\": {\"cpu\": $rule}}" > answer &&
+            python3 -c "import json; assert len(json.load(open('answer'))['values']['cpu']['series'][0]['values']) >= 4"
+    }
+    eventually has_four_rates
     python3 -c "import json, os; v = json.load(open('answer'))['values']['cpu']['series'][0]['values']
 assert len(v) == 4 and 0.5 < sum(v) / 4 / 100 / os.cpu_count() < 1.5, v"
 }
@@ -137,20 +141,25 @@ PY
 @test "many questions at once keep nobody else waiting" {
     agent 1 --interval 100
     eventually holds 1 /status.json 'a["time"] - a["startup_time"] > 2000'
-    python3 - "$NET.1" "$PORT" <<'PY'
-import json, select, socket, sys, urllib.request
+    python3 - "$NET.1" "$PORT" "${AGENTS[0]}" <<'PY'
+import json, os, select, signal, socket, sys
 body = json.dumps({"rules": {str(n): {"series": {"source": "Fine", "condition": ["Has", "metric"]}, "extract": ["HistoryByNum", 20],
     "functions": [["NonNegativeDerivative"], ["Sum", "Ignore"]]} for n in range(5)}})
 request = "POST /query.json HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n%s" % (sys.argv[1], len(body), body)
-clients = [socket.create_connection((sys.argv[1], int(sys.argv[2]))) for _ in range(100)]
+clients = [socket.create_connection((sys.argv[1], int(sys.argv[2])), 30) for _ in range(101)]
+# The speed of this program must not matter: the agent finds all requests at once, and epoll keeps the order of the responses.
+responses = select.epoll()
+os.kill(int(sys.argv[3]), signal.SIGSTOP)
+try:
+    for client, text in zip(clients, [request] * 100 + ["GET /all_peers.json HTTP/1.1\r\nHost: %s\r\n\r\n" % sys.argv[1]]):
+        responses.register(client, select.EPOLLIN | select.EPOLLONESHOT)
+        client.sendall(text.encode())
+finally:
+    os.kill(int(sys.argv[3]), signal.SIGCONT)
 for client in clients:
-    client.sendall(request.encode())
-json.load(urllib.request.urlopen("http://%s:%s/all_peers.json" % tuple(sys.argv[1:]), timeout=20))
-answered = len(select.select(clients, [], [], 0)[0])
-assert answered < 50, answered
-for client in clients:
-    client.settimeout(30)
     assert client.recv(15) == b"HTTP/1.1 200 OK"
+answered = [fd for fd, _ in responses.poll(0)].index(clients[-1].fileno())
+assert answered < 50, answered
 PY
 }
 

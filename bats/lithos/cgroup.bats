@@ -120,7 +120,12 @@ tree_that_waits() {
     sleep 100 3>&- &
     last=$!
     scopes | while read -r dir; do echo "$last" > "$dir/cgroup.procs"; done
-    { sleep 0.05; kill "$last"; } 3>&- &
-    kill "$tree"; wait "$tree"
+    # The tree waits only 100 ms for the cgroup to become empty, so it is suspended when it starts to wait.
+    strace -p "$tree" -o "$L/trace" -P cgroup.events -P cgroup.procs -e inject=openat,openat2:signal=STOP:when=1 2> "$L/strace" 3>&- &
+    eventually grep -q attached "$L/strace"
+    kill "$tree"
+    eventually grep -q 'stopped by SIGSTOP' "$L/trace"
+    kill "$last"; wait "$last" || true
+    kill -CONT "$tree"; wait "$tree"
     [ -z "$(scopes)" ]
 }

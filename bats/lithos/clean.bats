@@ -131,7 +131,8 @@ left() {
     mkfifo fifo
     ./lithos_knot -c 'read -r -t 30 <> fifo' x --name app/cmd.x.1 --config '{"image":"old2"}' 3>&- &
     pid=$!
-    eventually grep -qx lithos_knot "/proc/$pid/comm"
+    # During execve(2), the name of a process changes before its command line.
+    eventually grep -qzx app/cmd.x.1 "/proc/$pid/cmdline"
     clean --unused
     kill "$pid"
     wait "$pid" 2>/dev/null || true
@@ -157,15 +158,14 @@ left() {
 }
 
 @test "what is put to use while others are deleted stays" {
-    (cd images/old1 && seq -f 'f%.0f' 20000 | xargs touch)
-    lithos_clean -C etc/master.yaml --delete-unused 3>&- &
+    touch images/old1/f{1,2,3}
+    strace -o trace -P f2 -e inject=unlinkat:signal=STOP:when=1 lithos_clean -C etc/master.yaml --delete-unused 3>&- &
     pid=$!
-    while [ -e images/old1/f1 ] && [ -e images/old1/f7000 ] && [ -e images/old1/f14000 ] && [ -e images/old1/f20000 ]; do :; done
-    kill -STOP "$pid"
+    eventually grep -q 'stopped by SIGSTOP' trace
     # Half an image does not have its name.
     [ -d images/.deleting ]
     entry old2 > etc/processes/app.yaml
-    kill -CONT "$pid"
+    pkill -CONT -P "$pid"
     wait "$pid"
     [ ! -e images/old1 ] && [ ! -e images/.deleting ] || false
     [ -d images/old2 ]

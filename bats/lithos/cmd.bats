@@ -110,11 +110,12 @@ cmd_in_background() {
 @test "killed, it takes its container with it; the next one removes what is left" {
     own_groups
     cmd_in_background
+    children=$(pgrep -P "$cmd")
     kill -KILL "$cmd"
     wait $pid || true
     pid=
-    gone() { ! pgrep -f "^lithos_knot .*$L/"; }
-    eventually gone
+    for child in $children; do eventually has_exited "$child"; done
+    run ! pgrep -f "^lithos_knot .*$L/"
     [ -n "$(scopes)" ]
     [ -e "$L/run/state/app" ]
     # One that runs meanwhile keeps what it has.

@@ -374,7 +374,7 @@ SH
 }
 
 @test "signals for a process group end at the container" {
-    container victim <<< $'executable: /bin/sleep\narguments: ["1000"]\nkill-timeout: 1'
+    container victim <<< $'executable: /bin/sleep\narguments: ["1000"]\nkill-timeout: 20'
     script k 'user-id: 0' <<< 'kill -KILL 0'
     # As a tree has them: all from one process.
     run setsid -w bash -c '

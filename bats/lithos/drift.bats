@@ -9,16 +9,19 @@ setup() {
 
 shows() { lithos_ps --no-color | grep -q -- "$1"; }
 
+# started COUNT: lithos_ps lists a container twice until the process that set it up has exited.
+started() { running "$1" && [ "$(pgrep -cf "lithos_knot --name [^ ]* --master $L/")" -eq "$1" ]; }
+
 @test "restarts of a process are shown, as text and as JSON" {
     sleeper web 'restart-timeout: 0'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
-    eventually running 1
+    eventually started 1
     ! shows 'restarts:' || false
     first=$(knot_of app/web.0)
     kill -9 "$first"
     eventually shows " app/web.0 .* restarts:1$"
-    eventually running 1
+    eventually started 1
     lithos_ps --json > out
     python3 - "$TREE" <<'PY'
 import json, sys
@@ -33,7 +36,7 @@ PY
     sleeper web; sleeper job; sleeper old
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'old: {image: img.v1, config: /config/old.yaml}' | processes
     start_tree
-    eventually running 2
+    eventually started 2
     ! shows '<' || false
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml, variables: {x: y}}' \
         'job: {image: img.v1, config: /config/job.yaml, instances: 2}' | processes
@@ -43,7 +46,7 @@ PY
     grep -q ' app/old.0 .* <not configured>' out
     grep -q '(-) app/job.1 <not running>' out
     reload
-    eventually running 3
+    eventually started 3
     settled() { ! shows '<'; }
     eventually settled
 }
@@ -52,7 +55,7 @@ PY
     sleeper web
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
-    eventually running 1
+    eventually started 1
     echo 'web: {' | processes
     shows 'app/web.0'
     ! shows '<' || false
@@ -62,7 +65,7 @@ PY
     sleeper web; sleeper job
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'job: {image: img.v1, config: /config/job.yaml}' | processes
     start_tree
-    eventually running 2
+    eventually started 2
     before=$(knots)
     # What says the same is no edit.
     sed -i '1i # a comment: "x' "$IMAGE/config/web.yaml"
@@ -103,7 +106,7 @@ PY
     sleeper web
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
-    eventually running 1
+    eventually started 1
     record=$L/run/knots/app/web.0.json
     grep -q '"origin":{"container":' "$record"
     sed -i 's/,"origin":{[^}]*}//' "$record"
@@ -116,7 +119,7 @@ PY
     sleeper web
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
-    eventually running 1
+    eventually started 1
     chmod 755 "$BATS_RUN_TMPDIR" "$BATS_RUN_TMPDIR/test"
     other=(setpriv --reuid 65534 --regid 65534 --clear-groups)
     "${other[@]}" test -r "$L/master.yaml"

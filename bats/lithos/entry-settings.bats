@@ -29,9 +29,11 @@ setup() {
 @test "drain-timeout delays the stop signal beyond kill-timeout" {
     service_paths | sandbox
     script web 'volumes: {/data: !Persistent /data}' 'kill-timeout: 2' <<'SH'
-trap 'touch /data/stopped; exit 0' TERM
+# The trap has only kill-timeout to run, so it starts no program and waits for none.
+trap ': > /data/stopped; exit 0' TERM
+sleep 1000 &
 touch /data/started
-while :; do sleep 0.05; done
+wait
 SH
     echo 'web: {image: img.v1, config: /config/web.yaml, drain-timeout: 4}' | processes
     start_tree

@@ -213,5 +213,6 @@ failed() { grep -q "ERROR.*app/$1" "$L/log/master.log"; }
     eventually grep -q 'ERROR.*app/w80.0.*No space left' "$L/log/master.log"
     run ! grep -qw fault "$L/log/master.log"
     stop_tree
-    umount "$L/run"
+    # A helper process that removes state directories can outlive the tree.
+    eventually umount "$L/run"
 }

@@ -16,32 +16,39 @@ setup() {
 
 teardown() {
     # Whatever is wrong, the tree must be able to end.
-    knots | xargs -r kill -CONT || true
+    [ -z "${tracer:-}" ] || kill "$tracer" 2> /dev/null || true
     stop_tree
 }
 
 asked() { grep -q "Stopping container \"$1\"" "$L/log/master.log"; }
 killed() { grep -q "WARN.*Container \"$1\" .* killing its unresponsive init process" "$L/log/master.log"; }
 
-# hang NAME: its first process has heard that it is to stop, and hangs from then on.
+# hang NAME: suspends the container's init until it is killed. The tree's SIGCONT would undo a SIGSTOP, but not a ptrace stop.
 hang() {
-    eventually asked "$1"
-    sleep 0.3
-    kill -STOP "$(knot_of "$1")"
+    python3 - "$(knot_of "$1")" > "$L/tracer" 3>&- <<'PY' &
+import ctypes, os, sys
+PTRACE_ATTACH, pid = 16, int(sys.argv[1])
+assert ctypes.CDLL(None).ptrace(PTRACE_ATTACH, pid, None, None) == 0
+os.waitpid(pid, 0)
+print("suspended", flush=True)
+os.waitpid(pid, 0)
+PY
+    tracer=$!
+    eventually test -s "$L/tracer"
 }
 
 # bats test_tags=root
 @test "one that hangs while it is stopped is killed some seconds after its kill-timeout, also after a reload" {
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 1}' | processes
     stays=$(knot_of app/web.0)
-    reload
     hang app/web.1
+    begin=$SECONDS
     reload
-    sleep 3
-    running 2
-    ! killed app/web.1 || false
+    eventually asked app/web.1
+    reload
+    within 15 killed app/web.1
+    [ $((SECONDS - begin)) -ge 4 ]
     eventually running 1
-    killed app/web.1
     [ "$(knots)" = "$stays" ]
     eventually test ! -e "$L/run/knots/app/web.1.json"
 }
@@ -51,9 +58,9 @@ hang() {
     kill -9 "$TREE"; wait "$TREE" || true
     start_tree --log-level info
     eventually grep -q 'Taking over container "app/web.1"' "$L/log/master.log"
-    kill -TERM "$TREE"
     hang app/web.1
-    eventually running 0
+    kill -TERM "$TREE"
+    within 15 running 0
     status=0; wait "$TREE" || status=$?
     TREE=
     [ "$status" -eq 0 ]

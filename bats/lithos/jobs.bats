@@ -85,8 +85,9 @@ kill_tree() { kill -KILL "$TREE"; wait "$TREE" || true; }
     start_tree
     shows 'running, revision one'
     kill_tree
+    init=$(knot_of app/job.0)
     echo 4 > "$DATA/code"
-    eventually running 0
+    eventually has_exited "$init"
     start_tree
     shows 'failed, exit code 4, revision one'
     has_runs 1

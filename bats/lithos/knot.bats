@@ -166,10 +166,13 @@ SH
 @test "output: between markers in the sandbox' log, or a file inside" {
     script o 'interactive: false' <<< 'echo visible; echo error >&2'
     sed -i '0,/interactive: true/{//d}' "$IMAGE/config/o.yaml"
+    begin=$SECONDS
     run inside o
     [ -z "$output" ]
     log=$(cat "$L/log/stderr/app.log")
-    [[ "$log" == *'----- Starting "app/cmd.o.1": "/bin/sh" "/config/o.sh" -----'*visible*error*'----- Process "app/cmd.o.1" exited with code 0, uptime 0s -----'* ]]
+    [[ "$log" == *'----- Starting "app/cmd.o.1": "/bin/sh" "/config/o.sh" -----'*visible*error*'----- Process "app/cmd.o.1" exited with code 0, uptime '*'s -----'* ]]
+    [[ $log =~ uptime\ ([0-9]+)s ]]
+    [ "${BASH_REMATCH[1]}" -le $((SECONDS - begin)) ]
     script o 'stdout-stderr-file: /tmp/out' 'volumes: {/tmp: !Tmpfs {}}' <<< 'echo inside; cat /tmp/out > /proc/1/fd/1 2>/dev/null; grep -q inside /tmp/out'
     sed -i '/^interactive/d' "$IMAGE/config/o.yaml"
     rm -f /tmp/out

@@ -8,6 +8,8 @@ bats_require_minimum_version 1.5.0
 load ../wait.bash
 
 setup_lithos() {
+    # All lanes start in the same directory, where files with relative names would collide.
+    cd "$BATS_TEST_TMPDIR" || return
     L=$BATS_TEST_TMPDIR/l
     IMAGE=$L/images/img.v1
     mkdir -p "$L"/{sandboxes,processes,run,log,images,host}
@@ -120,6 +122,9 @@ teardown() {
     local left
     for left in $(pgrep -f "^lithos_knot .*${L:-/nowhere}/"); do kill -KILL "$left" 2>/dev/null || true; done
 }
+
+# has_exited PID: pgrep stops finding a container's init early in its exit, while its namespaces and cgroups are still in use.
+has_exited() { ! grep -qs '^State:[[:space:]]*[^[:space:]ZX]' "/proc/$1/status"; }
 
 # contains TEXT PART: fails with both shown.
 contains() {

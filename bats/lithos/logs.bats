@@ -6,10 +6,10 @@ setup() {
     load world.bash
     setup_lithos
     OUT=$L/log/stderr
-    # In place of that of world.bash.
+    # In place of that of world.bash. The helper process that rotates logs can outlive the tree.
     teardown() {
         stop_tree
-        for dir in "$OUT" "$L/log"; do if mountpoint -q "$dir"; then umount "$dir"; fi; done
+        for dir in "$OUT" "$L/log"; do if mountpoint -q "$dir"; then eventually umount "$dir"; fi; done
     }
 }
 
@@ -69,11 +69,13 @@ has() { grep -qE -- "$2" "$1" 2>/dev/null; }
     umask 027
     start_tree
     umask 022
-    eventually has "$OUT/app.web.log" '^0022$'
+    # A late first check of the sizes may have rotated the log already.
+    has_umask() { cat "$OUT"/app.web.log* | grep -qx 0022; }
+    eventually has_umask
     [ "$(modes . stderr config master.log app.log stderr/app.web.log config/app.log)" = \
         '750 . 640 app.log 750 config 600 config/app.log 640 master.log 750 stderr 640 stderr/app.web.log ' ]
     # Made again by the next program of the tree, put aside, and made by somebody else's shell.
-    rm "$OUT/app.web.log" "$L/log/app.log"
+    rm -f "$OUT"/app.web.log{,.1} "$L/log/app.log"
     reload
     # Rotated every ten seconds.
     within 20 test -e "$OUT/app.web.log.1"
@@ -112,12 +114,12 @@ has() { grep -qE -- "$2" "$1" 2>/dev/null; }
     kill -HUP "$TREE"
     eventually has "$OUT/app.log" '^beat$'
     stop_tree
-    umount "$L/log"
+    eventually umount "$L/log"
 }
 
 @test "prefix: time and name before each line, a file for each process entry" {
     printf 'output-format: prefix\noutput-log: process\n' | sandbox
-    shell web 'echo one; echo two >&2; printf three; sleep 1000' 'stop-signal: KILL'
+    shell web 'echo one; printf three; echo two >&2; sleep 1000' 'stop-signal: KILL'
     shell job 'echo job; sleep 1000'
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml, instances: 2}' 'job: {image: img.v1, config: /config/job.yaml}' | processes
     start_tree
@@ -193,7 +195,9 @@ PY
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
     full() { [ "$(df --output=avail "$OUT" | tail -n 1)" -eq 0 ]; }
-    eventually full
+    # A late first check of the sizes may have made room already.
+    was_full() { full || has "$L/log/master.log" 'bytes were dropped'; }
+    eventually was_full
     # The next look is now.
     beats() { full && reload; has "$OUT/app.log" '^beat$'; }
     eventually beats

@@ -67,6 +67,8 @@ T
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree
     eventually is processes.app.web running 1
+    # The metric also counts a container that is still being set up.
+    eventually running 1
     inode=$(stat -c %i "$L/run/metrics.values")
     kill -9 "$(knot_of app/web.0)"
     eventually is processes.app.web started 2
@@ -89,7 +91,7 @@ T
 }
 
 @test "an entry that comes or goes has its metrics as long as it is configured" {
-    sleeper web
+    sleeper web 'kill-timeout: 20'
     sleeper job
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree

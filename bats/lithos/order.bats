@@ -71,7 +71,8 @@ begun() {
 # bats test_tags=root
 @test "a port that lithos keeps open passes on without a gap" {
     sed -i '$a allow-tcp-ports: [17209]' "$L/sandboxes/app.yaml"
-    begun app db 'tcp-ports: {17209: {fd: 3}}'
+    # Nothing accepts the connections, and connect() blocks once the backlog is full.
+    begun app db 'tcp-ports: {17209: {fd: 3, listen-backlog: 4096}}'
     connects() { (: < /dev/tcp/127.0.0.1/17209); }
     connects
     # The sockets of a tree that died are those of the container that still ends.

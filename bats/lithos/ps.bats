@@ -93,7 +93,11 @@ PY
     run lithos_ps --monitor
     [ "$status" -eq 1 ]
     [[ "$output" == *terminal* ]]
-    run timeout 3 script -qec 'timeout 2 lithos_ps --monitor' /dev/null
+    script -qfc 'echo $$ > monitor; exec timeout 60 lithos_ps --monitor' screen < /dev/null > /dev/null 3>&- &
+    eventually grep -q "$sandbox/web\.1" screen
+    kill "$(cat monitor)"
+    wait $!
+    output=$(cat screen)
     [[ "$output" == *PID*NAME*CPU*THR*PRC*MEM* ]]
     [[ "$output" =~ \ 0\ \ $sandbox/bad\.0 ]]
     [[ "$output" =~ [1-9][0-9]*\ \ $sandbox/web\.1 ]]

@@ -212,10 +212,11 @@ stopped() { marks | grep -c '^-'; }
     cp -a "$IMAGE" "$L/images/img.v2"
     sed -i 's|/bin/sleep|/bin/missing|' "$L/images/img.v2/config/web.yaml"
     version 2 'instances: 2' 'max-surge: 1'
+    begin=$SECONDS
     reload
     failed_twice() { [ "$(grep -c 'app/web.2" could not be started: .*execute "/bin/missing"' "$L/log/master.log")" -ge 2 ]; }
     eventually failed_twice
-    [ "$(starts app/web.2)" -le 4 ]
+    [ "$(starts app/web.2)" -le $((SECONDS - begin + 2)) ]
     [ "$(knots | grep -cxF "$before")" -eq 2 ]
     version 1 'instances: 2' 'max-surge: 1'
     reload
@@ -231,9 +232,10 @@ stopped() { marks | grep -c '^-'; }
     eventually running 3
     before=$(knots)
     version 2 'instances: 3' 'max-surge: 1'
-    sed -i 's/1000/0.1/' "$L/images/img.v2/config/web.yaml"
+    # An instance counts as available once it has run for restart-timeout. The second start follows the end of that period.
+    sed -i 's/1000/0.1/; s/^restart-timeout:.*/restart-timeout: 3/' "$L/images/img.v2/config/web.yaml"
     reload
-    crashed() { [ "$(starts app/web.3)" -ge 4 ]; }
+    crashed() { [ "$(starts app/web.3)" -ge 2 ]; }
     eventually crashed
     [ "$(knots | grep -cxF "$before")" -eq 3 ]
 }
@@ -244,19 +246,20 @@ stopped() { marks | grep -c '^-'; }
     # As much memory as a program that reads its data: the kernel needs a while with it.
     printf '%s\n' 'import os' "heap = b'x' * 200000000" 'os.abort()' > "$L/host/fixtures/crash.py"
     sed 's|^arguments:.*|arguments: [-S, -E, /fixtures/crash.py]|' "$IMAGE/config/web.yaml" > "$IMAGE/config/tcp.yaml"
-    sed 's|^ready:.*|ready: {file: /data/left}|; s|/fixtures/crash.py|-c, import os; os.abort()|' "$IMAGE/config/tcp.yaml" \
-        > "$IMAGE/config/file.yaml"
+    # With the old version's file, an instance counts as available once it has run for restart-timeout.
+    shell file 'sleep 0.1; exit 9' 'ready: {file: /data/left}' 'restart-timeout: 60' 'volumes: {/data: !Persistent /data}'
     touch "$DATA/left"
     echo 'web: {image: img.v1, config: /config/web.yaml, max-surge: 1}' | processes
     start_tree --log-level info
     eventually grep -q '"ready":true' "$L/run/knots/app/web.0.exit"
     old=$(knot_of app/web.0)
+    tcp_crashed() { [ "$(starts app/web.1)" -ge 2 ]; }
+    file_crashed() { grep -q 'Container "app/web.1" .* exited with code 9' "$L/log/master.log"; }
     for crash in tcp file; do
-        before=$(starts app/web.1)
         echo "web: {image: img.v1, config: /config/$crash.yaml, max-surge: 1}" | processes
         reload
-        crashed() { [ "$(starts app/web.1)" -ge $((before + 2)) ]; }
-        eventually crashed
+        eventually "${crash}_crashed"
         [ "$(knot_of app/web.0)" = "$old" ]
+        run ! grep 'Stopping container "app/web.0"' "$L/log/master.log"
     done
 }

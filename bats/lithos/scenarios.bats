@@ -119,7 +119,7 @@ YAML
 
 # bats test_tags=root
 @test "lithos_switch to another image: TERM, then the same name with the new image; no failure" {
-    sleeper web
+    sleeper web 'kill-timeout: 20'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     start_tree --log-level info
     eventually running 1
@@ -207,6 +207,8 @@ YAML
     : | processes
     mkdir -p "$L/run/state/app/cmd.sh.999999999/x" "$L/run/state/app/old.7" "$L/run/state/app/cmd.sh.$$" "$L/run/state/gone/web.0"
     start_tree
-    [ "$(ls "$L/run/state" "$L/run/state/app" | tr '\n' ' ')" = "$L/run/state: app  $L/run/state/app: cmd.sh.$$ " ]
+    # A removal that takes more than 20 ms continues in a helper process.
+    is_clean() { [ "$(ls "$L/run/state" "$L/run/state/app" | tr '\n' ' ')" = "$L/run/state: app  $L/run/state/app: cmd.sh.$$ " ]; }
+    eventually is_clean
     [ "$(grep -c 'WARN.*removed the state directory' "$L/log/master.log")" -eq 3 ]
 }

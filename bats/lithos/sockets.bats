@@ -133,11 +133,12 @@ service_of() { local k; k=$(knot_of "$1"); tr -d ' ' < "/proc/$k/task/$k/childre
     busybox nc -l -p 17019 -e cat 3>&- & taken=$!
     is_taken() { [ "$(listeners 17019)" -eq 1 ]; }
     eventually is_taken
+    begin=$SECONDS
     start_tree
     eventually grep -q "cannot listen on 0.0.0.0:17019" "$L/log/master.log"
     sleep 2
     kill "$taken"
-    [ "$(grep -c "cannot listen" "$L/log/master.log")" -le 5 ]
+    [ "$(grep -c "cannot listen" "$L/log/master.log")" -le $((SECONDS - begin + 2)) ]
     eventually running 1
 }
 

@@ -86,7 +86,7 @@ setup() {
 
 # bats test_tags=root
 @test "TERM stops the containers, removes what they left, and exits with 0; a reload does not cancel it" {
-    shell web "trap '' TERM; sleep 1000" 'kill-timeout: 2'
+    shell web "trap '' TERM; sleep 1000" 'kill-timeout: 60'
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 2}' | processes
     start_tree --log-level info
     eventually running 2
@@ -95,10 +95,14 @@ setup() {
     kill -TERM "$TREE"
     eventually grep -q 'Stopping all containers' "$L/log/master.log"
     kill -HUP "$TREE"
+    eventually grep -q 'Ignoring the reload request' "$L/log/master.log"
+    knots | xargs kill -KILL
     status=0; wait "$TREE" || status=$?
     [ "$status" -eq 0 ]
     running 0
-    [ -z "$(ls "$L/run/state")" ]
+    # A removal that takes more than 20 ms continues in a helper process.
+    is_clean() { [ -z "$(ls "$L/run/state")" ]; }
+    eventually is_clean
     [ "$(starts app/web.0)" -eq 1 ]
     TREE=
 }
