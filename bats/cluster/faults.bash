@@ -95,6 +95,9 @@ new() {
     announce "v$VERSION"
 }
 
+# The two counts differ while a container starts or stops. An orphan makes them differ for good.
+runs_only_supervised() { [ "$(on "$1" pgrep -fxc '/bin/sleep 100000')" = "$(instances "$1")" ]; }
+
 recover() {
     local name question time is_lost=''
     if [ $((RANDOM % 5)) = 0 ]; then
@@ -114,6 +117,6 @@ recover() {
     took 20 front > /dev/null || { happens "the site does not answer"; return 1; }
     # What runs there is what is supervised, and was not left by somebody who died.
     for name in "${SERVERS[@]}"; do
-        [ "$(on "$name" pgrep -fxc '/bin/sleep 100000')" = "$(instances "$name")" ] || { happens "more than supervised: $name"; return 1; }
+        took 20 runs_only_supervised "$name" > /dev/null || { happens "more than supervised: $name"; return 1; }
     done
 }
