@@ -156,18 +156,21 @@ fn close_from_keeps_lower_descriptors() {
 /// Returns the grandchild's output, or `None` if the namespaces `ns` cannot be created.
 fn orphan_output(ns: NamespaceFlags, prepare: impl FnOnce() -> io::Result<()>) -> Option<String> {
     let (read, write) = pipe().unwrap();
+    let (resume_read, resume_write) = pipe().unwrap();
     let status = in_child(NamespaceFlags::empty(), || {
         prepare()?;
         match fork(ns)? {
             ForkParentOrChild::Parent(_) => Ok(0),
             ForkParentOrChild::Child => {
-                std::thread::sleep(Duration::from_millis(100));
+                nix::unistd::read(&resume_read, &mut [0])?;
                 set_parent_death_signal(libc::SIGKILL)?;
                 File::from(write.try_clone()?).write_all(b"survived")?;
                 Ok(0)
             }
         }
     });
+    // The child has been reaped, so the grandchild is an orphan now.
+    nix::unistd::write(&resume_write, &[0]).unwrap();
     drop(write);
     let mut text = String::new();
     File::from(read).read_to_string(&mut text).unwrap();

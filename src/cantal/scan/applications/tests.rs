@@ -290,7 +290,7 @@ fn files_that_change_during_reads_yield_consistent_values() {
         let keep_writing =
             |_: &u64| !is_done.load(Relaxed) && MonotonicTime::now() < start + Duration::from_secs(18);
         scope.spawn(move || (0..).take_while(keep_writing).for_each(write));
-        for _ in 0..10_000 {
+        for scans in 1.. {
             found += usize::from(scan_once(&mut shop, &mut history).unwrap_or(false));
             for (metric, range) in [("low", 0..1000), ("high", 1000..u64::MAX)] {
                 let last = value(&history, metric);
@@ -299,7 +299,8 @@ fn files_that_change_during_reads_yield_consistent_values() {
                     "{metric} {last:?}"
                 );
             }
-            if MonotonicTime::now() > start + Duration::from_secs(15) {
+            // While the writer is not scheduled, the files may be missing for any number of scans.
+            if (scans >= 10_000 && found > 0) || MonotonicTime::now() > start + Duration::from_secs(15) {
                 break;
             }
         }

@@ -92,6 +92,7 @@ mod tests {
     fn detects_file_while_parent_directories_change() {
         let dir = dir("steps");
         let file = dir.join("a/b/up");
+        let begin = Instant::now();
         let creator = thread::spawn({
             let dir = dir.clone();
             move || {
@@ -108,7 +109,6 @@ mod tests {
                 fs::rename(dir.join("a/b/.tmp"), dir.join("a/b/up")).unwrap();
             }
         });
-        let begin = Instant::now();
         assert!(wait(&file, &|| file.exists()).unwrap());
         assert!(begin.elapsed() >= Duration::from_millis(160));
         creator.join().unwrap();

@@ -285,12 +285,12 @@ mod tests {
             condition: HealthProbeCondition::File(path.clone()),
             interval: Duration::from_millis(10),
         };
+        let start_time = std::time::Instant::now();
         let server = thread::spawn(move || {
             thread::sleep(Duration::from_millis(100));
             std::fs::remove_file(&path).unwrap();
             std::os::unix::net::UnixListener::bind(&path).unwrap()
         });
-        let start_time = std::time::Instant::now();
         probe_until_ready(&probe, stale_socket, &theirs, &no_program).unwrap();
         assert!(start_time.elapsed() >= Duration::from_millis(100));
         assert_eq!(
