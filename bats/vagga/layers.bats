@@ -199,6 +199,7 @@ YAML
     wait $! || true
     touch go
     eventually flock -n .vagga/.layers/.lock true
+    eventually nothing_builds
     build
     [ "$(ran)" = 'one two two ' ]
     [ "$(cat .vagga/c/two)" = whole ]

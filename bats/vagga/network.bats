@@ -370,8 +370,8 @@ SH
 alone: !Command { container: bb, isolate-network: true, run: "touch /work/started; exec sleep 4248" }
 YAML
     begin alone
-    inner=$(pgrep -f 'sleep 424[8]' | head -1)
-    [ -n "$inner" ]
+    eventually pgrep -f '^sleep 4248'
+    inner=$(pgrep -f '^sleep 4248')
     run --separate-stderr vagga _run_in_netns --pid "$inner" bb sh -c 'ip -o link | wc -l; readlink /proc/self/ns/net'
     echo "$output" "$stderr"
     [ "$status" -eq 0 ]

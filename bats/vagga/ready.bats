@@ -60,10 +60,14 @@ YAML
     python3 -c 'import socket, time
 s = socket.create_server(("127.0.0.1", 18479)); print("listens", flush=True); time.sleep(30)' > other 3>&- & other=$!
     until [ -s other ]; do sleep 0.05; done
-    run --separate-stderr timeout 20 vagga on-port
+    timeout 20 vagga on-port 2> err 3>&- & pid=$!
+    eventually grep -q 'vagga: database: another program on this host is already listening on 18479' err
+    # The following attempts must fail too.
+    sleep 1
+    touch stop
+    status=0; wait "$pid" || status=$?
     kill "$other"
     [ "$status" -eq 7 ]
-    contains "$stderr" 'vagga: database: another program on this host is already listening on 18479'
     python3 -c 'import socket; socket.socket(socket.AF_UNIX).bind("socket")'
     run --separate-stderr timeout 20 vagga on-socket
     [ "$status" -eq 121 ]
@@ -225,6 +229,7 @@ YAML
 @test "services as a prerequisite run behind the command and are stopped after it" {
     commands <<'YAML'
 services: !Supervise
+  kill-unresponsive-after: 15
   children:
     db: !Command { container: bb, ready: { file: /work/up }, run: "sleep 0.3; trap 'echo bye >> /work/log; exit 0' TERM; touch /work/up; while true; do sleep 0.1; done" }
 test: !Command { container: bb, prerequisites: [services], run: "ls /work/up && echo testing >> /work/log; exit 7" }
@@ -275,7 +280,6 @@ YAML
     setup_project shop busybox
     run --separate-stderr timeout 20 vagga patient
     [ "$status" -eq 0 ]
-    # 10, 20, 40, 80, 160 ms, then every 250 ms: nine in the first second.
-    tries=$(wc -l < tries)
-    [ "$tries" -ge 3 ] && [ "$tries" -le 11 ] || { echo "$tries attempts"; false; }
+    # The ninth attempt succeeds. The delays before it are 10, 20, 40, 80 and 160 ms, and then 250 ms each, which is more than a second.
+    awk 'NR == 1 { first = $1 } { last = $1 } END { exit !(NR == 9 && last - first >= 1) }' tries || { cat tries; false; }
 }

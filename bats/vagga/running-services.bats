@@ -11,7 +11,9 @@ containers:
     setup: [ !Tar { url: ./busybox.tar }, !EnsureDir /data ]
     volumes: { /data: !Persistent db }
 commands:
-  services: !Supervise { children: { db: &db !Command { container: db, ready: { file: /data/pid }, run: [sh, ./server] } } }
+  services: !Supervise
+    kill-unresponsive-after: 15
+    children: { db: &db !Command { container: db, ready: { file: /data/pid }, run: [sh, ./server] } }
   run: !Supervise { children: { db: *db, app: !Command { container: db, after: [db], run: [sleep, "4242"] } } }
   other: !Supervise { children: { tool: !Command { container: db, run: "echo other" } } }
   import: !Supervise { prerequisites: [services], children: { tool: !Command { container: db, run: "echo more" } } }

@@ -46,7 +46,7 @@ expect("PROMPT> ")
 lines = on_screen(lambda l: text(l).rstrip().endswith("PROMPT>"))
 assert "-- group" not in text(lines) and "since" not in text(lines), lines
 send("for i in 1 2 3 4 5 6 7 8 9 10 11 12 13 14; do echo after $i; done; stty size\n")
-lines = on_screen(lambda l: "12 60" in text(l))
+lines = on_screen(lambda l: "12 60" in text(l) and text(l).rstrip().endswith("PROMPT>"))
 assert lines[-2] == "12 60" and lines[-3] == "after 14" and lines[0] == "after 5", lines
 send("exit\n")
 end()
@@ -162,13 +162,14 @@ PY
 exec(open("begin.py").read())
 shell()
 size(60, 12)
-send("vagga group & echo pid $!; fg\n")
+send("sh -c 'echo pid $$; exec vagga group'\n")
 expect("pid ")
 on_screen(settled)
 until(lambda: "half" in state["seen"])
 pid = state["seen"].split("pid ")[-1].split()[0]
 def switches(): return [l for l in open(f"/proc/{pid}/status") if "ctxt" in l]
 import time; time.sleep(0.5)
+until(lambda: "State:\tS" in open(f"/proc/{pid}/status").read())
 before = switches()
 time.sleep(2)
 assert switches() == before, (before, switches())
@@ -188,7 +189,7 @@ shell()
 size(60, 12)
 for name in ["TERM", "USR1"]:
     if os.path.exists("second"): os.remove("second")
-    send("vagga group & echo pid $!; fg\n")
+    send("sh -c 'echo pid $$; exec vagga group'\n")
     expect("pid ")
     on_screen(settled)
     os.popen("kill -%s %s" % (name, state["seen"].split("pid ")[-1].split()[0])).read()

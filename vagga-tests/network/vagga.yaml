@@ -19,7 +19,7 @@ commands:
         network: { ip: 172.23.0.2 }
         run: |
           for name in www web; do
-              for i in 1 2 3 4 5 6 7 8 9 10; do nc -w 2 $name 80 </dev/null | grep I && break; sleep 0.3; done
+              until nc -w 2 $name 80 </dev/null | grep I; do sleep 0.1; done
           done
           ping -c 1 -W 2 172.23.0.254 >/dev/null && echo router
           ls /sys/class/net >/dev/null; ip -o link | wc -l
@@ -101,9 +101,4 @@ commands:
       server: !Command { container: busybox, run: "echo answer > /tmp/x; while true; do nc -l -p 80 < /tmp/x; done" }
       client: !Command
         container: busybox
-        run: |
-          for i in 1 2 3 4 5 6 7 8 9 10; do
-              nc -w 1 127.0.0.1 80 < /dev/null | grep -q answer && exit 0
-              sleep 0.2
-          done
-          exit 1
+        run: "until nc -w 1 127.0.0.1 80 < /dev/null | grep -q answer; do sleep 0.1; done"

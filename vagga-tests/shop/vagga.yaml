@@ -56,7 +56,7 @@ commands:
   on-port: !Supervise
     description: Migrate a database that listens on a port, unless another program has it
     children:
-      database: !Command { container: busybox, ready: { tcp: 18479 }, run: "sleep 1.5; exit 7" }
+      database: !Command { container: busybox, ready: { tcp: 18479 }, run: "until [ -e /work/stop ]; do sleep 0.05; done; exit 7" }
       migrate: !Command { container: busybox, after: [database], run: "touch /work/migrated" }
 
   on-socket: !Supervise
@@ -134,8 +134,9 @@ commands:
     children:
       slow: !Command
         container: busybox
-        ready: { command: "echo try >> /work/tries; [ -e /work/up ]" }
-        run: "sleep 1; touch /work/up; sleep 1.5; exit 0"
+        ready: { command: "cat /proc/uptime >> /work/tries; [ $(wc -l < /work/tries) -ge 9 ]" }
+        run: [sleep, "4242"]
+      client: !Command { container: busybox, after: [slow], run: [sleep, "1"] }
 
   # Services behind a command: they start before it and end after it.
 
