@@ -9,6 +9,7 @@
 //! | Choose the project files for each image | `project_files` |
 //! | Export the images and start the deployment | [`release`] |
 
+mod command_words;
 pub mod deploy_file;
 mod loopback;
 pub mod plan;

@@ -52,9 +52,15 @@ fn declared_ports(process: &PlannedReleaseProcess, config: &ApplicationDeployCon
 /// Returns the ports that the command line of a service suggests, with the most likely one first.
 fn guessed_ports(process: &PlannedReleaseProcess) -> Vec<u16> {
     let words = servers::words(&process.info.run);
-    let is_listen_option = |word| ["-b", "--bind", "--listen", "-S", "runserver"].contains(&word);
+    let is_listen_option = |word| ["-b", "--bind", "--listen", "-S"].contains(&word);
     let addresses = words.windows(2).filter(|pair| is_listen_option(pair[0]));
     let mut ports: Vec<u16> = addresses.filter_map(|pair| port_of(pair[1])).collect();
+    let after_runserver = words.iter().skip_while(|word| **word != "runserver");
+    ports.extend(
+        after_runserver
+            .filter_map(|word| port_of(word))
+            .find(|port| *port >= 80),
+    );
     // A small number after `-p` is usually a count of processes.
     ports.extend(port_option(&words).filter(|port| *port >= 80));
     // A Procfile gives `PORT` to every process, also to workers that do not listen.
