@@ -16,9 +16,8 @@ use crate::vagga::failure::VaggaError;
 use crate::vagga::to_lithos::release::ExportedProjectFileSelection;
 
 const PROJECT_DIR: &str = "/work";
-/// The directory that `verwalter setup` creates, and the file that identifies it.
-const CLUSTER_DIR: &str = "cluster";
-const CLUSTER_NODES_FILE: &str = "nodes.yaml";
+/// The entries that identify the directory of `verwalter setup` and `verwalter new`, whose name is an option.
+const CLUSTER_DIR_ENTRIES: [&str; 2] = ["nodes.yaml", "sandboxes"];
 /// Files that only keep an empty directory in git.
 const PLACEHOLDER_FILES: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
@@ -37,9 +36,15 @@ fn list_files(project: &VaggaProject, options: &[&str]) -> Option<Vec<PathBuf>> 
     Some(paths.filter(|path| !path.starts_with(".vagga")).collect())
 }
 
-/// Returns whether the project file `path` belongs to the cluster's configuration, which no release needs.
-fn is_cluster_file(root: &Path, path: &Path) -> bool {
-    path.starts_with(CLUSTER_DIR) && root.join(CLUSTER_DIR).join(CLUSTER_NODES_FILE).exists()
+/// Returns whether the project file `path` configures vagga or the cluster. No release needs such a file.
+fn is_tool_configuration(root: &Path, path: &Path) -> bool {
+    let is_cluster_dir = |dir: &Path| {
+        CLUSTER_DIR_ENTRIES
+            .iter()
+            .all(|name| root.join(dir).join(name).exists())
+    };
+    let mut subdirectories = path.ancestors().skip(1).filter(|dir| dir.file_name().is_some());
+    path == Path::new("vagga.yaml") || subdirectories.any(is_cluster_dir)
 }
 
 /// Returns the release variables `commit`, `dirty` and `author`.
@@ -143,7 +148,8 @@ impl DeployedProjectFiles {
     /// Warns about files that the user has probably forgotten to add to git.
     pub fn warn_about_untracked(&self, project: &VaggaProject) {
         let mut untracked = list_files(project, &["--others", "--exclude-standard"]).unwrap_or_default();
-        untracked.retain(|path| !self.selection.contains(path) && !is_cluster_file(&project.root, path));
+        untracked
+            .retain(|path| !self.selection.contains(path) && !is_tool_configuration(&project.root, path));
         if let Some(first) = untracked.first() {
             let others = match untracked.len() - 1 {
                 0 => String::new(),
@@ -225,13 +231,15 @@ mod tests {
     use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn the_cluster_directory_is_recognized_by_its_nodes_file() {
+    fn files_that_the_tools_write_are_recognized() {
         let temporary = TestTempDir::new();
-        let (root, sandbox) = (temporary.0.as_path(), Path::new("cluster/sandboxes/shop.yaml"));
-        std::fs::create_dir(root.join("cluster")).unwrap();
-        assert!(!is_cluster_file(root, sandbox));
-        std::fs::write(root.join("cluster/nodes.yaml"), "").unwrap();
-        assert!(is_cluster_file(root, sandbox));
-        assert!(!is_cluster_file(root, Path::new("cluster.py")));
+        let root = temporary.0.as_path();
+        let is_recognized = |path: &str| is_tool_configuration(root, Path::new(path));
+        std::fs::create_dir_all(root.join("ops/live/sandboxes")).unwrap();
+        assert!(!is_recognized("ops/live/sandboxes/shop.yaml"));
+        std::fs::write(root.join("ops/live/nodes.yaml"), "").unwrap();
+        assert!(is_recognized("ops/live/sandboxes/shop.yaml"));
+        assert!(is_recognized("vagga.yaml"));
+        assert!(!is_recognized("ops/live.py"));
     }
 }
