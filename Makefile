@@ -1,4 +1,5 @@
-# make · make demo · make demo-lithos · make demo-cluster · make bench · make docs · make doc · make install · make uninstall
+# make · make demo · make demo-lithos · make demo-cluster · make demo-scheduler
+# make bench · make docs · make doc · make install · make uninstall
 # make deb · make dist
 # make test · make check · make test-system · make test-long
 #
@@ -34,7 +35,7 @@ DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
-.PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster bench doc docs install uninstall deb clean
+.PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster demo-scheduler bench doc docs install uninstall deb clean
 .PHONY: test check test-system test-long test-rust test-bats test-vm
 
 all: build
@@ -104,10 +105,10 @@ newest:
 	cd $(TARGET)/newest && cargo check --target-dir .
 
 # They build what they need and show one line of progress; Ctrl-C ends them without an error.
-demo demo-lithos demo-cluster: export DEMO_LOG = $(abspath $(TARGET))/$@.log
+demo demo-lithos demo-cluster demo-scheduler: export DEMO_LOG = $(abspath $(TARGET))/$@.log
 # What `make` has built is not built again.
 demo demo-lithos: export ALONE = $(if $(wildcard $(OUT)/verwalter),,yes)
-demo demo-lithos demo-cluster:
+demo demo-lithos demo-cluster demo-scheduler:
 	@mkdir -p $(TARGET) && : >$(DEMO_LOG)
 	+@MAKE="$(MAKE)" PATH="$(abspath $(OUT)):$$PATH" exec examples/$@
 

@@ -3,6 +3,7 @@
 # `progress TEXT COMMAND…` runs a command and shows a status line with TEXT, the elapsed time and the last line of output.
 # The full output goes to $DEMO_LOG, and its end is printed if the command fails.
 # `foreground COMMAND…` runs a command attached to the terminal.
+# `next TEXT` announces a step. On a terminal, it waits for Enter unless DEMO_SECONDS is set.
 # `needs ADDRESS:PORT…` exits if one of the ports is in use, before anything is built.
 #
 # Commands run as background jobs so that the script can forward signals to them. Ctrl-C does not count as a failure.
@@ -24,6 +25,21 @@ leave() {
     # make reports an error if its child exits before make has received the signal itself.
     sleep 0.3
     exit "${2:-0}"
+}
+
+say() { echo "demo: $*"; }
+
+next() {
+    echo
+    if [ -t 0 ] && [ -z "${DEMO_SECONDS:-}" ]; then
+        # Discard the input that was typed during the previous step.
+        while read -rt 0.05; do :; done
+        say "press Enter for step $*"
+        # The timeout lets bash handle signals, which it does only between commands.
+        until read -rt 1; do [ $? -gt 128 ] || break; done
+    else
+        say "$*"
+    fi
 }
 
 needs() {

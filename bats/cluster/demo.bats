@@ -1,4 +1,4 @@
-# examples/demo-cluster on a terminal, as a person uses it. Each test builds the site and three machines anew.
+# examples/demo-scheduler on a terminal, as a person uses it. Each test builds the site and three machines anew.
 # bats file_tags=root,young,network,long
 bats_require_minimum_version 1.5.0
 load ../wait.bash
@@ -13,7 +13,7 @@ setup() {
 person() {
     { cat <<'PY'; cat; } > person.py
 import re, subprocess
-start("env", "MAKE=true", f"DEMO_LOG={os.getcwd()}/demo.log", f"TMPDIR={os.getcwd()}/tmp", os.environ["VAGGA_SOURCE"] + "/examples/demo-cluster")
+start("env", "MAKE=true", f"DEMO_LOG={os.getcwd()}/demo.log", f"TMPDIR={os.getcwd()}/tmp", os.environ["VAGGA_SOURCE"] + "/examples/demo-scheduler")
 
 def waits_for(step):
     expect(f"press Enter for step {step}.", 600)
