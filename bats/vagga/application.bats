@@ -216,6 +216,49 @@ YAML
     diff "$RECORD/store/files" - <<< "$store"
 }
 
+# bats test_tags=long
+@test "_deploy reuses its export without changing the built image, and _clean removes the export" {
+    shop
+    mkdir old && touch old/file && git add old
+    vagga _build app
+    listing() { find .vagga/app/ -printf '%p %m %U %T@ %s\n' | sort; }
+    built=$(listing)
+    deploy
+    export_dir=$(echo .vagga/.roots/app.*/export.shop)
+    contains "$(recorded release.json)" "$export_dir/digests"
+    # The open descriptor keeps a new directory from getting the same inode number.
+    exec 7<"$export_dir/root/bin"
+    git rm -qrf old
+    echo two > migrate.sh
+    sed -i '/^  manage:/d' vagga.yaml
+    deploy
+    [ /dev/fd/7 -ef "$export_dir/root/bin" ]
+    reused=$(recorded app/files)
+    lacks "$reused" /work/old
+    lacks "$reused" /config/manage.yaml
+    [ "$(listing)" = "$built" ]
+
+    # While another deployment holds the lock, the export is temporary and has the same content.
+    flock "$export_dir.lock" vagga --on shop _deploy
+    lacks "$(recorded release.json)" "$export_dir"
+    diff "$RECORD/app/files" - <<< "$reused"
+    [ -z "$(find .vagga/.roots -maxdepth 1 -name '*deploy*')" ]
+
+    # Files that were merged into a directory of the image disappear too.
+    mkdir tools && touch tools/one tools/two && git add tools
+    sed -i 's|^        after: .migrate.$|&\n        volumes: { /bin: !BindRO /work/tools }|' vagga.yaml
+    deploy
+    contains "$(recorded app/files)" $'\n/bin/two '
+    git rm -qf tools/two
+    deploy
+    lacks "$(recorded app/files)" /two
+    [ "$(listing)" = "$built" ]
+
+    sed -i 's|setup: . !Tar { url: ./busybox.tar } .$|setup: [ !EnsureDir /new ]|' vagga.yaml
+    vagga _clean --unused
+    [ ! -e "$export_dir" ]
+}
+
 @test "mistakes in the deploy file are refused before the build" {
     shop
     refuses() {

@@ -9,6 +9,7 @@ mod blake3;
 pub mod content_digest;
 pub mod description;
 pub mod digest;
+pub mod digest_cache;
 pub mod index;
 #[cfg(feature = "verwalter")]
 pub mod layout;

@@ -5,10 +5,8 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 
-use sha2::{Digest as _, Sha256};
-
 use super::description::{ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter};
-use super::digest::{self, IndexHashAlgorithm};
+use super::digest_cache::FileDigestCache;
 use super::index::BLOCK_SIZE_BYTES;
 use crate::sys::at;
 use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
@@ -23,15 +21,17 @@ pub fn describe(
     root: &ConfinedRootDir,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
 ) -> io::Result<ImageIndexAndAttributes> {
-    describe_filtered(root, map_owner, &|_| true)
+    describe_filtered(root, map_owner, &|_| true, &mut FileDigestCache::default())
 }
 
 /// Builds the image description (file list, checksums and metadata) of the paths below `root` for which
 /// `is_included` returns true. `is_included` must also return true for the parent directories of those paths.
+/// Files whose digests are in `cache` are not read.
 pub fn describe_filtered(
     root: &ConfinedRootDir,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
     is_included: &dyn Fn(&std::path::Path) -> bool,
+    cache: &mut FileDigestCache,
 ) -> io::Result<ImageIndexAndAttributes> {
     let mut writer = ImageMetadataWriter::default();
     let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
@@ -39,7 +39,7 @@ pub fn describe_filtered(
         if visit.event == DirWalkEvent::LeaveDir || !is_included(visit.path) {
             return Ok(());
         }
-        add_entry(&mut writer, visit, map_owner, &mut block)
+        add_entry(&mut writer, visit, map_owner, cache, &mut block)
             .map_err(|e| io::Error::new(e.kind(), format!("{:?}: {e}", visit.path)))
     })?;
     Ok(writer.finish())
@@ -49,6 +49,9 @@ pub fn describe_filtered(
 /// from its current position to its end.
 #[cfg(feature = "verwalter")]
 pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
+    use sha2::{Digest as _, Sha256};
+
+    use super::digest::{self, IndexHashAlgorithm};
     use super::layout::{SINGLE_FILE_BLOCK_SIZES, SINGLE_FILE_ENTRY_NAME};
     /// The number of block digests that fit within the size limit of an image description.
     const MAX_BLOCKS: u64 = 500_000;
@@ -90,6 +93,7 @@ fn add_entry(
     writer: &mut ImageMetadataWriter,
     visit: &DirWalkEntry<'_>,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
+    cache: &mut FileDigestCache,
     block: &mut [u8],
 ) -> io::Result<()> {
     let stat = &visit.stat;
@@ -109,16 +113,14 @@ fn add_entry(
         FileKind::File => {
             let mut file = File::from(visit.open()?);
             attributes.xattrs = xattr::portable(file.as_fd())?;
-            let mut content = Sha256::new();
-            let mut on_block = |part: &[u8]| content.update(part);
-            let blocks = digest::hash_file_blocks(
-                &mut file,
+            let digests = cache.digests(&mut file, stat, block)?;
+            writer.file(
+                visit.path,
                 stat.size,
-                IndexHashAlgorithm::Blake2b,
-                block,
-                &mut on_block,
-            )?;
-            writer.file(visit.path, stat.size, &blocks, &content.finalize(), &attributes);
+                &digests.blocks,
+                &digests.content,
+                &attributes,
+            );
         }
         FileKind::Symlink => {
             let target = at::read_link(visit.dir, visit.name)?;
@@ -135,6 +137,7 @@ mod tests {
     use crate::image::index::ImageIndex;
     use crate::sys::fs::tests::TestTempDir;
     use rustc_serialize::hex::ToHex;
+    use sha2::{Digest as _, Sha256};
     use std::fs;
     use std::os::unix::fs::symlink;
 

@@ -26,6 +26,7 @@ use crate::vagga::run::planning::home::FALLBACK_HOME;
 use crate::vagga::sandbox::hold_termination_signals;
 use crate::vagga::storage::lock::lock_path;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::vagga::to_lithos::export_cache::CachedImageExport;
 use crate::vagga::to_lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::vagga::to_lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
 
@@ -67,12 +68,6 @@ pub fn deploy(
     let environ = checked_environ(&images)?;
     variables::apply(&file, &mut processes, &environ);
     adapt_to_production(&mut production, &file, &files, &mut processes);
-    let release = ApplicationReleaseExport {
-        project: &production,
-        file: &file,
-        files: &files,
-        images: &images,
-    };
 
     storage.create_dir(&storage.roots())?;
     // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
@@ -81,6 +76,16 @@ pub fn deploy(
         .join(format!(".tmp.{application}.deploy-{}", std::process::id()));
     hold_termination_signals();
     let lock = storage.lock_build(&dir, true)?;
+    let open_export = |(name, image): (&String, _)| {
+        CachedImageExport::open(image, application, dir.join("images").join(name))
+    };
+    let release = ApplicationReleaseExport {
+        project: &production,
+        file: &file,
+        files: &files,
+        images: &images,
+        exports: images.iter().map(open_export).collect(),
+    };
     let status = release.write(processes, &dir).and_then(|release_file| {
         let mut argv = Vec::from(["verwalter", "deploy", "--application", application].map(OsString::from));
         argv.extend(["--release".into(), release_file]);
@@ -162,10 +167,12 @@ struct ApplicationReleaseExport<'a> {
     file: &'a ApplicationDeployFile,
     files: &'a DeployedProjectFiles,
     images: &'a BTreeMap<String, ContainerImage>,
+    /// The export of each image, in the order of `images`.
+    exports: Vec<CachedImageExport>,
 }
 
 impl ApplicationReleaseExport<'_> {
-    /// Exports everything into the new directory `dir`, and returns the path of the release file.
+    /// Exports the images, writes the release file into the new directory `dir`, and returns its path.
     fn write(&self, mut processes: Vec<PlannedReleaseProcess>, dir: &Path) -> Result<OsString, VaggaError> {
         let mut with_project: Vec<&String> = self.images.keys().collect();
         with_project.retain(|container| self.files.is_needed_by(container, &processes));
@@ -180,7 +187,9 @@ impl ApplicationReleaseExport<'_> {
             project_files::add_writable_dirs(process, &self.file.config.writable);
         }
         let (mut released, mut paths, mut notes) = (ReleaseProcesses::new(), BTreeMap::new(), Vec::new());
-        for (container, image) in self.images {
+        let mut digest_caches = BTreeMap::new();
+        std::fs::create_dir_all(dir).with_path("create", dir)?;
+        for ((container, image), target) in self.images.iter().zip(&self.exports) {
             let members = processes
                 .iter()
                 .filter(|process| process.info.container == *container);
@@ -198,11 +207,11 @@ impl ApplicationReleaseExport<'_> {
                 ""
             };
             crate::report!("exporting {container}{contents}");
-            let path = dir.join("images").join(container);
-            let has_volume_by_name = export.write(&path, &mut notes);
+            let has_volume_by_name = export.write(target, &mut notes);
             hold_termination_signals();
             let has_volume_by_name = has_volume_by_name?;
-            paths.insert(container, path.to_string_lossy().into_owned());
+            paths.insert(container, target.root().to_string_lossy().into_owned());
+            digest_caches.insert(container, target.digest_cache().to_string_lossy().into_owned());
             for member in members {
                 if let Some(&has_volume) = has_volume_by_name.get(&member.name) {
                     let entry = released
@@ -224,7 +233,8 @@ impl ApplicationReleaseExport<'_> {
         process::validate(&released).map_err(VaggaError::new)?;
         let mut variables = project_files::checkout_variables(self.project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
-        let text = json!({"images": paths, "variables": variables}).to_string();
+        let text =
+            json!({"images": paths, "digest_caches": digest_caches, "variables": variables}).to_string();
         let path = dir.join("release.json");
         crate::sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
         Ok(path.into())
@@ -238,7 +248,7 @@ fn exported_process<'a>(process: &'a PlannedReleaseProcess) -> ReleaseExportProc
         ReleaseProcessKind::Command => ExportedProcessKind::Command,
     };
     // On SIGTERM, PostgreSQL waits until all clients have disconnected.
-    let is_postgres = process.is_service() && servers::program(&process.info.run) == "postgres";
+    let is_postgres = process.is_service() && servers::is_postgres(&process.info);
     ReleaseExportProcess {
         command: LithosExportableCommand {
             name: process.name.clone(),

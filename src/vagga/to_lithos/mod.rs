@@ -18,6 +18,7 @@
 //!
 //! An export never overwrites existing files and leaves nothing behind if it fails.
 
+pub mod export_cache;
 mod health_checks;
 mod image_volumes;
 mod processes;
@@ -57,7 +58,7 @@ use super::run::planning::image_command;
 use super::sandbox;
 use super::storage::{metadata, ContainerImage, ProjectStorage};
 use crate::image::scan::describe;
-use crate::sys::fs::{copy_tree, remove_tree, DirTreeCopyOptions};
+use crate::sys::fs::{copy_tree, remove_tree, FileCopyMethod};
 use crate::sys::namespace::UserNamespaceIdMap;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitStatus};
@@ -385,7 +386,16 @@ impl LithosExportWriter<'_> {
     /// suffix of the image name.
     fn write_image(&self, target: &Path) -> Result<String, VaggaError> {
         self.run_as_image_owner(target, || {
-            let image = self.populate_image(target, &|_| Ok(()))?;
+            let built = ConfinedRootDir::open(self.image.root())?;
+            let image = ConfinedRootDir::open(target)?;
+            copy_tree(
+                &built,
+                "/",
+                &image,
+                "/",
+                &export_cache::copy_options(FileCopyMethod::Copy),
+            )?;
+            self.complete_image(&image)?;
             let outside = |map: &UserNamespaceIdMap, id| map.to_outside(id).unwrap_or(id);
             let owner = |uid, gid| (outside(&self.ids.uid, uid), outside(&self.ids.gid, gid));
             Ok(describe(&image, &owner)?.short_id())
@@ -424,24 +434,9 @@ impl LithosExportWriter<'_> {
         }
     }
 
-    /// Copies the image to `target`, calls `add_files`, and adds the process configurations and mount points.
-    /// Runs as the container's root user.
-    fn populate_image(
-        &self,
-        target: &Path,
-        add_files: &dyn Fn(&ConfinedRootDir) -> io::Result<()>,
-    ) -> io::Result<ConfinedRootDir> {
-        let (from, to) = (
-            ConfinedRootDir::open(self.image.root())?,
-            ConfinedRootDir::open(target)?,
-        );
-        let options = DirTreeCopyOptions {
-            overwrite_dir_attributes: true,
-            ignore_chown_errors: true,
-            ..DirTreeCopyOptions::default()
-        };
-        copy_tree(&from, "/", &to, "/", &options)?;
-        add_files(&to)?;
+    /// Adds the process configurations and mount points to a copy of the image, and sets its modification
+    /// times. Runs as the container's root user.
+    fn complete_image(&self, to: &ConfinedRootDir) -> io::Result<()> {
         to.mkdir_all(CONFIG_DIR, 0o755)?;
         for (process, text) in &self.output.configs {
             let path = Path::new(CONFIG_DIR).join(format!("{process}.yaml"));
@@ -457,9 +452,8 @@ impl LithosExportWriter<'_> {
         for path in &self.output.mount_points {
             to.mkdir_all(path, 0o755)?;
         }
-        reproducibility::clamp(&to, self.epoch)?;
-        times::set_content_based_times(&to, self.epoch)?;
-        Ok(to)
+        reproducibility::clamp(to, self.epoch)?;
+        times::set_content_based_times(to, self.epoch)
     }
 }
 

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::translate::{translate, ExportedProcessKind, LithosExportContainer};
+use super::export_cache::CachedImageExport;
+use super::translate::{translate, ExportedProcessKind, LithosExportContainer, CONFIG_DIR};
 use super::{
     fail, image_volumes, path_error, process_with_init_commands, resolve_argv, tmpfs, volume_init,
     LithosExportWriter, LithosExportableCommand,
@@ -96,11 +97,11 @@ pub struct ReleaseImageExport<'a> {
 }
 
 impl ReleaseImageExport<'_> {
-    /// Writes the image to the new directory `target`, and adds warnings to `notes`. Returns whether each
-    /// exported process has a persistent volume. The caller removes `target`, also after a failure.
+    /// Writes the image to `target`, and adds warnings to `notes`. Returns whether each exported process has a
+    /// persistent volume.
     pub fn write(
         &self,
-        target: &Path,
+        target: &CachedImageExport,
         notes: &mut Vec<String>,
     ) -> Result<BTreeMap<String, bool>, VaggaError> {
         let (config, image) = (&self.project.config, self.image);
@@ -190,17 +191,22 @@ impl ReleaseImageExport<'_> {
             ids: &ids,
             epoch: self.project.settings.source_date_epoch,
         };
-        std::fs::create_dir_all(target).map_err(|e| path_error(target, &e))?;
-        writer.run_as_image_owner(target, || {
-            let copy_project_files = |to: &ConfinedRootDir| {
-                let from = ConfinedRootDir::open(&self.project.root)?;
-                copies
-                    .iter()
-                    .try_for_each(|(target, source)| self.files.copy(&from, source, to, target))
-            };
-            writer
-                .populate_image(target, &copy_project_files)
-                .map(|_| String::new())
+        let add_files = |to: &ConfinedRootDir| {
+            let from = ConfinedRootDir::open(&self.project.root)?;
+            for (target, source) in &copies {
+                self.files.copy(&from, source, to, target)?;
+            }
+            writer.complete_image(to)
+        };
+        let rewritten = copies
+            .keys()
+            .map(PathBuf::as_path)
+            .chain([Path::new(CONFIG_DIR)])
+            .collect();
+        writer.run_as_image_owner(&target.root(), || {
+            let built = ConfinedRootDir::open(image.root())?;
+            target.update(&built, writer.epoch, &rewritten, &output.mount_points, &add_files)?;
+            Ok(String::new())
         })?;
         Ok(has_volume)
     }

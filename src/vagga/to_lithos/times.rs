@@ -8,6 +8,7 @@
 
 use std::fs::File;
 use std::io;
+use std::path::Path;
 
 use crate::image::digest::{self, IndexHashAlgorithm};
 use crate::image::index::BLOCK_SIZE_BYTES;
@@ -28,6 +29,12 @@ pub fn set_content_based_times(root: &ConfinedRootDir, epoch: i64) -> io::Result
             Ok(None)
         }
     })
+}
+
+/// Returns whether an export may change the modification time or the content of the image's file `path`.
+/// Python bytecode contains the modification time of its source file.
+pub fn may_change(path: &Path, mtime: FileTimestamp, epoch: i64) -> bool {
+    mtime == FIXED_TIME || mtime.sec >= epoch || path.extension().is_some_and(|end| end == "pyc")
 }
 
 fn content_based_time(visit: &DirWalkEntry<'_>, epoch: i64) -> io::Result<FileTimestamp> {

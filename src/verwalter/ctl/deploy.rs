@@ -33,6 +33,9 @@ const MIN_RATE_BYTES_PER_SEC: i64 = 10_000;
 struct DeployReleaseFile {
     /// The path of each image, by the key that the processes use for it.
     images: BTreeMap<String, PathBuf>,
+    /// The path of an image's digest cache, by the same key.
+    #[serde(default)]
+    digest_caches: BTreeMap<String, PathBuf>,
     #[serde(default)]
     variables: Map<String, Value>,
 }
@@ -60,6 +63,7 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Re
         let mut file = read_release_file(path)?;
         file.variables.append(&mut deployment.variables);
         (deployment.release_images, deployment.variables) = (file.images, file.variables);
+        deployment.digest_caches = file.digest_caches;
     }
     let resolved: Vec<_> = parsed
         .values(VerwalterCtlOption::To)
@@ -145,6 +149,7 @@ fn parse_deployment(
     Ok(DeployOptions {
         path: path.unwrap_or_default().into(),
         release_images: BTreeMap::new(),
+        digest_caches: BTreeMap::new(),
         removed_applications: parsed.values(VerwalterCtlOption::Remove).into_iter().collect(),
         application: application.into(),
         addresses: Vec::new(),

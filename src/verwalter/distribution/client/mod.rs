@@ -55,6 +55,8 @@ pub struct DeployOptions {
     pub path: PathBuf,
     /// The images of a release file by their keys. If there are any, `path` is not used.
     pub release_images: BTreeMap<String, PathBuf>,
+    /// The files that keep the digests of `release_images` between deployments, by the same keys.
+    pub digest_caches: BTreeMap<String, PathBuf>,
     /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
     pub application: String,
     /// Addresses of the nodes to try, in order. The first node that responds receives the upload.

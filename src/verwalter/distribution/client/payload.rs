@@ -11,8 +11,9 @@ use super::{read_key, DeployOptions};
 use crate::application::process::PROCESSES_VARIABLE;
 use crate::cli::output::print_stderr;
 use crate::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
+use crate::image::digest_cache::FileDigestCache;
 use crate::image::layout::ImageBlockLayout;
-use crate::image::scan::{describe, describe_file, describe_filtered};
+use crate::image::scan::{describe_file, describe_filtered};
 use crate::image::signature::{self, ImageSignature};
 use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::sys::calendar::UtcDateTime;
@@ -71,7 +72,7 @@ impl ScannedLocalImage {
         let described = if is_configuration {
             scan_configuration(path, directories)
         } else {
-            scan_image(path)
+            scan_image(path, options.digest_caches.get(key).map(PathBuf::as_path))
         };
         let described = described.map_err(|e| fail(&e))?;
         if let Some(reason) = described.exceeded_limit {
@@ -280,7 +281,7 @@ pub fn sign_manifest(
     SignedReleaseManifest::parse(&release.text)
 }
 
-fn scan_image(path: &Path) -> io::Result<ImageIndexAndAttributes> {
+fn scan_image(path: &Path, cache_file: Option<&Path>) -> io::Result<ImageIndexAndAttributes> {
     if path.is_file() {
         return describe_file(&File::open(path)?);
     }
@@ -299,7 +300,15 @@ fn scan_image(path: &Path) -> io::Result<ImageIndexAndAttributes> {
         ));
         Ok(())
     })?;
-    describe(&root, &|uid, gid| (uid, gid))
+    let mut cache = cache_file.map(FileDigestCache::load).unwrap_or_default();
+    let description = describe_filtered(&root, &|uid, gid| (uid, gid), &|_| true, &mut cache)?;
+    if let Some((file, Err(e))) = cache_file.map(|file| (file, cache.save(file))) {
+        print_stderr(&format!(
+            "cannot write the digest cache {}: {e}; the next deployment reads the image again\n",
+            file.display()
+        ));
+    }
+    Ok(description)
 }
 
 /// Scans the subdirectories of `path` and adds their names to `names`. Other entries, such as a README or
@@ -331,7 +340,7 @@ fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageI
             .next()
             .is_none_or(|top| names.iter().any(|name| **name == *top))
     };
-    describe_filtered(&root, &|_, _| (0, 0), &is_chosen)
+    describe_filtered(&root, &|_, _| (0, 0), &is_chosen, &mut FileDigestCache::default())
 }
 
 /// Returns a name such as `v20261224.103105.042`, which sorts by time. The milliseconds distinguish

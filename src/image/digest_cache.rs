@@ -1,0 +1,179 @@
+//! Remembers the digests of an image's files between scans, so that a scan reads only the changed files.
+//!
+//! A file counts as unchanged if its device, inode, size, mtime and ctime are the same. The cache is local to
+//! the sender of an image. Receivers verify every block against the image's index.
+//!
+//! The cache file has a header line, a record for each file, and the BLAKE2b-256 digest of both. A record
+//! consists of seven little-endian 64-bit numbers (see `identity`), the file's SHA-256 and its block digests.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+
+use sha2::{Digest as _, Sha256};
+
+use super::digest::{self, IndexHashAlgorithm, DIGEST_BYTES};
+use super::index::BLOCK_SIZE_BYTES;
+use crate::sys::fs::FileStatMetadata;
+#[cfg(feature = "verwalter")]
+use crate::sys::time::UnixTime;
+
+#[cfg(feature = "verwalter")]
+const HEADER: &[u8] = b"FILE-DIGESTS.v1\n";
+/// Minimum age of a file's ctime for caching. Timestamps are coarse, so a younger file could change again
+/// without getting a new ctime.
+#[cfg(feature = "verwalter")]
+const MIN_AGE_SECS: i64 = 2;
+
+type CachedFileIdentity = [u64; 7];
+
+/// The digests of one regular file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ScannedFileDigests {
+    /// The SHA-256 of the whole file.
+    pub content: [u8; DIGEST_BYTES],
+    pub blocks: Vec<[u8; DIGEST_BYTES]>,
+}
+
+/// The digests of unchanged files. The default value caches nothing.
+#[derive(Debug, Default)]
+pub struct FileDigestCache {
+    loaded: BTreeMap<CachedFileIdentity, ScannedFileDigests>,
+    /// The entries of the files that the current scan has visited. Only these are saved.
+    current: BTreeMap<CachedFileIdentity, ScannedFileDigests>,
+    /// Files with this ctime or a later one, in Unix seconds, are not cached.
+    ctime_limit_secs: i64,
+}
+
+fn identity(stat: &FileStatMetadata) -> CachedFileIdentity {
+    let (mtime, ctime) = (stat.mtime, stat.ctime);
+    [
+        stat.size,
+        stat.dev,
+        stat.ino,
+        mtime.sec as u64,
+        mtime.nsec.into(),
+        ctime.sec as u64,
+        ctime.nsec.into(),
+    ]
+}
+
+impl FileDigestCache {
+    /// Returns the digests of `file`, and reads the file only if they are not cached. `block` is a buffer of
+    /// `BLOCK_SIZE_BYTES`.
+    pub(super) fn digests(
+        &mut self,
+        file: &mut File,
+        stat: &FileStatMetadata,
+        block: &mut [u8],
+    ) -> io::Result<ScannedFileDigests> {
+        debug_assert_eq!(block.len() as u64, BLOCK_SIZE_BYTES);
+        let identity = identity(stat);
+        let digests = match self.loaded.get(&identity) {
+            Some(digests) => digests.clone(),
+            None => {
+                let mut content = Sha256::new();
+                let mut on_block = |part: &[u8]| content.update(part);
+                let hash = IndexHashAlgorithm::Blake2b;
+                let blocks = digest::hash_file_blocks(file, stat.size, hash, block, &mut on_block)?;
+                let content = content.finalize().into();
+                ScannedFileDigests { content, blocks }
+            }
+        };
+        if stat.ctime.sec < self.ctime_limit_secs {
+            self.current.insert(identity, digests.clone());
+        }
+        Ok(digests)
+    }
+}
+
+#[cfg(feature = "verwalter")]
+impl FileDigestCache {
+    /// Reads the cache file at the start of a scan. A missing or damaged file gives an empty cache.
+    pub fn load(path: &std::path::Path) -> FileDigestCache {
+        let bytes = std::fs::read(path).unwrap_or_default();
+        FileDigestCache {
+            loaded: decode(&bytes).unwrap_or_default(),
+            current: BTreeMap::new(),
+            ctime_limit_secs: UnixTime::now().as_secs() as i64 - MIN_AGE_SECS,
+        }
+    }
+
+    /// Replaces the cache file, unless its entries are still the same.
+    pub fn save(&self, path: &std::path::Path) -> io::Result<()> {
+        if self.current == self.loaded {
+            return Ok(());
+        }
+        let mut bytes = HEADER.to_vec();
+        for (identity, digests) in &self.current {
+            bytes.extend(identity.iter().flat_map(|number| number.to_le_bytes()));
+            bytes.extend_from_slice(&digests.content);
+            bytes.extend_from_slice(digests.blocks.as_flattened());
+        }
+        bytes.extend(IndexHashAlgorithm::Blake2b.digest(&bytes));
+        crate::sys::fs::replace(path, &bytes, 0o600)
+    }
+}
+
+#[cfg(feature = "verwalter")]
+fn decode(bytes: &[u8]) -> Option<BTreeMap<CachedFileIdentity, ScannedFileDigests>> {
+    fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+        let (first, others) = rest.split_first_chunk()?;
+        *rest = others;
+        Some(*first)
+    }
+    let (body, checksum) = bytes.split_last_chunk::<DIGEST_BYTES>()?;
+    let is_intact = IndexHashAlgorithm::Blake2b.digest(body) == *checksum;
+    let mut rest = body.strip_prefix(HEADER).filter(|_| is_intact)?;
+    let mut entries = BTreeMap::new();
+    while !rest.is_empty() {
+        let mut identity = CachedFileIdentity::default();
+        for number in &mut identity {
+            *number = u64::from_le_bytes(take(&mut rest)?);
+        }
+        let [size, ..] = identity;
+        let content = take(&mut rest)?;
+        let blocks = (0..size.div_ceil(BLOCK_SIZE_BYTES)).map(|_| take(&mut rest));
+        let blocks = blocks.collect::<Option<_>>()?;
+        entries.insert(identity, ScannedFileDigests { content, blocks });
+    }
+    Some(entries)
+}
+
+#[cfg(all(test, feature = "verwalter"))]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::sys::path::ConfinedRootDir;
+
+    #[test]
+    fn only_old_and_unchanged_files_are_served_from_an_intact_cache() {
+        let temporary = TestTempDir::new();
+        let (path, cache_file) = (temporary.0.join("file"), temporary.0.join("cache"));
+        // Scans a file full of `byte`, whose metadata is `stat`.
+        let scan = |byte: u8, stat: &FileStatMetadata| {
+            std::fs::write(&path, vec![byte; 40_000]).unwrap();
+            let mut cache = FileDigestCache::load(&cache_file);
+            let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
+            let digests = cache.digests(&mut File::open(&path).unwrap(), stat, &mut block);
+            cache.save(&cache_file).unwrap();
+            digests.unwrap()
+        };
+        std::fs::write(&path, vec![0; 40_000]).unwrap();
+        let mut stat = ConfinedRootDir::open(&temporary.0).unwrap().stat("file").unwrap();
+        stat.ctime.sec += 3600;
+        assert_ne!(scan(1, &stat), scan(2, &stat));
+
+        stat.ctime.sec = 1000;
+        let first = scan(1, &stat);
+        assert_eq!(first.blocks.len(), 2);
+        assert_eq!(scan(2, &stat), first);
+        stat.ctime.nsec ^= 1;
+        assert_ne!(scan(2, &stat), first);
+
+        let mut bytes = std::fs::read(&cache_file).unwrap();
+        bytes[HEADER.len() + 60] ^= 1;
+        std::fs::write(&cache_file, bytes).unwrap();
+        assert_eq!(scan(1, &stat), first);
+    }
+}
