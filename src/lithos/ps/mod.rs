@@ -58,7 +58,11 @@ fn run(parsed: ParsedArgs<LithosPsFlag>) -> Result<i32, String> {
     let text = if parsed.has(LithosPsFlag::Json) {
         json::render(&trees, snapshot.boot_time)
     } else {
-        text::render(&trees, snapshot.uptime, use_color(&parsed, terminal))
+        text::render(
+            &trees,
+            running::ticks_to_duration(snapshot.uptime),
+            use_color(&parsed, terminal),
+        )
     };
     print_colored(&text)
         .map(|()| 0)

@@ -4,9 +4,7 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::super::running::{
-    ProcessTreeCpuMemory, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
-};
+use super::super::running::{ticks_to_duration, ProcessTreeCpuMemory, RunningContainer, RunningSupervisor};
 use super::status::LithosSupervisorStatus;
 use crate::cli::units;
 use crate::metrics::job::{JobState, JobStatus};
@@ -62,17 +60,24 @@ impl TextColorizer {
 #[derive(Clone, Copy)]
 struct ContainerListRenderSettings<'a> {
     colors: TextColorizer,
-    /// The host's uptime in clock ticks.
-    now: u64,
+    host_uptime: Duration,
     status: &'a LithosSupervisorStatus,
 }
 
-/// Renders all supervisors and their containers. `now` is the host's uptime in clock ticks.
-pub fn render(trees: &[(&RunningSupervisor, &LithosSupervisorStatus)], now: u64, color: bool) -> String {
+/// Renders all supervisors and their containers.
+pub fn render(
+    trees: &[(&RunningSupervisor, &LithosSupervisorStatus)],
+    host_uptime: Duration,
+    color: bool,
+) -> String {
     let colors = TextColorizer(color);
     let mut text = String::new();
     for (tree, status) in trees {
-        let view = ContainerListRenderSettings { colors, now, status };
+        let view = ContainerListRenderSettings {
+            colors,
+            host_uptime,
+            status,
+        };
         let heads = tree.knots.iter().flat_map(|k| &k.main_processes);
         let kind = if tree.pid == 0 { "no tree" } else { "tree" };
         let _ = writeln!(
@@ -176,7 +181,11 @@ fn write_instance(
     knot: &RunningContainer,
     end: &str,
 ) {
-    let ContainerListRenderSettings { colors, now, status } = view;
+    let ContainerListRenderSettings {
+        colors,
+        host_uptime,
+        status,
+    } = view;
     let name = knot.full_name();
     let crash = status
         .crashes()
@@ -207,9 +216,9 @@ fn write_instance(
     let _ = match knot.main_processes.as_slice() {
         [] => writeln!(text, "{} {name} {}{drift}{end}", pid(), colors.red("<failing>")),
         [head] => {
-            let seconds = now.saturating_sub(head.start) / CLOCK_TICKS_PER_SECOND;
-            let up = units::seconds(seconds);
-            let up = if seconds < RECENT_START.as_secs() {
+            let uptime = host_uptime.saturating_sub(ticks_to_duration(head.start));
+            let up = units::seconds(uptime.as_secs());
+            let up = if uptime < RECENT_START {
                 colors.red(&up)
             } else {
                 colors.blue(&up)
@@ -238,7 +247,7 @@ mod tests {
         let unknown = LithosSupervisorStatus::default();
         let trees = [(&trees[0], &unknown)];
         assert_eq!(
-            render(&trees, snapshot.uptime, false),
+            render(&trees, ticks_to_duration(snapshot.uptime), false),
             "10 tree /m [5/10] 5.0KiB\n\
              \x20 ├─blog [2/4] 2.0KiB\n\
              \x20 │   └─(50) blog/php.0 <2> [2/4] 2.0KiB\n\
@@ -248,7 +257,7 @@ mod tests {
              \x20         ├─(40) shop/web.2 <failing>\n\
              \x20         └─31 shop/web.10 1m5s [1/2] 1.0KiB\n"
         );
-        let colored = render(&trees, 1100, true);
+        let colored = render(&trees, Duration::from_secs(11), true);
         assert!(
             colored.contains("\x1b[1;32m21\x1b[0m shop/web.0 \x1b[1;31m1s\x1b[0m"),
             "{colored}"
@@ -263,7 +272,7 @@ mod tests {
         assert_eq!(
             render(
                 &[(&trees[0], &LithosSupervisorStatus::sample())],
-                snapshot.uptime,
+                ticks_to_duration(snapshot.uptime),
                 false
             ),
             "10 tree /m [5/10] 5.0KiB\n\

@@ -7,6 +7,8 @@
 mod hierarchy;
 mod scan;
 
+use std::time::Duration;
+
 #[cfg(test)]
 pub(crate) use hierarchy::samples;
 pub use hierarchy::{
@@ -18,3 +20,7 @@ pub use scan::{scan, ProcessTableSnapshot, KNOT_PROCESS_NAME, TREE_PROCESS_NAME}
 /// The number of `/proc/PID/stat` clock ticks per second. `USER_HZ` is 100 on all supported architectures
 /// (see time(7)).
 pub const CLOCK_TICKS_PER_SECOND: u64 = 100;
+
+pub fn ticks_to_duration(ticks: u64) -> Duration {
+    Duration::from_millis(ticks.saturating_mul(1000 / CLOCK_TICKS_PER_SECOND))
+}

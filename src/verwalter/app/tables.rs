@@ -9,7 +9,9 @@ use crate::application::process::ReleaseProcessKind;
 use crate::cli::columns::table;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::status::ApplicationJobStatus;
+use crate::verwalter::applications::status::{
+    ApplicationJobState, ApplicationJobStatus, ApplicationReleaseOutcome,
+};
 use crate::verwalter::distribution::application_report::{
     ApplicationReport, ApplicationReportProcess, ApplicationReportRelease,
 };
@@ -68,7 +70,11 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
             newest.reason.as_ref()?
         ))
     });
-    let scheduler = report.status.problems.iter().cloned();
+    let scheduler = report
+        .status
+        .problems
+        .iter()
+        .map(|problem| problem.message.clone());
     unreachable
         .chain(no_leader)
         .chain(waiting)
@@ -168,21 +174,25 @@ fn job_state(job: Option<&ApplicationJobStatus>) -> String {
     let Some(job) = job else {
         return "not run yet".into();
     };
-    let time = |millis| format_time(UnixTime::from_millis(millis));
-    let mut text = if job.state.is_empty() {
-        "waiting"
+    let mut text = job.state.to_string();
+    let preposition = if job.state == ApplicationJobState::Running {
+        "since"
     } else {
-        &job.state
-    }
-    .to_string();
-    let preposition = if job.state == "running" { "since" } else { "at" };
+        "at"
+    };
     text.extend(
         job.exit_code
             .filter(|code| *code != 0)
             .map(|code| format!(" with exit code {code}")),
     );
-    text.extend(job.since.map(|since| format!(" {preposition} {}", time(since))));
-    text.extend(job.next_run_at.map(|next| format!(", next at {}", time(next))));
+    text.extend(
+        job.since
+            .map(|since| format!(" {preposition} {}", format_time(since))),
+    );
+    text.extend(
+        job.next_run_at
+            .map(|next| format!(", next at {}", format_time(next))),
+    );
     text
 }
 
@@ -252,7 +262,8 @@ pub fn releases_text(application: &str, report: &ApplicationReport) -> String {
 }
 
 fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport) -> String {
-    let is_deployed = |other: &&ApplicationReportRelease| other.result.as_deref() == Some("deployed");
+    let is_deployed =
+        |other: &&ApplicationReportRelease| other.result == Some(ApplicationReleaseOutcome::Deployed);
     let newer = report
         .releases
         .iter()
@@ -269,7 +280,7 @@ fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport
         (_, _, _, Some(rollback)) if is_deployed(&release) => {
             format!("deployed, then rolled back by {}", rollback.version)
         }
-        (_, Some(result), ..) => result.clone(),
+        (_, Some(result), ..) => result.to_string(),
         (_, None, ..) => "not rolled out".into(),
     }
 }

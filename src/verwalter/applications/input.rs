@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
+use crate::metrics::job::JobState;
 use crate::sys::time::UnixTime;
 
 /// An entry of `state.applications`: the settings from a sandbox file that has the key `application`.
@@ -37,13 +38,11 @@ pub struct WireguardEndpoint {
 pub type JobRunsByApplication = BTreeMap<String, BTreeMap<String, ReportedJobRun>>;
 
 /// The latest run of a lithos job on one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedJobRun {
     /// The `revision` of the entry in the processes file.
     pub revision: String,
-    /// `running`, `done`, `failed` or `interrupted`.
-    pub state: String,
+    pub state: JobState,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,
     /// The time of the start or, after the run, of the exit.
@@ -84,6 +83,7 @@ impl NodeApplicationReport {
             .flat_map(BTreeMap::values)
             .flat_map(BTreeMap::values);
         let mut runs = self.jobs.values().flat_map(BTreeMap::values);
-        counts.any(|counts| counts.starting + counts.stopping > 0) || runs.any(|run| run.state == "running")
+        counts.any(|counts| counts.starting + counts.stopping > 0)
+            || runs.any(|run| run.state == JobState::Running)
     }
 }

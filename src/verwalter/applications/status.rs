@@ -3,6 +3,7 @@
 //! Lua encodes an empty table as an array, so the scheduler omits empty maps.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
@@ -15,14 +16,6 @@ pub const KEY: &str = "application_status";
 
 /// The schedule key under which `toolbox/applications` keeps its own state from one run to the next.
 pub const STATE_KEY: &str = "application_state";
-
-/// Phrases of the problems that leave every service running: a drained node that keeps its instances, a node
-/// that gets none, and memory that is not reserved. The scheduler reports problems only as text.
-const WARNING_PHRASES: [&str; 3] = [
-    ", which is drained",
-    " is not used, because ",
-    ", so none is reserved",
-];
 
 /// Returns whether `toolbox/applications` contributed to `schedule`. A custom scheduler may use the same keys for
 /// other data.
@@ -50,10 +43,26 @@ pub struct ApplicationStatus {
     /// The outcome of each known release whose rollout has ended.
     pub results: BTreeMap<String, ApplicationReleaseResult>,
     /// The problems that need the operator, each with its next step.
-    pub problems: Vec<String>,
+    pub problems: Vec<ApplicationProblem>,
 }
 
-/// Times are milliseconds since the epoch.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ApplicationProblem {
+    pub severity: ApplicationProblemSeverity,
+    /// For display only.
+    pub message: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ApplicationProblemSeverity {
+    /// Every service and domain keeps working.
+    Warning,
+    /// A service or domain may be unavailable. A severity from a newer scheduler also counts as an error.
+    #[serde(other)]
+    Error,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ApplicationJobStatus {
@@ -61,41 +70,127 @@ pub struct ApplicationJobStatus {
     pub version: String,
     /// Empty before the first run.
     pub node: String,
-    /// `waiting`, `running`, `done`, `failed`, `interrupted`, or `skipped` for a job that had no reason to run.
-    pub state: String,
+    pub state: ApplicationJobState,
     pub exit_code: Option<i32>,
-    pub since: Option<u64>,
+    pub since: Option<UnixTime>,
     /// Set only for a scheduled command.
-    pub next_run_at: Option<u64>,
+    pub next_run_at: Option<UnixTime>,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+/// The state of a run in the cluster, which includes the stages before a node reports the run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ApplicationJobState {
+    #[default]
+    Waiting,
+    Running,
+    Done,
+    Failed,
+    Interrupted,
+    /// The job had no reason to run.
+    Skipped,
+    /// A state from a newer scheduler.
+    #[serde(other)]
+    Unknown,
+}
+
+impl fmt::Display for ApplicationJobState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ApplicationReleaseResult {
-    /// `deployed`, `rolled back`, `job failed` or `superseded`.
-    pub result: String,
+    pub result: ApplicationReleaseOutcome,
+    /// For display only.
     pub reason: Option<String>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ApplicationReleaseOutcome {
+    Deployed,
+    #[serde(rename = "rolled back")]
+    RolledBack,
+    /// A release job, or a service that must start before it, failed. The rollout did not begin.
+    #[serde(rename = "job failed")]
+    JobFailed,
+    Superseded,
+    /// An outcome from a newer scheduler.
+    #[serde(other)]
+    Unknown,
+}
+
+impl fmt::Display for ApplicationReleaseOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
+
 impl ApplicationStatus {
-    /// Returns the problems that may keep a service or domain from working, which includes every unknown one.
-    pub fn blocking_problems(&self) -> impl Iterator<Item = &String> {
-        self.problems.iter().filter(|problem| !self.is_warning(problem))
+    /// Returns the problems that may keep a service or domain from working.
+    pub fn errors(&self) -> impl Iterator<Item = &ApplicationProblem> {
+        let problems = self.problems.iter();
+        problems.filter(|problem| problem.severity == ApplicationProblemSeverity::Error)
     }
 
-    fn is_warning(&self, problem: &str) -> bool {
-        let job = problem.split_once(": ").and_then(|(name, _)| self.jobs.get(name));
-        // The scheduler joins several problems into one string, so "cannot serve" may follow a warning.
-        job.is_some_and(|job| job.next_run_at.is_some())
-            || (WARNING_PHRASES.iter().any(|phrase| problem.contains(phrase)) && !problem.contains("cannot "))
+    pub fn add_error(&mut self, message: String) {
+        self.problems.push(ApplicationProblem {
+            severity: ApplicationProblemSeverity::Error,
+            message,
+        });
     }
 
-    /// Reads the status of `application` from the data of a schedule.
-    pub fn for_application(schedule: &Map<String, Value>, application: &str) -> Option<ApplicationStatus> {
-        let value = schedule.get(KEY)?.get(application)?;
-        if value.as_array().is_some_and(Vec::is_empty) {
-            return Some(ApplicationStatus::default());
-        }
-        ApplicationStatus::deserialize(value).ok()
+    /// Reads the status of each application from the data of a schedule. A status that cannot be decoded is
+    /// replaced by one with that error as its only problem, so that `deploy` and `app ps` report it.
+    pub fn all(schedule: &Map<String, Value>) -> BTreeMap<String, ApplicationStatus> {
+        let statuses = schedule.get(KEY).and_then(Value::as_object).into_iter().flatten();
+        let decoded = statuses.map(|(name, value)| {
+            let status = ApplicationStatus::deserialize(value).unwrap_or_else(|error| {
+                let mut status = ApplicationStatus::default();
+                status.add_error(format!(
+                    "cannot read `{KEY}.{name}` in the schedule: {error}; run the same version of verwalter on \
+                     all nodes, and do not change that key in a custom scheduler"
+                ));
+                status
+            });
+            (name.clone(), status)
+        });
+        decoded.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn read(status: Value) -> ApplicationStatus {
+        let schedule = json!({KEY: {"shop": status}});
+        ApplicationStatus::all(schedule.as_object().unwrap())["shop"].clone()
+    }
+
+    #[test]
+    fn an_invalid_status_is_reported_as_an_error() {
+        let status = read(json!({"jobs": {"migrate": {"since": "today"}}}));
+        let message = &status.errors().next().unwrap().message;
+        assert!(
+            message.starts_with("cannot read `application_status.shop`"),
+            "{message}"
+        );
+        assert_eq!(read(json!([])), ApplicationStatus::default());
+    }
+
+    #[test]
+    fn values_from_a_newer_scheduler_are_accepted() {
+        let status = read(json!({
+            "jobs": {"migrate": {"state": "paused"}}, "results": {"v1": {"result": "paused"}},
+            "problems": [{"severity": "fatal", "message": "x"}],
+        }));
+        assert_eq!(status.jobs["migrate"].state, ApplicationJobState::Unknown);
+        assert_eq!(status.results["v1"].result, ApplicationReleaseOutcome::Unknown);
+        assert_eq!(status.errors().count(), 1);
     }
 }

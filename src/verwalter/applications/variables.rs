@@ -39,8 +39,7 @@ pub struct ApplicationRoleVariables {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ScheduledProcessEntry {
-    /// `Daemon`, `Job` or `Command`.
-    pub kind: String,
+    pub kind: ScheduledProcessKind,
     pub image: String,
     /// The process of the release, which selects the container file. It differs from the entry's name for
     /// the runs of a scheduled command.
@@ -54,6 +53,15 @@ pub struct ScheduledProcessEntry {
     pub memory: Option<u64>,
     pub environ: BTreeMap<String, String>,
     pub secrets: BTreeMap<String, String>,
+}
+
+/// The `kind` of an entry in a lithos processes file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScheduledProcessKind {
+    #[default]
+    Daemon,
+    Job,
+    Command,
 }
 
 /// The variables of [`NETWORK_ROLE`], which are the same on all nodes.

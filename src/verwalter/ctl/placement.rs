@@ -10,6 +10,7 @@ use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{submit_action, VerwalterClient};
 use crate::cli::output::{print, stdout_error};
 use crate::metrics::instance::ServiceInstancePhase;
+use crate::metrics::job::JobState;
 use crate::verwalter::applications::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::instances::state::ReportedInstancePhase;
@@ -202,7 +203,7 @@ impl NodeDrainProgress {
         let jobs = report.applications.jobs.iter().filter(|(role, _)| has_left(role));
         let has_jobs = jobs
             .flat_map(|(_, runs)| runs.values())
-            .any(|run| run.state == "running");
+            .any(|run| run.state == JobState::Running);
         self.is_settled = !(has_instances || is_stopping || has_jobs);
         self.obstacle = (has_instances && !is_stopping).then_some(DrainObstacle::InstancesNotStopping);
     }

@@ -9,7 +9,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::ipc::RolloutSummary;
 use crate::application::process::ReleaseProcessKind;
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::status::ApplicationStatus;
+use crate::verwalter::applications::status::{ApplicationReleaseOutcome, ApplicationStatus};
 use crate::verwalter::instances::ServiceInstanceStatus;
 
 /// The state of one application, as seen by one node.
@@ -73,7 +73,7 @@ pub struct ApplicationReportRelease {
     pub key: String,
     pub time: UnixTime,
     /// The outcome of the rollout. `None` until the rollout has ended.
-    pub result: Option<String>,
+    pub result: Option<ApplicationReleaseOutcome>,
     pub reason: Option<String>,
     pub rollback_of: Option<String>,
     pub restart_of: Option<String>,

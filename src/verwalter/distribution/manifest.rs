@@ -21,6 +21,7 @@ use crate::application::process::ReleaseProcesses;
 use crate::image::description::SHORT_ID_LEN;
 use crate::image::layout::block_digest;
 use crate::secrets::{base64, Ed25519PrivateKey, Ed25519PublicKey};
+use crate::sys::time::UnixTime;
 
 /// The newest manifest format that this program supports.
 pub const MANIFEST_FORMAT: u64 = 2;
@@ -73,6 +74,10 @@ pub struct ReleaseManifest {
 }
 
 impl ReleaseManifest {
+    pub fn signed_at(&self) -> UnixTime {
+        UnixTime::from_secs(self.signed_at_secs)
+    }
+
     /// Returns a digest of the image and the variables.
     pub fn content_digest(&self) -> String {
         let images: Vec<&str> = self.images.iter().map(|image| image.id.as_str()).collect();

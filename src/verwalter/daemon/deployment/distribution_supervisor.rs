@@ -19,7 +19,7 @@ use crate::lithos_config::master::LithosDirectories;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::status::{self, ApplicationStatus};
+use crate::verwalter::applications::status::ApplicationStatus;
 use crate::verwalter::applications::variables::NETWORK_ROLE;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
@@ -430,7 +430,7 @@ fn collect_inputs(
             .filter_map(|(role, state)| Some((role.clone(), state.ok()?.into_summary())))
             .collect(),
         application_status: schedule
-            .map(|schedule| application_status(schedule.data()))
+            .map(|schedule| ApplicationStatus::all(schedule.data()))
             .unwrap_or_default(),
         schedule: schedule
             .map(|schedule| schedule.stamp().hash.clone())
@@ -456,14 +456,6 @@ fn proxy_status(active_schedule: &ActiveScheduleManager, now: MonotonicTime) -> 
         error: served.as_ref().err().cloned(),
         domains: served.unwrap_or_default(),
     })
-}
-
-fn application_status(schedule: &Map<String, Value>) -> BTreeMap<String, ApplicationStatus> {
-    let all = schedule.get(status::KEY).and_then(Value::as_object);
-    let names = all.into_iter().flat_map(Map::keys);
-    names
-        .filter_map(|name| Some((name.clone(), ApplicationStatus::for_application(schedule, name)?)))
-        .collect()
 }
 
 /// Derives the health of a role (application) on this node from the result of rendering its templates and

@@ -90,10 +90,7 @@ impl ApplicationReportCollector {
             };
             let mut run = ReportedJobRun {
                 revision: status.revision.unwrap_or_default(),
-                state: serde_json::json!(status.state)
-                    .as_str()
-                    .unwrap_or_default()
-                    .into(),
+                state: status.state,
                 exit_code: status.exit_code.map(i32::from),
                 since: now,
             };

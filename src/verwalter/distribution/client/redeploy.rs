@@ -9,6 +9,7 @@ use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::{print_line, read_key, DeployOptions, DeploySource};
 use crate::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
 use crate::secrets::{openssh, Ed25519PrivateKey};
+use crate::verwalter::applications::status::ApplicationReleaseOutcome;
 use crate::verwalter::distribution::application_release::{
     decode_processes, repeatable_variables, RESTART_VARIABLE, ROLLBACK_VARIABLE,
 };
@@ -191,8 +192,8 @@ fn previous_release<'a>(
             return false;
         }
         let result = history.status.results.get(&release.version);
-        let has_run =
-            release.version == current.version || result.is_some_and(|outcome| outcome.result == "deployed");
+        let has_run = release.version == current.version
+            || result.is_some_and(|outcome| outcome.result == ApplicationReleaseOutcome::Deployed);
         let restored = release.variables.get(ROLLBACK_VARIABLE).filter(|_| has_run);
         resume_at = restored.and_then(|version| version.as_str());
         has_run && content(release) != content(current)

@@ -1,8 +1,11 @@
 //! Builds the report on one application for `verwalter app`.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::path::Path;
+use std::{fs, io};
 
+use serde::Deserialize as _;
+use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 
 use super::routes::DistributionApiRejection;
@@ -10,20 +13,64 @@ use super::{deploy_api, reports, ImageDistributionProcess};
 use crate::application::process::ReleaseProcessKind;
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
-use crate::sys::time::UnixTime;
 use crate::verwalter::applications::output_log;
 use crate::verwalter::applications::status::ApplicationStatus;
+use crate::verwalter::applications::variables::ApplicationRoleVariables;
 use crate::verwalter::distribution::application_report::{
     ApplicationReport, ApplicationReportNode, ApplicationReportProcess, ApplicationReportRelease,
 };
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 use crate::verwalter::instances::lithos::{LithosInstanceStatusReader, DEFAULT_METRICS_PREFIX};
+use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 use crate::verwalter::secrets_key;
 
 /// Number of bytes at the end of the output log that are searched for the output of jobs.
 const JOB_OUTPUT_SEARCH_BYTES: u64 = 512 << 10;
 const MAX_JOB_OUTPUT_LINES: usize = 50;
+
+/// The parts of the saved schedule that describe one application.
+#[derive(Default)]
+struct ScheduledApplicationState {
+    wait_reason: Option<String>,
+    /// The application's role on each node.
+    roles: BTreeMap<String, ApplicationRoleVariables>,
+}
+
+impl ScheduledApplicationState {
+    fn read(path: &Path, application: &str) -> Result<ScheduledApplicationState, String> {
+        #[derive(Deserialize)]
+        struct SavedScheduleData {
+            data: Map<String, Value>,
+        }
+        let explain = |problem: String| {
+            format!(
+                "cannot read the schedule {}: {problem}; see `verwalter status`",
+                path.display()
+            )
+        };
+        let SavedScheduleData { data } = match fs::read(path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| explain(e.to_string()))?,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(ScheduledApplicationState::default()),
+            Err(e) => return Err(explain(e.to_string())),
+        };
+        let mut roles = BTreeMap::new();
+        for (node, variables) in data.get("nodes").and_then(Value::as_object).into_iter().flatten() {
+            if let Some(role) = variables["roles"].get(application) {
+                let role = ApplicationRoleVariables::deserialize(role);
+                roles.insert(
+                    node.clone(),
+                    role.map_err(|e| explain(format!("role {application} on {node}: {e}")))?,
+                );
+            }
+        }
+        let rollout = RoleRolloutProgress::for_role(&data, application)?;
+        Ok(ScheduledApplicationState {
+            wait_reason: rollout.and_then(|rollout| rollout.wait_reason),
+            roles,
+        })
+    }
+}
 
 pub(super) fn handle_request(
     process: &mut ImageDistributionProcess,
@@ -42,11 +89,12 @@ pub(super) fn handle_request(
             format!("{node} has no application {application}; create it with `verwalter new {application}`"),
         ));
     }
-    let schedule = fs::read(&process.settings.schedule).unwrap_or_default();
-    let schedule: Value = serde_json::from_slice(&schedule).unwrap_or_default();
-    let data = &schedule["data"];
-    let status = ApplicationStatus::for_application(data.as_object().unwrap_or(&Map::new()), application)
-        .unwrap_or_default();
+    let mut status = reports::application_status(process, application).unwrap_or_default();
+    let scheduled =
+        ScheduledApplicationState::read(&process.settings.schedule, application).unwrap_or_else(|error| {
+            status.add_error(error);
+            ScheduledApplicationState::default()
+        });
     let settings = process.applications.get(application);
     let metrics = process.settings.lithos_metrics.clone();
     let mut lithos = LithosInstanceStatusReader::new(metrics.unwrap_or(DEFAULT_METRICS_PREFIX.into()));
@@ -62,7 +110,7 @@ pub(super) fn handle_request(
             .filter(|_| lithos.is_reporting())
             .unwrap_or_default(),
         rollout: process.inputs.rollouts.get(application).cloned(),
-        wait_reason: data["upgrades"][application]["waits"].as_str().map(String::from),
+        wait_reason: scheduled.wait_reason,
         domains: settings
             .map(|settings| settings.domains.clone())
             .unwrap_or_default(),
@@ -80,7 +128,9 @@ pub(super) fn handle_request(
         .flat_map(|rollout| [&rollout.from, &rollout.to]);
     for version in report.status.preparing.iter().chain(rollout) {
         if let Some(release) = process.store.releases.get(&format!("{application}/{version}")) {
-            report.processes.extend(describe_processes(release, data));
+            report
+                .processes
+                .extend(describe_processes(release, &scheduled.roles));
         }
     }
     // After a failed first release, no version is current, but its database may be running.
@@ -88,7 +138,7 @@ pub(super) fn handle_request(
         report.processes.is_empty(),
         process.store.releases.for_application(application).first(),
     ) {
-        report.processes = describe_processes(newest, data);
+        report.processes = describe_processes(newest, &scheduled.roles);
     }
     report.job_output = job_output(&report, application);
     Ok(HttpResponse::json(&report))
@@ -122,25 +172,23 @@ fn describe_release(
         dirty: manifest.variables.get("dirty") == Some(&Value::Bool(true)),
         author: text("author"),
         key: reports::signer_name(&process.rules, release).into(),
-        time: UnixTime::from_secs(manifest.signed_at_secs),
-        result: outcome.map(|outcome| outcome.result.clone()),
+        time: manifest.signed_at(),
+        result: outcome.map(|outcome| outcome.result),
         reason: outcome.and_then(|outcome| outcome.reason.clone()),
         rollback_of: text("rollback_of"),
         restart_of: text("restart_of"),
     }
 }
 
-/// Returns the processes of `release`, each with its placement in the data of a schedule.
+/// Returns the processes of `release`, each with its placement according to `roles`, which is indexed by node.
 fn describe_processes(
     release: &SignedReleaseManifest,
-    schedule: &Value,
+    roles: &BTreeMap<String, ApplicationRoleVariables>,
 ) -> BTreeMap<String, ApplicationReportProcess> {
     let placement = |name: &str| {
-        let nodes = schedule["nodes"].as_object().into_iter().flatten();
-        let counts = nodes.filter_map(|(node, variables)| {
-            let entry = variables["roles"][&release.manifest.application]["entries"].get(name)?;
-            Some((node.clone(), entry["instances"].as_u64().unwrap_or(1) as u32))
-        });
+        let counts = roles
+            .iter()
+            .filter_map(|(node, role)| Some((node.clone(), role.entries.get(name)?.instances)));
         counts.filter(|(_, count)| *count > 0).collect()
     };
     let described = release.processes().into_iter().flatten().map(|(name, process)| {

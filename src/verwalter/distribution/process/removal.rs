@@ -15,7 +15,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::PROCESS_NAME;
 use crate::sys::fs::remove_tree;
-use crate::sys::time::MonotonicTime;
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::distribution::application_sandboxes::{self, ApplicationSettingsByName};
 use crate::verwalter::distribution::ipc::DaemonToDistributionUpdate;
 use crate::verwalter::distribution::manifest::{application_of, is_image_name};
@@ -32,7 +32,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct RemovedApplicationRecord {
     /// The signing time of the last release. A peer that was offline may offer the releases again.
-    last_release_secs: u64,
+    last_release_at: UnixTime,
     /// Set until the deletion of the images has started.
     image_dir: Option<PathBuf>,
 }
@@ -97,7 +97,7 @@ impl ApplicationRemovalTracker {
         {
             let newest = store.releases.for_application(name).first().copied();
             let record = RemovedApplicationRecord {
-                last_release_secs: newest.map_or(0, |release| release.manifest.signed_at_secs),
+                last_release_at: newest.map_or(UnixTime::ZERO, |release| release.manifest.signed_at()),
                 image_dir: image_dir.clone(),
             };
             self.removed.insert(name.clone(), record);
@@ -119,7 +119,7 @@ impl ApplicationRemovalTracker {
                     ),
                 }
             }
-            store.releases.remove_until(name, record.last_release_secs);
+            store.releases.remove_until(name, record.last_release_at);
         }
         if self.removed != before {
             save_state(&self.file, &self.removed).unwrap_or_else(|reason| log::error!("{reason}"));

@@ -170,10 +170,10 @@ impl ReleaseManifestStore {
         self.remove(old);
     }
 
-    /// Deletes the releases of `application` that were signed at or before `signed_at_secs`.
-    pub fn remove_until(&mut self, application: &str, signed_at_secs: u64) {
+    /// Deletes the releases of `application` that were signed at or before `signed_at`.
+    pub fn remove_until(&mut self, application: &str, signed_at: UnixTime) {
         let releases = self.for_application(application).into_iter();
-        let old = releases.filter(|release| release.manifest.signed_at_secs <= signed_at_secs);
+        let old = releases.filter(|release| release.manifest.signed_at() <= signed_at);
         self.remove(old.cloned().collect());
     }
 

@@ -402,7 +402,9 @@ fn the_toolbox_passes_its_tests() {
 
 #[test]
 fn the_rust_types_decode_the_schedule_of_applications() {
-    use crate::verwalter::applications::status::{self, ApplicationStatus};
+    use crate::verwalter::applications::status::{
+        self, ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
+    };
     use crate::verwalter::applications::variables::{
         ApplicationRoleVariables, NetworkRoleVariables, NETWORK_ROLE,
     };
@@ -410,7 +412,8 @@ fn the_rust_types_decode_the_schedule_of_applications() {
     let main = "return { scheduler = function()
         local simulation = require 'simulation'
         local world = simulation.new()
-        world:deploy('shop', 'v1', simulation.shop())
+        world:deploy('shop', 'v1', simulation.shop(nil, { db = { memory = 1 << 32 } }))
+        world.applications.shop.domains['api.test'], world.node_memory = 'missing', 1 << 30
         return world:run(20)
     end }";
     let files = [
@@ -430,11 +433,12 @@ fn the_rust_types_decode_the_schedule_of_applications() {
     assert_eq!(web.address, shop.hosts["web"]);
     assert_eq!(web.nodes["b"].instances, shop.entries["web"].addresses);
     assert_eq!(network.members["b"].number, 2);
-    let status = ApplicationStatus::for_application(schedule, "shop").unwrap();
+    let status = &ApplicationStatus::all(schedule)["shop"];
     assert_eq!(
-        (&*status.jobs["migrate"].state, &*status.results["v1"].result),
-        ("done", "deployed")
+        (status.jobs["migrate"].state, status.results["v1"].result),
+        (ApplicationJobState::Done, ApplicationReleaseOutcome::Deployed)
     );
+    assert_eq!((status.problems.len(), status.errors().count()), (2, 1));
     assert_eq!(
         RoleRolloutProgress::for_role(schedule, "shop")
             .unwrap()

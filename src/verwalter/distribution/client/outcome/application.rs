@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::{count_running, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED, MIN_READY_TIME};
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::status::{ApplicationJobStatus, ApplicationStatus};
+use crate::verwalter::applications::status::{
+    ApplicationJobState, ApplicationJobStatus, ApplicationReleaseOutcome, ApplicationStatus,
+};
 use crate::verwalter::distribution::messages::ReleaseRolloutStatus;
 
 /// Time that Caddy gets to serve the domains on every node, after all instances are running.
@@ -17,7 +19,7 @@ fn release_jobs(status: &ApplicationStatus) -> impl Iterator<Item = (&String, &A
 
 /// Returns whether a release job is running, which counts as progress however long it takes.
 pub fn has_running_release_job(status: &ApplicationStatus) -> bool {
-    release_jobs(status).any(|(_, job)| job.state == "running")
+    release_jobs(status).any(|(_, job)| job.state == ApplicationJobState::Running)
 }
 
 impl RolloutMonitor {
@@ -25,17 +27,19 @@ impl RolloutMonitor {
     pub(super) fn application_messages(&mut self, status: &ApplicationStatus) -> Vec<String> {
         let jobs = release_jobs(status).filter_map(|(name, job)| {
             let (node, is_own) = (&job.node, job.version == self.version);
-            Some(match (&*job.state, is_own) {
-                ("running", true) => format!("job {name} is running on {node}"),
-                ("running", false) => format!("waiting for job {name} of {} on {node}", job.version),
-                ("done", true) => format!("job {name} succeeded on {node}"),
+            Some(match (job.state, is_own) {
+                (ApplicationJobState::Running, true) => format!("job {name} is running on {node}"),
+                (ApplicationJobState::Running, false) => {
+                    format!("waiting for job {name} of {} on {node}", job.version)
+                }
+                (ApplicationJobState::Done, true) => format!("job {name} succeeded on {node}"),
                 _ => return None,
             })
         });
         let problems = status
             .problems
             .iter()
-            .map(|problem| format!("warning: {problem}"));
+            .map(|problem| format!("warning: {}", problem.message));
         let lines = jobs.chain(problems);
         lines.filter(|line| self.printed.insert(line.clone())).collect()
     }
@@ -50,19 +54,24 @@ impl RolloutMonitor {
         let application = status.application.as_ref()?;
         let outcome = application.results.get(&self.version);
         let mut jobs = release_jobs(application).filter(|(_, job)| job.version == self.version);
-        if let Some((name, job)) = jobs.find(|(_, job)| matches!(&*job.state, "failed" | "interrupted")) {
+        if let Some((name, job)) = jobs.find(|(_, job)| {
+            matches!(
+                job.state,
+                ApplicationJobState::Failed | ApplicationJobState::Interrupted
+            )
+        }) {
             self.failed_job = Some((name.clone(), job.node.clone()));
             return Some((
                 EXIT_ROLLED_BACK,
                 vec![self.describe_job_failure(status, name, job)],
             ));
         }
-        match outcome.map(|outcome| (&*outcome.result, outcome.reason.as_deref())) {
-            Some(("superseded", _)) => {
+        match outcome.map(|outcome| (outcome.result, outcome.reason.as_deref())) {
+            Some((ApplicationReleaseOutcome::Superseded, _)) => {
                 let line = format!("{} was superseded by a newer release", self.name());
                 return Some((EXIT_UNFINISHED, vec![line]));
             }
-            Some(("job failed", reason)) => {
+            Some((ApplicationReleaseOutcome::JobFailed, reason)) => {
                 let line = format!(
                     "{} was not deployed: {}",
                     self.name(),
@@ -92,8 +101,10 @@ impl RolloutMonitor {
         if !is_stable || rollout.from != rollout.to {
             return self.check_replaced(status, is_timed_out);
         }
-        let problems = application.blocking_problems();
-        let mut lines: Vec<String> = problems.map(|problem| format!("error: {problem}")).collect();
+        let problems = application.errors();
+        let mut lines: Vec<String> = problems
+            .map(|problem| format!("error: {}", problem.message))
+            .collect();
         let proxy_errors = status.nodes.iter().filter_map(|(name, node)| {
             let error = node.proxy_error.as_ref()?;
             Some(format!("error: HTTPS is unavailable on {name}: {error}"))
@@ -133,8 +144,8 @@ impl RolloutMonitor {
         name: &str,
         job: &ApplicationJobStatus,
     ) -> String {
-        let problem = match (&*job.state, job.exit_code) {
-            ("interrupted", _) => "was interrupted".into(),
+        let problem = match (job.state, job.exit_code) {
+            (ApplicationJobState::Interrupted, _) => "was interrupted".into(),
             (_, Some(code)) => format!("failed with exit code {code}"),
             (_, None) => "failed".into(),
         };

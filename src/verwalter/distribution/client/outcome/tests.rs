@@ -240,7 +240,7 @@ fn a_long_job_is_not_a_stall_and_its_failure_ends_the_deployment() {
         let job = serde_json::json!({"version": "v2", "node": "beta", "state": state, "exit_code": 3});
         application_status(
             "v1",
-            serde_json::json!({"jobs": {"migrate": job}, "problems": ["x"]}),
+            serde_json::json!({"jobs": {"migrate": job}, "problems": [{"severity": "error", "message": "x"}]}),
         )
     };
     let mut monitor = new_monitor(Duration::from_secs(900));
@@ -281,9 +281,8 @@ fn a_node_whose_proxy_stays_down_fails_the_deployment() {
 }
 
 /// Returns the last lines and the exit code of a complete rollout during which the scheduler reports `problem`.
-fn outcome_with_problem(problem: &str) -> (Vec<String>, Option<i32>) {
-    let job = serde_json::json!({"version": "v1", "state": "failed", "next_run_at": 1});
-    let application = serde_json::json!({"jobs": {"report": job}, "problems": [problem]});
+fn outcome_with_problem(severity: &str, problem: &str) -> (Vec<String>, Option<i32>) {
+    let application = serde_json::json!({"problems": [{"severity": severity, "message": problem}]});
     let status = application_status("v2", application);
     let mut monitor = new_monitor(Duration::from_secs(900));
     let (lines, code) = monitor.step(&status, at(0));
@@ -292,28 +291,14 @@ fn outcome_with_problem(problem: &str) -> (Vec<String>, Option<i32>) {
 }
 
 #[test]
-fn an_unavailable_domain_or_service_fails_the_deployment() {
-    for problem in [
-        "cannot serve shop.example.com: the release has no web service",
-        "beta is not used, because its network setup fails; cannot serve shop.example.com: no port",
-        "db: its data node gamma is unreachable; bring it back",
-        "db: its data is on gamma, but the sandbox names beta",
-    ] {
-        let last = "shop v2 was rolled out, but is not fully available; fix the errors above";
-        let lines = vec![format!("error: {problem}"), last.into()];
-        assert_eq!(outcome_with_problem(problem), (lines, Some(11)));
-    }
-}
-
-#[test]
-fn a_problem_that_affects_no_service_is_only_a_warning() {
-    for problem in [
-        "report: the scheduled job report failed on beta with exit code 3",
-        "db: its data is on gamma, which is drained; it stays there",
-        "db: it needs 4096 MiB of memory, but its data node gamma has 1024 MiB, so none is reserved",
-        "beta is not used, because its network setup fails",
-    ] {
-        let line = "shop v2 is running: https://shop.example.com";
-        assert_eq!(outcome_with_problem(problem), (vec![line.into()], Some(0)));
-    }
+fn only_the_severity_decides_whether_a_problem_fails_the_deployment() {
+    let problem = "db: its data node gamma is unreachable";
+    let last = "shop v2 was rolled out, but is not fully available; fix the errors above";
+    let lines = vec![format!("error: {problem}"), last.into()];
+    assert_eq!(outcome_with_problem("error", problem), (lines, Some(11)));
+    let line = "shop v2 is running: https://shop.example.com";
+    assert_eq!(
+        outcome_with_problem("warning", problem),
+        (vec![line.into()], Some(0))
+    );
 }

@@ -33,10 +33,21 @@ local RECORD_RETENTION = 600000
 local Application = {}
 Application.__index = Application
 
--- Reports a problem in `verwalter status`. `process` is nil if the problem concerns the whole application.
+local function add_problem(app, severity, process, text)
+    for _, known in ipairs(app.problems) do
+        if known.process == process and known.text == text then return end
+    end
+    table.insert(app.problems, { severity = severity, process = process, text = text })
+end
+
+-- Reports a problem that may keep a service or domain from working. `process` is nil if the problem concerns the whole application.
 function Application:problem(process, text)
-    local problems, key = self.plan.problems, process and self.name .. "/" .. process or self.name
-    problems[key] = problems[key] and problems[key] ~= text and problems[key] .. "; " .. text or text
+    add_problem(self, "error", process, text)
+end
+
+-- Reports a problem that leaves every service running, and therefore does not fail a deployment.
+function Application:warning(process, text)
+    add_problem(self, "warning", process, text)
 end
 
 -- Returns a string that differs between two processes unless they run the same code with the same environment.
@@ -110,7 +121,7 @@ end
 local function report_unconnected_nodes(app)
     for _, host in ipairs(app.plan.hosts) do
         if not app.memory.connected[host] and (app.plan.machines[host].role_errors or {})[network.ROLE] then
-            app:problem(nil, ("%s is not used, because its network setup fails; see `verwalter status --node %s`"):format(host, host))
+            app:warning(nil, ("%s is not used, because its network setup fails; see `verwalter status --node %s`"):format(host, host))
         end
     end
 end
@@ -168,7 +179,7 @@ local function new_application(plan, parent, members, name, previous_memory)
         settings = (plan.state.applications or {})[name], rollout = (parent.upgrades or {})[name] or {},
         previous_roles = func.map_pairs(function(_, node) return (node.roles or {})[name] end, parent.nodes or {}),
         previous_network = (((parent.roles or {})[network.ROLE] or {}).networks or {})[name],
-        known_processes = {}, serving = {}, volume_daemons = {},
+        problems = {}, known_processes = {}, serving = {}, volume_daemons = {},
     }, Application)
 end
 
@@ -243,11 +254,24 @@ local function run_application(app, parent, previous_memory)
     return keep_previous(app, parent), previous_memory
 end
 
-local function list_problems(plan, name)
-    return func.dict_or_nil(func.map_to_array(function(key, text)
-        if key == name then return text end
-        if key:match "^[^/]*" == name then return key:sub(#name + 2) .. ": " .. text end
-    end, plan.problems))
+-- Adds the application's problems to those of the plan, which `verwalter status` shows. Returns the `problems` of the application's status.
+local function publish_problems(app)
+    local problems, result = app.plan.problems, {}
+    local function list(severity, process, text)
+        -- Scheduled commands run independently of the services.
+        if app.memory.timers[process] then severity = "warning" end
+        table.insert(result, { severity = severity, message = process and process .. ": " .. text or text })
+    end
+    -- The plan has only reported instances that it cannot place.
+    for key, text in pairs(problems) do
+        if key:match "^[^/]*" == app.name then list("error", key:match "/(.*)", text) end
+    end
+    for _, problem in ipairs(app.problems) do
+        local key = problem.process and app.name .. "/" .. problem.process or app.name
+        problems[key] = problems[key] and problems[key] .. "; " .. problem.text or problem.text
+        list(problem.severity, problem.process, problem.text)
+    end
+    return func.dict_or_nil(result)
 end
 
 -- Returns the newest previous schedule to which this module contributed, and its state.
@@ -277,13 +301,14 @@ function applications.place(plan)
     end
     for name in pairs(func.merge_tables(stored.applications or {}, plan.state.applications or {})) do
         local previous_memory = (stored.applications or {})[name]
-        local result, memory = run_application(new_application(plan, parent, members, name, previous_memory), parent, previous_memory)
+        local app = new_application(plan, parent, members, name, previous_memory)
+        local result, memory = run_application(app, parent, previous_memory)
         memories[name] = memory
         if result then
             plan:role(name, result.variables)
             for _, node in pairs(plan.nodes) do node.roles[name] = nil end
             for host, role in pairs(result.roles) do assign(host, name, role) end
-            if result.status then result.status.problems = list_problems(plan, name) end
+            if result.status then result.status.problems = publish_problems(app) end
             statuses[name], networks[name] = result.status and json.object(result.status), result.network
             for _, timer in pairs(memory and memory.timers or {}) do
                 if timer.next_run_at > plan.state.now then next_run_at = math.min(next_run_at or timer.next_run_at, timer.next_run_at) end

@@ -42,7 +42,7 @@ local function place_on_data_node(app, name, service, needs)
     if not plan.nodes[host] then return end
     local capacity = plan.room.has[host].memory
     if needs and capacity and needs.memory * service.instances > capacity then
-        app:problem(name, ("it needs %.0f MiB of memory, but its data node %s has %.0f MiB, so none is reserved; lower its `memory`")
+        app:warning(name, ("it needs %.0f MiB of memory, but its data node %s has %.0f MiB, so none is reserved; lower its `memory`")
             :format(needs.memory * service.instances, host, capacity))
         needs = nil
     end
@@ -53,7 +53,7 @@ local function place_on_data_node(app, name, service, needs)
     roles[app.name].daemons[name] = { instances = service.instances }
     if plan.drained[host] then
         plan.held[key] = ("it stays with its data; to move it, change `data` in the sandbox of %s"):format(app.name)
-        app:problem(name, ("its data is on %s, which is drained; it stays there until you change `data` in the sandbox"):format(host))
+        app:warning(name, ("its data is on %s, which is drained; it stays there until you change `data` in the sandbox"):format(host))
     end
 end
 

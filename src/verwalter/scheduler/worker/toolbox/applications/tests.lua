@@ -26,6 +26,7 @@ local function running(changes, scheduler)
 end
 
 local function status(world) return world.schedule.application_status.shop end
+local function severities(world) return func.map_to_array(function(_, problem) return problem.severity end, status(world).problems) end
 local function network(world) return world.schedule.roles["application-network"] end
 local function role(world, host) return world.schedule.nodes[host].roles.shop end
 
@@ -215,7 +216,8 @@ function tests.a_scheduled_command_runs_once_and_its_failure_stays_until_a_succe
     world.leader = "b"
     world:run(6)
     same(world:take_starts(), "shop/report-scheduled on a")
-    contains(status(world).problems[1], "report failed on a with exit code 3")
+    contains(status(world).problems[1].message, "report failed on a with exit code 3")
+    same(severities(world), { "warning" })
     world.do_jobs_fail = false
     world:step(nil, 86400)
     assert(world:run(2).problems["shop/report"])
@@ -228,11 +230,13 @@ function tests.the_database_never_leaves_its_node()
     for _ = 1, 5 do step_without_failed_requests(world) end
     same(func.keys(world.schedule.drained.b.left), { "shop/db" })
     contains(world.schedule.problems["shop/db"], "drained")
+    same(severities(world), { "warning" })
     world:step { action = "drain", host = "b", undo = true }
     world:step { action = "balance" }
     world:run(5)
     world:power_off "b"
     contains(world:run(12, 300).problems["shop/db"], "b is unreachable")
+    same(severities(world)[1], "error")
     same({ network(world).members.b.is_unreachable, weights(world, "db"), func.sum(weights(world, "web")) }, { true, { b = 0 }, 3 })
     assert(not world:take_starts():find "db")
     world.down.b = nil
@@ -269,7 +273,8 @@ end
 
 function tests.a_domain_needs_exactly_one_web_service()
     local world = running { worker = { is_web = true, port = 9000 } }
-    contains(status(world).problems[1], "several web services (web, worker)")
+    contains(status(world).problems[1].message, "several web services (web, worker)")
+    same(severities(world), { "error" })
     same(network(world).networks.shop.domains, { ["shop.test"] = "" })
 end
 
