@@ -1,10 +1,11 @@
-//! The parts of lithos's configuration that verwalter also reads: where the sandbox files are, and how a
-//! sandbox stores its images.
+//! The parts of lithos's configuration that verwalter also reads: where the sandbox files are, how a
+//! sandbox stores its images, and which resources of the host it uses.
 //!
 //! lithos builds its complete schemas from the defaults and types in this module. The readers in this module
 //! validate only the keys that they return, so verwalter accepts the files of a newer lithos.
 
 pub mod application;
+pub mod host_resources;
 pub mod ids;
 pub mod images;
 pub mod master;

@@ -13,18 +13,14 @@ use super::{
     LithosMasterConfig, POSITIVE_LIMIT, SIZE,
 };
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::{YamlMappingKeyConstraint, ABSOLUTE};
-use crate::config::{ConfigKeyDefault, ConfigPathConstraint, ConfigValueSchema};
+use crate::config::schema::ABSOLUTE;
+use crate::config::{ConfigKeyDefault, ConfigValueSchema};
 use crate::lithos_config::application::SandboxApplicationConfig;
+use crate::lithos_config::host_resources::{DEFAULT_HOSTS_FILE, VOLUME_PATH_MAP};
 use crate::lithos_config::images::{
     DEFAULT_IMAGE_DIR, DEFAULT_IMAGE_DIR_LEVELS, IMAGE_DIR_LEVELS, IMAGE_KEYS,
 };
 
-/// Schema for a map from the volume paths that container files use to the host paths that they stand for.
-const VOLUME_PATH_MAP: ConfigValueSchema = ConfigValueSchema::Map(
-    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Absolute),
-    &ABSOLUTE,
-);
 /// Schema for the age at which a log is rotated. The minimum is one second.
 const ROTATE_AGE: ConfigValueSchema = ConfigValueSchema::Duration {
     min: 1000,
@@ -80,7 +76,7 @@ keys! {
         /// Host file that is copied to `/etc/resolv.conf` in the containers.
         resolv_conf: PathBuf = "/etc/resolv.conf",
         /// Host file that is copied to `/etc/hosts` in the containers.
-        hosts_file: PathBuf = "/etc/hosts",
+        hosts_file: PathBuf = DEFAULT_HOSTS_FILE,
         /// Gives every container its own network namespace with an IPv4 or IPv6 address on a bridge.
         bridged_network: Option<BridgedNetworkConfig>,
         /// Namespaced kernel parameters to set in every container; see sysctl(8).
@@ -225,6 +221,7 @@ impl SandboxConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lithos_config::host_resources::{DEFAULT_HOSTS_FILE, VOLUME_PATH_MAP};
     use crate::lithos_config::images::SandboxImageConfig;
 
     #[test]

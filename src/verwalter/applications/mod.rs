@@ -2,6 +2,7 @@
 //! applies its schedule on a node.
 
 pub mod input;
+pub mod network_settings;
 pub mod output_log;
 pub mod programs;
 pub mod status;

@@ -22,8 +22,6 @@ pub const APPLICATION_TEMPLATE: &str = "builtin/application";
 pub const NETWORK_TEMPLATE: &str = "builtin/network";
 /// The role that configures bridges, WireGuard, nftables and Caddy on every node.
 pub const NETWORK_ROLE: &str = "application-network";
-/// The prefix of an application's bridge name. It keeps a sandbox from naming one of the host's own interfaces.
-pub const BRIDGE_PREFIX: &str = "app-";
 
 /// The variables of an application's role on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -1,27 +1,22 @@
 //! Reads and validates the sandbox files that have the key `application`.
-//!
-//! Their domains, networks and bridge names end up in a Caddyfile, nftables rules and command lines.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::manifest::is_application_name;
 use crate::application::process::is_process_name;
 use crate::config::document::read_limited;
-use crate::config::{ConfigValueSchema, YamlDocument};
+use crate::config::YamlDocument;
 use crate::lithos_config::application::SandboxApplicationConfig;
+use crate::lithos_config::host_resources::SandboxBridgeConfig;
 use crate::lithos_config::sandboxes;
 use crate::verwalter::applications::input::ApplicationSettings;
-use crate::verwalter::applications::variables::{BRIDGE_PREFIX, NETWORK_ROLE};
+use crate::verwalter::applications::network_settings::{validate_bridge, validate_domain, ApplicationSubnet};
+use crate::verwalter::applications::variables::NETWORK_ROLE;
 
 /// The name of the configuration directory that holds the sandbox files.
 pub const SANDBOXES_DIR: &str = "sandboxes";
-const MAX_DOMAIN_BYTES: usize = 253;
-const MAX_LABEL_BYTES: usize = 63;
-/// The kernel's limit for the name of a network interface.
-const MAX_BRIDGE_NAME_BYTES: usize = 15;
 
 pub type ApplicationSettingsByName = BTreeMap<String, ApplicationSettings>;
 
@@ -101,10 +96,16 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
         }
         _ => return Ok(None),
     };
-    let mut bridged = text_entries(&document, "bridged-network");
+    let Some(SandboxBridgeConfig { bridge, network }) = SandboxBridgeConfig::read(&document, path)? else {
+        return Err(format!(
+            "{}: an application needs its own network; add `bridged-network: {{bridge: app-201, network: \
+             10.201.0.0/16, default-gateway: 10.201.0.1}}` with an unused number",
+            path.display()
+        ));
+    };
     let settings = ApplicationSettings {
-        network: bridged.remove("network").unwrap_or_default(),
-        bridge: bridged.remove("bridge").unwrap_or_default(),
+        network,
+        bridge,
         domains: config.domains,
         data: config.data,
         max_instances: config.max_instances,
@@ -113,52 +114,14 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
     Ok(Some(settings))
 }
 
-/// Returns the entries with a string value in the mapping under the top-level key `name`.
-pub fn text_entries(document: &YamlDocument, name: &str) -> BTreeMap<String, String> {
-    let spellings = [name.to_string(), name.replace('-', "_")];
-    let entries = spellings
-        .iter()
-        .flat_map(|name| document.top_level_entries(name, &ConfigValueSchema::Text));
-    entries
-        .filter_map(|(key, value)| Some((key, value?.decode().ok()?)))
-        .collect()
-}
-
-/// Returns the host directories in which the sandbox file at `path` stores volumes.
-pub fn data_directories(path: &Path) -> Vec<PathBuf> {
-    let bytes = read_limited(path).unwrap_or_default();
-    let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
-    let paths = text_entries(&document, "writable-paths").into_values();
-    paths.map(PathBuf::from).collect()
-}
-
 fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
-    let (network, bridge) = (&settings.network, &settings.bridge);
     if !is_application_name(name) || name == NETWORK_ROLE {
         return Err(format!(
             "{name:?} cannot be the name of an application; rename the file"
         ));
     }
-    if network.is_empty() || bridge.is_empty() {
-        return Err(
-            "an application needs its own network; add `bridged-network: {bridge: app-201, network: \
-             10.201.0.0/16, default-gateway: 10.201.0.1}` with an unused number"
-                .into(),
-        );
-    }
-    let address = network.strip_suffix(".0.0/16");
-    if address.is_none_or(|prefix| format!("{prefix}.0.0").parse::<Ipv4Addr>().is_err()) {
-        return Err(format!(
-            "invalid network {network:?}; an application needs an IPv4 /16 network such as 10.201.0.0/16"
-        ));
-    }
-    if !is_process_name(bridge) || !bridge.starts_with(BRIDGE_PREFIX) || bridge.len() > MAX_BRIDGE_NAME_BYTES
-    {
-        return Err(format!(
-            "invalid bridge name {bridge:?}; use at most {MAX_BRIDGE_NAME_BYTES} lowercase letters, digits, \
-             \"-\" and \"_\", starting with {BRIDGE_PREFIX:?}"
-        ));
-    }
+    ApplicationSubnet::parse(&settings.network)?;
+    validate_bridge(&settings.bridge)?;
     for (domain, service) in &settings.domains {
         validate_domain(domain)?;
         if !service.is_empty() && !is_process_name(service) {
@@ -168,25 +131,6 @@ fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
         }
     }
     Ok(())
-}
-
-/// Checks that `domain` is a lowercase host name.
-pub fn validate_domain(domain: &str) -> Result<(), String> {
-    let is_label = |label: &str| {
-        (1..=MAX_LABEL_BYTES).contains(&label.len())
-            && label.trim_matches('-') == label
-            && label
-                .bytes()
-                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-    };
-    let is_address = domain.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.'));
-    if domain.len() <= MAX_DOMAIN_BYTES && domain.split('.').all(is_label) && !is_address {
-        return Ok(());
-    }
-    Err(format!(
-        "invalid domain {domain:?}; use a lowercase host name such as shop.example.com, without a scheme, \
-         port or wildcard"
-    ))
 }
 
 fn conflict(name: &str, settings: &ApplicationSettings, all: &ApplicationSettingsByName) -> Option<String> {
@@ -216,7 +160,7 @@ mod tests {
     fn sandbox(number: u8, domain: &str) -> String {
         format!(
             "bridged-network: {{bridge: app-{number}, network: 10.{number}.0.0/16}}\n\
-             writable-paths: {{/: /srv/data}}\napplication: {{domains: {{{domain:?}: web}}}}\n"
+             application: {{domains: {{{domain:?}: web}}}}\n"
         )
     }
 
@@ -228,7 +172,6 @@ mod tests {
         fs::write(&path, &valid).unwrap();
         let found = validate_directory(&dir.0).unwrap();
         assert_eq!((found.len(), &*found["shop"].network), (1, "10.1.0.0/16"));
-        assert_eq!(data_directories(&path), [Path::new("/srv/data")]);
         let domains = [
             "A.com", "a.com:80", "*.a.com", "a..com", "-a.com", "a {", "a\nb", "10.0.0.1",
         ];

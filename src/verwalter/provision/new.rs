@@ -19,12 +19,11 @@ use crate::config::YamlDocument;
 use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::secrets::openssh;
 use crate::sys::hostnames;
+use crate::verwalter::applications::network_settings::validate_domain;
 use crate::verwalter::applications::variables::NETWORK_ROLE;
 use crate::verwalter::ctl::resolve_addresses;
 use crate::verwalter::distribution::accept::DeployKeyConfig;
-use crate::verwalter::distribution::application_sandboxes::{
-    validate_directory, validate_domain, SANDBOXES_DIR,
-};
+use crate::verwalter::distribution::application_sandboxes::{validate_directory, SANDBOXES_DIR};
 use crate::verwalter::distribution::client::DeployOptions;
 use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::{is_application_name, CONFIGURATION};

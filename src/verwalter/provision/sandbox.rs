@@ -9,9 +9,9 @@ use crate::cluster::subnet::IpSubnet;
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::YamlDocument;
 use crate::lithos_config::application::SandboxApplicationConfig;
+use crate::lithos_config::host_resources::SandboxBridgeConfig;
 use crate::lithos_config::images::SandboxImageConfig;
 use crate::lithos_config::sandboxes;
-use crate::verwalter::distribution::application_sandboxes::text_entries;
 use crate::verwalter::secrets_key::PRIVATE_KEY_FILE;
 
 /// Host IDs from here to 2^31 are outside the ranges of useradd's subordinate IDs and of systemd-nspawn.
@@ -76,11 +76,14 @@ impl SandboxAllocation {
             let text = read_optional(&file.path)?.unwrap_or_default();
             let images = SandboxImageConfig::parse(&file.path, text.as_bytes())?;
             id_maps.extend(images.uid_map.into_iter().chain(images.gid_map));
-            let mut bridged = text_entries(&YamlDocument::parse(&file.name, &text), "bridged-network");
-            let network = bridged.remove("network").unwrap_or_default();
-            bridges.extend(bridged.remove("bridge"));
-            subnets.extend(network.parse::<IpSubnet>());
-            used_ips.extend(network.split('/').next().and_then(|ip| ip.parse::<IpAddr>().ok()));
+            let document = YamlDocument::parse(&file.name, &text);
+            if let Some(SandboxBridgeConfig { bridge, network }) =
+                SandboxBridgeConfig::read(&document, &file.path)?
+            {
+                bridges.push(bridge);
+                subnets.extend(network.parse::<IpSubnet>());
+                used_ips.extend(network.split('/').next().and_then(|ip| ip.parse::<IpAddr>().ok()));
+            }
         }
         let has_free_ids = |first: &u32| {
             let own = *first..first.saturating_add(ID_COUNT);

@@ -15,6 +15,7 @@ use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::image::description::MAX_DESCRIPTION_BYTES;
 use crate::image::layout::ImageBlockLayout;
+use crate::lithos_config::host_resources::SandboxHostPaths;
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time;
@@ -26,9 +27,7 @@ use crate::verwalter::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
-use crate::verwalter::distribution::{
-    application_release, application_sandboxes, auth, block_ranges, listing, release_variables,
-};
+use crate::verwalter::distribution::{application_release, auth, block_ranges, listing, release_variables};
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
@@ -94,7 +93,15 @@ pub(super) fn handle_preflight(
     let outdated = peers.filter(|announcement| announcement.is_outdated());
     let data_directories = |name: &String| {
         let path = LithosDirectories::of_this_host().sandbox_file(name);
-        (name.clone(), application_sandboxes::data_directories(&path))
+        let directories =
+            SandboxHostPaths::read(&path).map(|paths| paths.writable_paths.into_values().collect());
+        // An invalid sandbox file must not block the deployment that fixes it.
+        (
+            name.clone(),
+            directories
+                .inspect_err(|error| log::warn!("{error}"))
+                .unwrap_or_default(),
+        )
     };
     let applications = process.applications.settings.keys();
     let newest = process

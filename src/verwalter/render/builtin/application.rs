@@ -1,20 +1,16 @@
 //! The template `builtin/application`, which hands an application's scheduled processes to lithos.
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use serde::de::DeserializeOwned;
 use serde_json::{json, Map, Value};
 
 use super::topology::SavedNetworkState;
 use super::{failed, refused, BuiltinRenderSteps};
 use crate::application::process::is_process_name;
-use crate::config::document::read_limited;
-use crate::config::keys::HasConfigSchema;
-use crate::config::YamlDocument;
 use crate::daemon::executable;
+use crate::lithos_config::host_resources::SandboxHostPaths;
 use crate::lithos_config::master::LithosDirectories;
 use crate::verwalter::applications::variables::{
     ApplicationRoleVariables, ScheduledProcessEntry, NETWORK_ROLE,
@@ -23,12 +19,6 @@ use crate::verwalter::render::RoleRenderError;
 
 /// The time between an instance's removal from the load balancer and its SIGTERM.
 const DRAIN_TIMEOUT_SECS: u32 = 2;
-
-/// The host paths that an application's sandbox file names.
-struct ApplicationSandboxPaths {
-    data_dir: Option<PathBuf>,
-    hosts_file: PathBuf,
-}
 
 pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {
     let input = steps.session.input;
@@ -49,7 +39,7 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
     let variables: ApplicationRoleVariables = steps.variables()?;
     let hosts = hosts_file(&variables).map_err(refused)?;
     let processes = processes_file(&variables).map_err(refused)?;
-    let paths = ApplicationSandboxPaths::read(application).map_err(refused)?;
+    let paths = read_host_paths(application).map_err(refused)?;
     if !steps.is_dry_run() {
         // The daemon renders the network role first, so the network is missing only if that role failed.
         let saved = SavedNetworkState::load(&input.storage_dir).map_err(refused)?;
@@ -61,12 +51,8 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
                  {NETWORK_ROLE} in `verwalter status`"
             )));
         }
-        for dir in paths
-            .data_dir
-            .as_deref()
-            .into_iter()
-            .chain(paths.hosts_file.parent())
-        {
+        let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());
+        for dir in data_dir.into_iter().chain(paths.hosts_file.parent()) {
             // lithos creates each volume in the data directory, and gives it to the container's user.
             DirBuilder::new()
                 .recursive(true)
@@ -87,42 +73,17 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         .map_err(failed)
 }
 
-impl ApplicationSandboxPaths {
-    fn read(application: &str) -> Result<ApplicationSandboxPaths, String> {
-        let path = LithosDirectories::of_this_host().sandbox_file(application);
-        let name = path.display().to_string();
-        let bytes = read_limited(&path).map_err(|e| {
-            format!(
-                "cannot read {name}: {e}; deploy the configuration with `verwalter deploy --configuration`"
-            )
-        })?;
-        let document = YamlDocument::parse_bytes(&name, &bytes);
-        let invalid = || format!("{name} is invalid; run `lithos check` for details");
-        let mut writable_paths: BTreeMap<String, PathBuf> =
-            sandbox_key(&document, "writable_paths").ok_or_else(invalid)?;
-        let hosts_file: PathBuf = sandbox_key(&document, "hosts_file").ok_or_else(invalid)?;
-        // This check protects /etc/hosts, which is the default of `hosts-file`.
-        if !hosts_file.is_absolute() || !hosts_file.ends_with(Path::new("hosts").join(application)) {
-            return Err(format!(
-                "{name}: an application needs its own hosts file; set `hosts-file: /var/lib/verwalter/hosts/{application}`"
-            ));
-        }
-        Ok(ApplicationSandboxPaths {
-            data_dir: writable_paths.remove("/"),
-            hosts_file,
-        })
+fn read_host_paths(application: &str) -> Result<SandboxHostPaths, String> {
+    let path = LithosDirectories::of_this_host().sandbox_file(application);
+    let paths = SandboxHostPaths::read(&path)?;
+    // This check protects /etc/hosts, which is the default of `hosts-file`.
+    if !paths.hosts_file.is_absolute() || !paths.hosts_file.ends_with(Path::new("hosts").join(application)) {
+        return Err(format!(
+            "{}: an application needs its own hosts file; set `hosts-file: /var/lib/verwalter/hosts/{application}`",
+            path.display()
+        ));
     }
-}
-
-/// Returns the value of a key, its default if the key is missing, or `None` if the key is invalid.
-fn sandbox_key<T: DeserializeOwned + HasConfigSchema + Default>(
-    document: &YamlDocument,
-    name: &str,
-) -> Option<T> {
-    match document.try_top_level_value(name, &T::KIND).ok()? {
-        Some(value) => value.decode().ok(),
-        None => Some(T::default()),
-    }
+    Ok(paths)
 }
 
 fn check_name(name: &str) -> Result<(), String> {

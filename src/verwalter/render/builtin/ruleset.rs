@@ -7,8 +7,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::interfaces::WIREGUARD_INTERFACE;
-use super::topology::{ApplicationSubnet, NetworkTopology};
+use super::topology::NetworkTopology;
 use crate::metrics::instance::ServiceInstancePhase;
+use crate::verwalter::applications::network_settings::ApplicationSubnet;
 use crate::verwalter::applications::variables::{ApplicationNetwork, NetworkService, ServiceInstancesOnNode};
 use crate::verwalter::instances::state::ReportedInstancePhase;
 use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};

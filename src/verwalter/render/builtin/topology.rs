@@ -5,16 +5,15 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
+use crate::verwalter::applications::network_settings::{validate_bridge, validate_domain, ApplicationSubnet};
 use crate::verwalter::applications::variables::{
-    ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode, BRIDGE_PREFIX,
+    ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode,
 };
-
-const MAX_INTERFACE_NAME_BYTES: usize = 15;
 
 /// The private network as seen from one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -35,39 +34,6 @@ impl TryFrom<UncheckedNetworkTopology> for NetworkTopology {
 
     fn try_from(unchecked: UncheckedNetworkTopology) -> Result<NetworkTopology, String> {
         NetworkTopology::new(unchecked.node, unchecked.variables)
-    }
-}
-
-/// An application's /16 network, identified by its first two bytes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ApplicationSubnet(u8, u8);
-
-impl ApplicationSubnet {
-    fn parse(text: &str) -> Option<ApplicationSubnet> {
-        let address: Ipv4Addr = text.strip_suffix("/16")?.parse().ok()?;
-        let [first, second, 0, 0] = address.octets() else {
-            return None;
-        };
-        Some(ApplicationSubnet(first, second))
-    }
-
-    pub fn address(self, node_number: u8, host: u8) -> Ipv4Addr {
-        Ipv4Addr::new(self.0, self.1, node_number, host)
-    }
-
-    /// Returns the /24 network of one node.
-    pub fn of_node(self, node_number: u8) -> String {
-        format!("{}/24", self.address(node_number, 0))
-    }
-
-    fn contains(self, address: Ipv4Addr) -> bool {
-        address.octets()[..2] == [self.0, self.1]
-    }
-}
-
-impl std::fmt::Display for ApplicationSubnet {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/16", self.address(0, 0))
     }
 }
 
@@ -103,9 +69,10 @@ impl NetworkTopology {
                 ));
             }
             for domain in network.domains.keys() {
-                if !is_domain(domain) || !domains.insert(domain.to_ascii_lowercase()) {
+                validate_domain(domain).map_err(explain)?;
+                if !domains.insert(domain) {
                     return Err(explain(format!(
-                        "the domain {domain:?} is invalid or used twice; change `application.domains` in the sandbox"
+                        "the domain {domain:?} is used twice; change `application.domains` in the sandbox"
                     )));
                 }
             }
@@ -136,7 +103,7 @@ impl NetworkTopology {
         self.variables.networks.iter().filter_map(|(name, network)| {
             Some((
                 name.as_str(),
-                ApplicationSubnet::parse(&network.network)?,
+                ApplicationSubnet::parse(&network.network).ok()?,
                 network,
             ))
         })
@@ -178,22 +145,8 @@ fn check_network(
     network: &ApplicationNetwork,
     variables: &NetworkRoleVariables,
 ) -> Result<ApplicationSubnet, String> {
-    let subnet = ApplicationSubnet::parse(&network.network).ok_or_else(|| {
-        format!(
-            "invalid network {:?}; set a /16 network such as 10.201.0.0/16 in the sandbox",
-            network.network
-        )
-    })?;
-    let bridge = &network.bridge;
-    let is_plain = bridge
-        .bytes()
-        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    if !is_plain || !bridge.starts_with(BRIDGE_PREFIX) || bridge.len() > MAX_INTERFACE_NAME_BYTES {
-        return Err(format!(
-            "invalid bridge name {bridge:?}; set a name of at most {MAX_INTERFACE_NAME_BYTES} characters that \
-             starts with {BRIDGE_PREFIX:?} in the sandbox"
-        ));
-    }
+    let subnet = ApplicationSubnet::parse(&network.network)?;
+    validate_bridge(&network.bridge)?;
     for (name, member) in &variables.members {
         if matches!(member.address, Some(IpAddr::V4(address)) if subnet.contains(address)) {
             return Err(format!(
@@ -212,17 +165,6 @@ fn check_network(
         }
     }
     Ok(subnet)
-}
-
-fn is_domain(domain: &str) -> bool {
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && !label.starts_with('-')
-            && label
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    };
-    domain.len() <= 253 && domain.split('.').all(is_label)
 }
 
 /// Returns whether `key` is 32 bytes in base64.

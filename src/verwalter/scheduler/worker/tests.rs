@@ -413,7 +413,7 @@ fn the_rust_types_decode_the_schedule_of_applications() {
         local simulation = require 'simulation'
         local world = simulation.new()
         world:deploy('shop', 'v1', simulation.shop(nil, { db = { memory = 1 << 32 } }))
-        world.applications.shop.domains['api.test'], world.node_memory = 'missing', 1 << 30
+        world.applications.shop.domains['api.test'], world.node_memory = 'missing', 1024
         return world:run(20)
     end }";
     let files = [
