@@ -10,6 +10,7 @@ use super::job_schedule;
 pub const PROCESSES_VARIABLE: &str = "processes";
 /// A process name becomes a host name, which is limited to 63 bytes, and gets an instance number there.
 const MAX_PROCESS_NAME_BYTES: usize = 48;
+const SCHEDULED_RUN_SUFFIX: &str = "-scheduled";
 /// Each process needs addresses from a node's /24 network.
 const MAX_PROCESSES: usize = 100;
 /// The schedule has a copy of the environment for each node, and all applications share its size limit.
@@ -83,6 +84,13 @@ pub fn is_process_name(name: &str) -> bool {
             .all(|byte| is_alphanumeric(byte) || b"_-".contains(&byte))
 }
 
+/// Returns the name under which lithos runs the scheduled runs of `command`. `toolbox/applications/jobs.lua`
+/// derives the name in the same way.
+pub fn scheduled_run_name(command: &str) -> String {
+    let max_length = MAX_PROCESS_NAME_BYTES - SCHEDULED_RUN_SUFFIX.len();
+    format!("{command:.max_length$}{SCHEDULED_RUN_SUFFIX}")
+}
+
 /// Checks the rules that do not depend on the cluster. The caller checks `image` and the instance limit.
 pub fn validate(processes: &ReleaseProcesses) -> Result<(), String> {
     if processes.len() > MAX_PROCESSES {
@@ -143,7 +151,21 @@ fn validate_process(name: &str, process: &ReleaseProcess, all: &ReleaseProcesses
             ));
         }
     }
-    process.schedule.as_deref().map_or(Ok(()), job_schedule::validate)
+    let Some(schedule) = &process.schedule else {
+        return Ok(());
+    };
+    let run_name = scheduled_run_name(name);
+    for (other_name, other) in all {
+        let has_same_run_name =
+            other_name != name && other.schedule.is_some() && scheduled_run_name(other_name) == run_name;
+        if *other_name == run_name || has_same_run_name {
+            return Err(format!(
+                "its scheduled runs are named {run_name:?}, which conflicts with the process {other_name:?}; \
+                 rename one of them in vagga.yaml"
+            ));
+        }
+    }
+    job_schedule::validate(schedule)
 }
 
 #[cfg(test)]
@@ -188,6 +210,22 @@ mod tests {
         for value in ["x".repeat(largest + 1), "\u{1}".repeat(largest / 5)] {
             assert!(with_values(value).unwrap().contains("the limit is 128 KiB"));
         }
+    }
+
+    #[test]
+    fn scheduled_runs_need_a_name_of_their_own() {
+        let scheduled = json!({"kind": "command", "schedule": "03:30"});
+        let long = |last: char| format!("{}{last}", "a".repeat(38));
+        for processes in [
+            json!({"report": scheduled, "report-scheduled": {}}),
+            json!({long('x'): scheduled, long('y'): scheduled}),
+        ] {
+            assert!(problem(processes).unwrap().contains("conflicts with the process"));
+        }
+        assert_eq!(
+            problem(json!({"report": {}, "report-scheduled": scheduled})),
+            None
+        );
     }
 
     #[test]

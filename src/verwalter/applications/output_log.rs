@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
+use crate::application::process::scheduled_run_name;
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
@@ -54,8 +55,7 @@ impl ApplicationLogLine {
 
     /// Returns whether the line belongs to the process `name` or to one of its scheduled runs.
     pub fn belongs_to(&self, name: &str) -> bool {
-        // `toolbox/applications` derives the entry name of a scheduled run in the same way.
-        self.process() == name || self.process() == format!("{name:.38}-scheduled")
+        self.process() == name || self.process() == scheduled_run_name(name)
     }
 
     /// Returns the name of the service, job or command that the line belongs to.
