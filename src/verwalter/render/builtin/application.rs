@@ -47,8 +47,8 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
             && !saved.is_some_and(|saved| saved.topology.has_application(application))
         {
             return Err(refused(format!(
-                "the network of {application} is not set up on this node; see the error of the role \
-                 {NETWORK_ROLE} in `verwalter status`"
+                "the network of {application} is not set up on this node; see the errors of {application} \
+                 and {NETWORK_ROLE} in `verwalter status`"
             )));
         }
         let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());

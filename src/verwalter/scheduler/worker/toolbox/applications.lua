@@ -128,7 +128,11 @@ end
 
 -- Schedules one application. Returns { variables, roles, network, status }.
 local function schedule_application(app)
-    local memory = app.memory
+    local memory, subnet = app.memory, app.settings.network
+    local host = network.node_inside(app.plan, app.members, subnet)
+    if host then
+        error(("its network %s contains the address of node %s; choose another `bridged-network` in the sandbox"):format(subnet, host), 0)
+    end
     network.record_connected_nodes(app)
     report_unconnected_nodes(app)
     confirm_data_node(app)
@@ -309,6 +313,8 @@ function applications.place(plan)
             for _, node in pairs(plan.nodes) do node.roles[name] = nil end
             for host, role in pairs(result.roles) do assign(host, name, role) end
             if result.status then result.status.problems = publish_problems(app) end
+            -- A network from the previous schedule may contain the address of a node that has joined since.
+            if result.network and network.node_inside(plan, members, result.network.network) then result.network = nil end
             statuses[name], networks[name] = result.status and json.object(result.status), result.network
             for _, timer in pairs(memory and memory.timers or {}) do
                 if timer.next_run_at > plan.state.now then next_run_at = math.min(next_run_at or timer.next_run_at, timer.next_run_at) end

@@ -50,6 +50,14 @@ function network.member_variables(plan, members)
     end, members)
 end
 
+-- Returns a node whose own address is in the /16 network `subnet`. The nodes reject the whole network role if it has such a network.
+function network.node_inside(plan, members, subnet)
+    local prefix = subnet:match "^%d+%.%d+%."
+    for host, member in pairs(network.member_variables(plan, members)) do
+        if member.address and member.address:sub(1, #prefix) == prefix then return host end
+    end
+end
+
 -- Returns whether a node has applied the network role of the previous schedule.
 function network.is_applied(app, host)
     return ((app.plan.parents[1] or {})[network.ROLE] or {})[host] ~= nil and health.is_applied(app.plan.machines[host], network.ROLE)

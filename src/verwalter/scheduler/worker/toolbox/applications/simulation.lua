@@ -63,7 +63,7 @@ function World:report(host)
     local report = {
         hostname = host, id = node.id, alive = not self.down[host], applied = true, errors = 0, role_errors = {}, instances = {},
         since = node.down_since or 0, schedule = { hash = self.is_replication_stalled and "old" or "new" }, services = {}, jobs = {},
-        wireguard = { key = "key-" .. node.id, address = "192.0.2." .. host:byte() }, memory = self.node_memory,
+        wireguard = { key = "key-" .. node.id, address = node.address or "192.0.2." .. host:byte() }, memory = self.node_memory,
     }
     for _, container in pairs(node.containers) do
         local app, state = container.app, container.state

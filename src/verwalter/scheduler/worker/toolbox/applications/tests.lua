@@ -207,6 +207,18 @@ function tests.a_failing_application_does_not_hold_up_another()
     same(status(world).problems, nil)
 end
 
+function tests.a_network_that_contains_a_node_fails_only_its_application()
+    local world = running()
+    world.allows_errors, world.nodes.c.address = true, "10.202.0.7"
+    world:deploy("shop", "v2", shop "shop.2")
+    same(world:run(16).upgrades.shop, { from = "v2", to = "v2" })
+    same({ func.keys(network(world).networks), status(world).problems }, { { "shop" } })
+    contains(world.schedule.application_status.staging.problems[1].message, "10.202.0.0/16 contains the address of node c")
+    world.applications.staging.network = "10.20.0.0/16"
+    world:deploy("staging", "v1", shop "staging.1")
+    same({ world:run(16).upgrades.staging, world.schedule.problems }, { { from = "v1", to = "v1" } })
+end
+
 function tests.a_scheduled_command_runs_once_and_its_failure_stays_until_a_success()
     local world = running()
     same(status(world).jobs.report.next_run_at % 86400000, 12600000)
