@@ -108,6 +108,8 @@ pub struct SignedReleaseManifest {
     /// The key that the signature has been verified with. Every status report checks the signers of all
     /// releases, and a verification is too slow to repeat that often.
     verified_key: OnceCell<Ed25519PublicKey>,
+    /// The result of [`SignedReleaseManifest::restricted_variables`], which every status report also needs.
+    restricted_variables: OnceCell<Vec<String>>,
     processes: Option<ReleaseProcesses>,
 }
 
@@ -128,6 +130,7 @@ impl SignedReleaseManifest {
             processes: decode_processes(&manifest).ok().flatten(),
             manifest,
             verified_key: OnceCell::new(),
+            restricted_variables: OnceCell::new(),
         })
     }
 
@@ -173,6 +176,7 @@ impl SignedReleaseManifest {
             text: text.into(),
             manifest,
             verified_key: OnceCell::new(),
+            restricted_variables: OnceCell::new(),
         })
     }
 
@@ -204,6 +208,16 @@ impl SignedReleaseManifest {
     /// Returns the validated processes of a release that describes a whole application.
     pub fn processes(&self) -> Option<&ReleaseProcesses> {
         self.processes.as_ref()
+    }
+
+    /// Returns the names of the variables that a deploy key may not set.
+    pub fn restricted_variables(&self) -> &[String] {
+        let find = || {
+            super::release_variables::violations(self)
+                .map(|(name, _)| name.clone())
+                .collect()
+        };
+        self.restricted_variables.get_or_init(find)
     }
 
     /// Returns whether the variable `name` was validated by its type.

@@ -44,7 +44,7 @@ pub fn violations(release: &SignedReleaseManifest) -> impl Iterator<Item = (&Str
 /// Returns the variables of `release`, without those that a deploy key may not set (see [`violations`]).
 pub fn permitted_variables(release: &SignedReleaseManifest) -> Map<String, Value> {
     let mut variables = release.manifest.variables.clone();
-    for (name, _) in violations(release) {
+    for name in release.restricted_variables() {
         variables.remove(name);
     }
     variables.insert("image".into(), release.image().name.clone().into());

@@ -234,9 +234,7 @@ fn scheduler_variables(
     by_owner: bool,
     warnings: &mut Vec<String>,
 ) -> Map<String, Value> {
-    let rejected: Vec<_> = release_variables::violations(release)
-        .map(|(name, _)| name)
-        .collect();
+    let rejected = release.restricted_variables();
     if rejected.is_empty() || by_owner {
         return release.manifest.variables.clone();
     }
