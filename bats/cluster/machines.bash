@@ -139,6 +139,14 @@ on() {
 
 cluster_split() {
     local number=0 group name
+    # All nodes that change sides are disconnected first. Otherwise, a node could reach one that has yet to leave its new side.
+    for group; do
+        for name in $group; do
+            [[ $(outside ip -o link show dev "$name") == *" master side$number "* ]] || outside ip link set dev "$name" nomaster
+        done
+        number=$((number + 1))
+    done
+    number=0
     for group; do
         bridge_up "side$number"
         for name in $group; do outside ip link set dev "$name" master "side$number"; done
