@@ -288,7 +288,8 @@ SH
     script c <<< 'exit 0'
     strace -f -qq -o "$L/trace" lithos_knot --name app/cmd.c.1 --master "$L/master.yaml" --config "$(instance c)" < /dev/null || true
     # Up to the execution of the service. A debug build asks F_GETFD before each close, a released one does not.
-    count=$(awk '/execve\("\/bin\/sh"/ { print n; exit } !/F_GETFD\)/ { n++ }' "$L/trace")
+    # strace prints a second line for a call that another process interrupts, and a line for each signal and exit.
+    count=$(awk '/execve\("\/bin\/sh"/ { print n; exit } !/F_GETFD|resumed>| (\+\+\+|---) / { n++ }' "$L/trace")
     echo "system calls: $count"
     [ -n "$count" ]
     [ "$count" -le 400 ]
