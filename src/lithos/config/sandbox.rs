@@ -13,7 +13,6 @@ use super::{
     LithosMasterConfig, POSITIVE_LIMIT, SIZE,
 };
 use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::ABSOLUTE;
 use crate::config::{ConfigKeyDefault, ConfigValueSchema};
 use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::lithos_config::host_resources::{DEFAULT_HOSTS_FILE, VOLUME_PATH_MAP};
