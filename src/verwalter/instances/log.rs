@@ -56,7 +56,8 @@ pub fn last_lines(log: &str, role: &str, services: &InstancesByRole) -> Vec<Stri
             instance.cause == Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Setup)),
         )
     } else {
-        runs.pop().unwrap_or_default().output
+        let run = runs.pop().unwrap_or_default();
+        run.output.into_iter().chain(run.readiness_failure).collect()
     };
     let last = lines.iter().skip(lines.len().saturating_sub(MAX_LINES));
     last.map(|line| line.chars().take(MAX_LINE_CHARS).collect())
@@ -83,6 +84,8 @@ struct InstanceLogSegment {
     /// The marker line that lithos logged when this run of the instance exited or failed to start. The
     /// instance's uptime is removed from the line.
     exit: Option<String>,
+    /// The marker line with the result of the last readiness check, if the instance missed its timeout.
+    readiness_failure: Option<String>,
 }
 
 fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String> {
@@ -106,6 +109,7 @@ fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String
 fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<InstanceLogSegment> {
     let [starting, exited, cannot_start] =
         ["Starting ", "Process ", CANNOT_START_PREFIX].map(|verb| format!("{verb}{name:?}"));
+    let unready = format!("{name} did not become ready");
     let mut runs = Vec::new();
     // The start of the first run may lie before the part of the log that was read.
     let mut current = InstanceLogSegment::default();
@@ -116,6 +120,9 @@ fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<InstanceLogSegment>
             }
             OutputLogLine::Marker(text) if text.starts_with(&exited) || text.starts_with(&cannot_start) => {
                 current.exit = text.split(", uptime ").next().map(String::from);
+            }
+            OutputLogLine::Marker(text) if text.starts_with(&unready) => {
+                current.readiness_failure = Some(text)
             }
             OutputLogLine::Output(text) if current.exit.is_none() => current.output.push(text),
             _ => {}
@@ -227,6 +234,18 @@ mod tests {
         let log = [START, "old version", STOP, START, marker, "mail sent", START];
         assert_eq!(extract_lines(&log, Some("cannot start")), [&marker[1..]]);
         assert!(extract_lines(&log[..4], Some("cannot start"))[0].contains("master.log"));
+    }
+
+    #[test]
+    fn unready_instance_shows_the_result_of_its_readiness_check_last() {
+        let marker = "!shop/web.0 did not become ready within its readiness timeout: status 500";
+        let other = "!shop/web.1 did not become ready within its readiness timeout: status 404";
+        let log = [START, marker, other, "request failed"];
+        assert_eq!(extract_lines(&log, None), ["request failed", &marker[1..]]);
+        assert_eq!(
+            extract_lines(&[START, marker, STOP, START, "booting"], None),
+            ["booting"]
+        );
     }
 
     #[test]
