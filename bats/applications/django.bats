@@ -58,7 +58,8 @@ PY
     load_start shop.example.com $NODES
     run -0 shop _deploy
     load_stop
-    contains "$output" 'Applying shop.0002_price... OK'
+    contains "$output" 'job migrate succeeded'
+    prints 'Applying shop.0002_price... OK' shop _logs migrate
     prints 'Now with prices' https alpha https://shop.example.com/
     [ "$(instances db)" = "$database" ]
 }

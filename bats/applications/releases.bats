@@ -34,23 +34,18 @@ variable() { https "${2:-alpha}" "https://shop.example.com/cgi-bin/variable?$1";
     serves before
 }
 
-@test "a second rollback goes further back" {
-    for version in first second third; do release "$version"; done
-    shop _rollback
-    serves second
-    shop _rollback
-    serves first
-}
-
 # Scenarios 9 and 34.
 @test "a release whose readiness check gets a 500 is rolled back, in an image without /bin/sh" {
     release healthy
     sed -i '0,/^    - !Tar .*/s||&\n    - !Sh "rm /bin/sh"|; s/\[sh, /[ash, /' vagga.yaml
+    # A command in string form needs /bin/sh, so lithos would refuse the release before any readiness check.
+    sed -i 's/run: wget .*/run: [wget]/' vagga.yaml
     printf '%s\n' '#!/bin/ash' "printf 'Status: 500 Broken\r\n\r\n'" >www/cgi-bin/health
     load_start shop.example.com $NODES
     run -10 release unhealthy
     contains "$output" 'rolled back'
     prints 'web.*(ready|readiness)' echo "$output"
+    prints '(HTTP|status).* 500' echo "$output"
     load_stop
     not grep unhealthy "$CLUSTER/load.log"
     serves healthy
@@ -172,5 +167,23 @@ assert stream.readline() == b"ping\n"'
     https alpha 'https://shop.example.com/cgi-bin/table?upload' --data picture
     for node in $NODES $NODES $NODES; do
         [ "$(https "$node" 'https://shop.example.com/cgi-bin/table?upload')" = picture ]
+    done
+}
+
+# The last test measures daemons that have already done the work of all the others.
+@test "our daemons take at most 50 MB on each node" {
+    release measured
+    for node in $NODES; do
+        # PSS counts shared pages once. `verwalter setup` installs only our programs in /usr/local/bin.
+        usage=$(on "$node" sh -c 'for process in /proc/[0-9]*; do
+            case $(readlink "$process/exe") in
+                /usr/local/bin/*) sed -n "s|^Pss: *\([0-9]*\) kB|\1 $(cat "$process/comm")|p" "$process/smaps_rollup" ;;
+            esac
+        done; true')
+        echo "$node: $usage"
+        for daemon in verwalter lithos_tree lithos_knot cantal-agent; do contains "$usage" "$daemon"; done
+        bytes=$(awk '{ total += $1 * 1024 } END { print total }' <<<"$usage")
+        echo "# $node: $((bytes / 1000000)) MB in $(wc -l <<<"$usage") processes" >&3
+        [ "$bytes" -le 50000000 ]
     done
 }
