@@ -63,10 +63,10 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     within 30 stored machine.memory.MemTotal 3
     eventually stored apps.cantal.groups.agent.series 3
     stop_server
-    eventually holds 1 /status.json 'a["carbon"][0]["behind"] > 5'
+    within 30 holds 1 /status.json 'a["carbon"][0]["behind"] > 5'
     server
     within 60 holds 1 /status.json 'a["carbon"][0]["behind"] < 4'
-    eventually stored machine.cpu.user 8
+    within 30 stored machine.cpu.user 8
 }
 
 # bats test_tags=system
@@ -84,8 +84,8 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     echo 'rules: {full: {metric: x}}' > config/alerts.yaml
     kill -HUP "${AGENTS[0]}"
     eventually grep -q 'graphite.carbon.yaml:1:.*keeping the previous settings for this carbon server' 1.log
-    grep -q 'alerts.yaml: rule full .*; 0 alert rules are active' 1.log
-    eventually stored machine.memory.MemTotal 6
+    eventually grep -q 'alerts.yaml: rule full .*; 0 alert rules are active' 1.log
+    within 30 stored machine.memory.MemTotal 6
 }
 
 # bats test_tags=root,system

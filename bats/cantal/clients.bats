@@ -283,7 +283,8 @@ PY
 # bats test_tags=system
 @test "after a reload of gunicorn the new workers count, and the old ones no longer" {
     served gunicorn --bind "$NET.1:8000" --workers 3 app
-    old=$(cat first others)
+    # An old worker that has served no request yet could otherwise serve one after the reload.
+    old=$(cat first others; pgrep -P "${AGENTS[0]}")
     kill -HUP "${AGENTS[0]}"
     replaced() { for pid in $(sort -u <<< "$old"); do [ ! -e "/proc/$pid" ] || return; done; }
     within 30 replaced

@@ -105,7 +105,7 @@ PY
 page = browser.open(home + "/cluster", width=360)
 page.wait("p", "2 of 2 nodes are alive")
 for name in "n1", "n2":
-    assert "CPU" in page.wait(".tile", name)
+    page.until(page.find(".tile", name) + "?.textContent.includes('CPU')")
 assert page.run("document.documentElement.scrollWidth") == 360, "nothing is wider than a phone"
 page.click(".tile a", "n2")
 page.wait("h1", "n2")
@@ -245,7 +245,7 @@ crowd() {
     at 3 > model
     python3 "$BATS_TEST_DIRNAME/../fixtures/crowd.py" shop "$NET" $(($1 - 3)) "$(at 1)" 2> crowd.log 3>&- &
     AGENTS+=($!)
-    eventually holds 1 /v2/peers 'sum(peer["is_alive"] for peer in a["peers"])'" == $1 - 1"
+    within 30 holds 1 /v2/peers 'sum(peer["is_alive"] for peer in a["peers"])'" == $1 - 1"
 }
 
 # Times are those of the page: when it asks, and what it waits for. How fast a busy machine answers is not counted.

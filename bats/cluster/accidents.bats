@@ -58,7 +58,7 @@ off() { on "$1" sh -c "touch /run/off; kill -KILL \$(cat /run/$2.pid)"; }
 @test "instances whose lithos was killed are unknown; other files and a full disk are known on all machines" {
     off "$FOLLOWER" lithos
     took 15 says "Error: site/web on $FOLLOWER has an unknown status: lithos_tree is not running"
-    on "$LEADER" verwalter_ctl roles | grep -E '^site .* 4 of 6$'
+    took 10 roles_show "$LEADER" '^site .* 4 of 6$'
     on "$FOLLOWER" rm /run/off
     took 30 well
     complete "${NAMES[@]}"
@@ -76,7 +76,7 @@ $FOLLOWER: runtime/site/v1.yaml is missing
 $FOLLOWER: scheduler/v1/main.lua differs" ]
     IMAGE=next announce v2
     took 30 says "Role site failed: .*No space left|Error: $FOLLOWER has errors"
-    on "$LEADER" verwalter_ctl roles | grep -E "^  $FOLLOWER +failed: .*No space left"
+    took 20 roles_show "$LEADER" "^  $FOLLOWER +failed: .*No space left"
     took 20 complete "${NAMES[@]}"
     on "$FOLLOWER" rm /etc/lithos/processes/.filler
     took 60 well

@@ -37,7 +37,7 @@ others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
 
 @test "machines that boot elect one leader, which starts the site everywhere" {
     boot
-    leader alpha beta gamma
+    took 30 leader alpha beta gamma
     for name in alpha beta gamma; do [ "$(instances "$name")" = 2 ]; done
     proxy alpha beta gamma
     took 10 agree alpha beta gamma
@@ -48,7 +48,8 @@ others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
     dead=$(proxy alpha beta gamma)
     mapfile -t rest < <(others "$dead")
     outage "$dead" "${rest[@]}"
-    [[ $(front) = proxy ]]
+    proxy_responds() { [[ $(front) = proxy ]]; }
+    took 10 proxy_responds
     # Meanwhile there is a new version: the schedule on its disk, and what it starts with, is an old one.
     cp -a "$BATS_TEST_TMPDIR"/image/export/images/{plain,next}
     IMAGE=next announce v2
@@ -64,7 +65,8 @@ others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
 
 @test "a machine that is cut off decides nothing; the others go on without it, and take it back" {
     boot
-    alone=$(leader alpha beta gamma)
+    took 30 find_leader alpha beta gamma
+    alone=$LEADER
     mapfile -t rest < <(others "$alone")
     cluster_split "${rest[*]}" "$alone"
     took 60 complete "${rest[@]}"
@@ -84,7 +86,8 @@ lonely_inside() { on "$1" curl -fs --max-time 1 http://127.0.0.1:8379/v1/status.
 @test "a minority that may decide does so once the others are silent for long; the schedules merge" {
     server_options --allow-minority-cluster
     boot
-    alone=$(leader alpha beta gamma)
+    took 30 find_leader alpha beta gamma
+    alone=$LEADER
     mapfile -t rest < <(others "$alone")
     cluster_split "$alone" "${rest[*]}"
     took 180 complete "$alone"

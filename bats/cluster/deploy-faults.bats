@@ -24,11 +24,13 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     carriers_new "${NAMES[@]}"
     running "${NAMES[@]}"
     head -c 12M /dev/urandom > image/srv/more
-    on alpha tc qdisc add dev eth0 root tbf rate 16mbit burst 32k latency 50ms
+    # The transfer begins during the upload, and must last until the scheduler has selected v2 and the test has seen that.
+    on alpha tc qdisc add dev eth0 root tbf rate 8mbit burst 32k latency 50ms
     deploy image --version v2 > said &
     waits() { on alpha verwalter_ctl roles | grep -q 'waiting for image shop'; }
     took 60 waits
     runs "v1 $first" beta
+    on alpha tc qdisc replace dev eth0 root tbf rate 16mbit burst 32k latency 50ms
     RANDOM=$SEED
     for _ in $(seq 20); do
         on beta pkill -KILL -f ^verwalter-carrier || true
@@ -169,5 +171,5 @@ begun() { [ "$(du -sk "$CLUSTER/$1/srv/images"/.carry.* | cut -f 1)" -ge "$2" ];
     later=$(image_of "$output")
     cluster_heal
     took 90 runs "v2 $earlier" "${NAMES[@]}"
-    says beta "shop v2 was deployed twice, .* deploy $later again with another --version"
+    took 20 says beta "shop v2 was deployed twice, .* deploy $later again with another --version"
 }

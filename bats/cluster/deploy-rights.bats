@@ -163,6 +163,9 @@ alike() {
     empty "${NAMES[@]}"
     carriers_start "${NAMES[@]}"
     configure --wait 0
+    # The deployment skips a node that the distribution process on alpha has not reached yet.
+    has_keys() { [ "$(ls "$CLUSTER/$1/etc/verwalter/keys")" = "$2" ]; }
+    for name in "${NAMES[@]}"; do took 60 has_keys "$name" ci.yaml; done
     rm -r etc/keys
     run -0 configure --partial --wait 0
     [[ $output == *'keys: not sent, keeping ci.yaml'* ]]
@@ -170,7 +173,6 @@ alike() {
     run -1 configure
     [[ $output == *'keys/ is missing, but alpha has ci.yaml'* ]]
     mv sandboxes etc/
-    has_keys() { [ "$(ls "$CLUSTER/$1/etc/verwalter/keys")" = "$2" ]; }
     has_keys alpha ci.yaml
 
     machine_kill gamma
@@ -262,6 +264,7 @@ alike() {
     run -1 on alpha verwalter_ctl init --owner /srv/ops.pub --zone east
     [[ $output == *'/etc/default/verwalter already exists with different content'* ]]
 
+    took 60 is_joinable alpha
     run -1 on beta verwalter_ctl join alpha
     [[ $output == *'/etc/orchestration.key is missing; copy it from alpha'* ]]
     (umask 077; echo 'the key of another cluster' > "$CLUSTER/beta/etc/orchestration.key")

@@ -180,7 +180,8 @@ SH
     took 60 few
     has "$good" alpha
     for name in "${newest[@]:28}" by.0123456789ab; do has "$name" alpha; done
-    on alpha verwalter_ctl images | grep "^$good .*last known good"
+    is_last_known_good() { on alpha verwalter_ctl images | grep "^$good .*last known good"; }
+    took 20 is_last_known_good
     [ "$(ls "$CLUSTER/alpha/lib/verwalter/carry/versions/shop" | wc -l)" -le 23 ]
 
     # By hand, in a sandbox in which lithos has run something.

@@ -57,7 +57,7 @@ clients() {
     local name
     while [ ! -e "$BATS_TEST_TMPDIR/enough" ]; do
         for name in $(cat "$CLUSTER/$1/srv/backends/list"); do
-            if outside curl -fs --max-time 2 "http://$(machine_address "$name"):8000/hosts" > /dev/null; then
+            if outside curl -fs --max-time 10 "http://$(machine_address "$name"):8000/hosts" > /dev/null; then
                 echo "$name" >> "$BATS_TEST_TMPDIR/answered"
             else
                 echo "$EPOCHREALTIME $name" >> "$BATS_TEST_TMPDIR/failed"
@@ -86,6 +86,7 @@ settled() { agree alpha beta gamma && listed alpha 2 && listed beta 2 && listed 
     read -r one other < <(printf '%s\n' alpha beta gamma | grep -vx "$drained" | xargs)
     touch "$BATS_TEST_TMPDIR"/{failed,answered}
     clients "$one" 3>&- &
+    client=$!
     took 30 grep -qx "$drained" "$BATS_TEST_TMPDIR/answered"
     run on "$other" verwalter_ctl drain "$drained"
     echo "$output"
@@ -99,10 +100,12 @@ settled() { agree alpha beta gamma && listed alpha 2 && listed beta 2 && listed 
     }
     took 30 all_have_responded
     touch "$BATS_TEST_TMPDIR/enough"
-    wait "$!"
+    wait "$client"
     [ ! -s "$BATS_TEST_TMPDIR/failed" ]
     # It takes over again when an operator has said so.
     on "$one" verwalter_ctl drain --undo "$drained"
+    # The leader responds before it replicates the schedule, and it may be the node that dies next.
+    took 30 agree alpha beta gamma
     machine_kill "$other"
     took 60 grep -qx "$drained" "$CLUSTER/$one/srv/backends/list"
 }

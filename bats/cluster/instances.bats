@@ -30,6 +30,8 @@ teardown() {
     touch "$CLUSTER/beta/log/lithos/stderr/site.log.1"
     truncate -s 10G "$CLUSTER/beta/log/lithos/stderr/site.log"
     printf '\nits last words\n' >> "$CLUSTER/beta/log/lithos/stderr/site.log"
+    # lithos_ps lists a container before its program is executed.
+    took 10 on beta pgrep -fx '/bin/sleep 100000'
     # One end is no loop.
     on beta pkill -KILL -fxo '/bin/sleep 100000'
     sleep 2
@@ -78,7 +80,7 @@ LUA
     took 20 complete "${NAMES[@]}"
     took 20 well
     run ! event gamma 'site: v2 on beta'
-    on beta verwalter_ctl roles | grep 'v2 was rolled back: its instances are in a crash loop on alpha; to try it again, run `verwalter retry site`'
+    took 10 roles_show beta 'v2 was rolled back: its instances are in a crash loop on alpha; to try it again, run `verwalter retry site`'
     # The next one is fine, and reaches all machines one after the other.
     IMAGE=plain announce v3
     took 90 event gamma 'site: v3 is on all nodes'

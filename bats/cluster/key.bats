@@ -5,6 +5,7 @@ load machines.bash
 load servers.bash
 
 setup() {
+    cd "$BATS_TEST_TMPDIR" || return
     image_plain "$BATS_TEST_TMPDIR/image"
     cluster_begin "$BATS_TEST_TMPDIR/c" "$(dirname "$(command -v lithos_tree)")"
 }

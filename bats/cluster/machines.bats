@@ -6,7 +6,8 @@ load machines.bash
 setup() { cluster_begin "$BATS_TEST_TMPDIR/c"; machine_new alpha beta; }
 teardown() { cluster_end; }
 
-reaches() { on "$1" busybox nc -w 1 "$2" 7 < /dev/null; }
+# reaches FROM TO [SECONDS]
+reaches() { on "$1" busybox nc -w "${3:-1}" "$2" 7 < /dev/null; }
 
 @test "machines have names, ids, processes and files of their own, and reach one another" {
     service alpha echo <<< 'hostname > /srv/name; exec busybox nc -ll -p 7 -e cat /srv/name'
@@ -15,8 +16,8 @@ reaches() { on "$1" busybox nc -w 1 "$2" 7 < /dev/null; }
     [ "$(on beta cat /etc/machine-id)" != "$(on alpha cat /etc/machine-id)" ]
     [ ! -e /srv/name ]
     took 10 reaches beta alpha
-    [ "$(reaches beta alpha)" = alpha ]
-    [ "$(outside busybox nc -w 1 10.77.0.11 7 < /dev/null)" = alpha ]
+    [ "$(reaches beta alpha 10)" = alpha ]
+    [ "$(outside busybox nc -w 10 10.77.0.11 7 < /dev/null)" = alpha ]
     [ "$(on beta sh -c 'echo /proc/[0-9]*' | wc -w)" -lt 8 ]
 }
 

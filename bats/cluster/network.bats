@@ -27,6 +27,7 @@ copy_cluster_key() { cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key; }
     [ ! -e "$CLUSTER/alpha/etc/default/cantal" ]
     run -0 on alpha verwalter_ctl init --owner /srv/ops.pub --network 10.77.0.0/24 --network fd77::/64
     copy_cluster_key
+    took 60 is_joinable alpha
     run -1 on beta verwalter_ctl join 203.0.113.11
     [[ $output == *'outside the cluster network 10.77.0.0/24, fd77::/64'* ]]
     [ ! -e "$CLUSTER/beta/etc/default/cantal" ]
@@ -45,12 +46,13 @@ copy_cluster_key() { cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key; }
     [[ ${lines[-1]} == *'verwalter join 10.77.0.11' ]]
     use_whole_disk alpha
     copy_cluster_key
+    took 60 is_joinable alpha
     run -0 on beta verwalter_ctl join 203.0.113.11
     [[ $output == *'Warning: 203.0.113.11 is a public address'* ]]
     configuration_new configuration
     outside "$CLUSTER/bin/verwalter_ctl" deploy configuration --configuration --to 10.77.0.11 --key ops
-    took 60 on beta verwalter_ctl status
-    run -0 on beta verwalter_ctl status
+    read_healthy_status() { output=$(on beta verwalter_ctl status); }
+    took 60 read_healthy_status
     [[ $output == *'Warning: network'*'uses a public address: alpha (203.0.113.11)'* ]]
 }
 

@@ -69,6 +69,9 @@ node_of() {
 
 has_logged() { on "$1" verwalter_ctl logs | grep -q "$2"; }
 
+# is_unreachable NODE OBSERVER: according to the leader that OBSERVER follows.
+is_unreachable() { on "$2" verwalter_ctl nodes | grep -qE "^$1 +unreachable"; }
+
 @test "a database stays with its volume through a drain and a node failure, until the operator moves it" {
     start_cluster alpha beta gamma <<< 'application("db", 1, { once = true })'
     CONTAINER_KEYS='volumes: {/data: !Persistent {path: /db, mkdir: true, user: 1}}' \
@@ -112,6 +115,8 @@ has_logged() { on "$1" verwalter_ctl logs | grep -q "$2"; }
     took 60 starts_are 2
 
     machine_kill "$home"
+    # The first outage may have logged the same line, and `off` has no lasting effect on a node that still counts as up.
+    took 30 is_unreachable "$home" "$second"
     took 30 has_logged "$second" "main is waiting: $home"
     on "$second" verwalter_ctl action shop off "host=$home"
     took 60 node_of shop "$second" "$third"

@@ -9,6 +9,7 @@
 # front                        an answer of the site by the address that clients know
 # status NAME [KEY]            what verwalter says there: all, or the value of a key, `leader.hostname`
 # leader NAME…                 the leader that all of these agree about
+# find_leader NAME…            the same, as the value of $LEADER; for use with `took`
 # agree NAME…                  all of these have the same schedule
 # instances NAME…              how many instances of the site run there
 # proxy NAME…                  the machine among these where the proxy runs, which has the address
@@ -120,7 +121,7 @@ announce() {
 front() { outside curl -fs --max-time 1 "http://$FRONT/"; }
 
 status() {
-    outside curl -fs --max-time 1 "http://$(machine_address "$1"):8379/v1/status.gron" |
+    outside curl -fs --connect-timeout 1 --max-time 5 "http://$(machine_address "$1"):8379/v1/status.gron" |
         if [ -n "${2:-}" ]; then sed -n "s/^json\.$2 = //p" | tr -d '"' | grep .; else cat; fi
 }
 
@@ -130,6 +131,9 @@ leader() {
     [ "$(wc -l <<< "$all")" = 1 ] && [[ $all != none* ]] && echo "$all"
 }
 
+# shellcheck disable=SC2034 # The tests read it.
+find_leader() { LEADER=$(leader "$@"); }
+
 agree() { [ "$(for name; do status "$name" schedule_id; done | sort | uniq -c | awk '{ print $1 }')" = $# ]; }
 
 instances() {
@@ -137,7 +141,12 @@ instances() {
     for name; do on "$name" lithos_ps; done | grep -cE '─[0-9]+ site/web\.[0-9]+ '
 }
 
-complete() { [ "$(instances "$@")" = "$INSTANCES" ]; }
+# lithos_ps lists a starting container twice, which must not make up for a missing one.
+complete() {
+    local name listed
+    listed=$(for name; do on "$name" lithos_ps | sed -nE "s#.*─[0-9]+ (site/web\.[0-9]+) .*#$name \1#p"; done | sort)
+    [ "$(grep -c . <<< "$listed")" = "$INSTANCES" ] && [ -z "$(uniq -d <<< "$listed")" ]
+}
 
 proxy() {
     local name

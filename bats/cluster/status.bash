@@ -15,6 +15,7 @@ well() {
     for name in "${NAMES[@]}"; do on "$name" verwalter_ctl status > /dev/null || return 1; done
 }
 event() { on "$1" verwalter_ctl events | grep -q "$2"; }
+roles_show() { on "$1" verwalter_ctl roles | grep -E "$2"; }
 
 # They start, find one another, and are to run v1.
 boot() {
@@ -28,5 +29,5 @@ boot_until_well() {
     boot
     took 60 complete "${NAMES[@]}"
     took 30 well
-    LEADER=$(leader "${NAMES[@]}")
+    took 30 find_leader "${NAMES[@]}"
 }

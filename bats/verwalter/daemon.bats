@@ -140,7 +140,7 @@ versions() {
     eventually grep -qx 'n1 one web' note.a
     has_backup() { ask 1 backups | grep hourly-; }
     eventually has_backup
-    name=$(ask 1 backups | grep -o -m 1 'hourly-[^"]*')
+    name=$(ask 1 backups | grep -o 'hourly-[^"]*' | head -n 1)
     echo 'text: two' > conf/runtime/app/v2.yaml
     eventually says 1 schedule 'data\.upgrades\.a\.from = "v2"'
     mkdir bin
@@ -305,6 +305,8 @@ lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
         --override-machine-id "$(printf '%032x' 1)" 2> verwalter.1.log 3>&- &
     DAEMONS+=($!)
     eventually grep -qx run note.a
+    # The daemon writes the role's record after the note. Only the schedule must meet the full disk.
+    eventually says 1 status 'own_roles\[0\]\.state = "applied"'
     lib=/proc/${DAEMONS[0]}/cwd/lib.1
     cp "$lib/schedule/schedule.json" before
     head -c 1M /dev/zero > "$lib/filler" 2>/dev/null || true

@@ -230,7 +230,7 @@ PY
     done
     status() { curl -fs "http://$NET.$1:8379/v1/status.gron"; }
     ails() { [ "$(status "$1" | grep -c '^json.troubles.*kind = "errors"')" = 3 ]; }
-    for n in 1 2 3 4; do eventually ails "$n"; done
+    for n in 1 2 3 4; do within 30 ails "$n"; done
     leader=$(status 1 | sed -n 's/^json\.leader\.hostname = "n\(.\)"$/\1/p')
     other=$(((leader + 1) % 3 + 1))
     URL="http://$NET.$((leader % 3 + 1)):8379" OTHER=n$other PID=${DAEMONS[other - 1]} python3 - <<'PY'
@@ -246,7 +246,7 @@ with Browser() as browser:
     assert f"--node {other}" not in page.wait(".problems")
     os.kill(int(os.environ["PID"]), signal.SIGKILL)
     assert page.wait(".machine.bad", "unreachable").startswith(other)
-    assert page.wait(".problems").count(f"{other} is unreachable") == 1
+    assert page.wait(".problems", f"{other} is unreachable").count(f"{other} is unreachable") == 1
     page.errors.clear()  # of questions to the dead one
 PY
 }
