@@ -8,6 +8,7 @@ pub mod application;
 pub mod host_resources;
 pub mod ids;
 pub mod images;
+pub mod log_markers;
 pub mod master;
 pub mod sandboxes;
 

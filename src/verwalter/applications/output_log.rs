@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 use crate::application::process::scheduled_run_name;
+use crate::lithos_config::log_markers::{START_FAILURE_MARKER, START_MARKER};
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
@@ -119,13 +120,16 @@ pub fn latest_run(log: &str, application: &str, process: &str, max_lines: usize)
         .map(|line| ApplicationLogLine::parse(line, application));
     let mut output: Vec<String> = lines
         .filter(|line| line.process() == process)
-        .take_while(|line| !(line.is_marker && line.text.starts_with("Starting ")))
-        .filter(|line| !line.is_marker || line.text.starts_with("Cannot start "))
+        .take_while(|line| !(line.is_marker && line.text.starts_with(START_MARKER)))
+        .filter(|line| !line.is_marker || line.text.starts_with(START_FAILURE_MARKER))
         .take(max_lines)
         .map(|line| line.text)
         .collect();
     // A run that failed during its setup has no start marker, so older lines belong to the run before it.
-    if let Some(failure) = output.first().filter(|line| line.starts_with("Cannot start ")) {
+    if let Some(failure) = output
+        .first()
+        .filter(|line| line.starts_with(START_FAILURE_MARKER))
+    {
         return vec![failure.clone()];
     }
     output.reverse();

@@ -10,6 +10,9 @@ use serde_json::Value;
 
 use super::state::ReportedInstanceExitCause;
 use super::{InstancesByRole, ServiceInstanceStatus};
+use crate::lithos_config::log_markers::{
+    PROCESS_MARKER, READINESS_TIMEOUT_MARKER, START_FAILURE_MARKER, START_MARKER,
+};
 use crate::lithos_config::master::LithosDirectories;
 use crate::metrics::instance::InstanceExitCause;
 use crate::sys::path::ConfinedRootDir;
@@ -20,7 +23,6 @@ pub const LOG_TAIL_BYTES: u32 = 32_000;
 /// message above a typical stack trace.
 const MAX_LINES: usize = 20;
 const MAX_LINE_CHARS: usize = 300;
-const CANNOT_START_PREFIX: &str = "Cannot start ";
 
 /// Reads the output log of the application `role` on this node, and returns the lines that explain why one of
 /// its services fails (see [`last_lines`]).
@@ -91,7 +93,7 @@ struct InstanceLogSegment {
 fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String> {
     let last_exit = runs.iter().rev().find_map(|run| run.exit.clone());
     if cannot_start {
-        let reason = last_exit.filter(|exit| exit.starts_with(CANNOT_START_PREFIX));
+        let reason = last_exit.filter(|exit| exit.starts_with(START_FAILURE_MARKER));
         // lithos 0.10.0 does not write a "Cannot start" marker with the reason. In that case, refer the user
         // to the main log of lithos.
         return vec![
@@ -108,8 +110,8 @@ fn crash_output(runs: Vec<InstanceLogSegment>, cannot_start: bool) -> Vec<String
 
 fn split_into_runs(log: &str, role: &str, name: &str) -> Vec<InstanceLogSegment> {
     let [starting, exited, cannot_start] =
-        ["Starting ", "Process ", CANNOT_START_PREFIX].map(|verb| format!("{verb}{name:?}"));
-    let unready = format!("{name} did not become ready");
+        [START_MARKER, PROCESS_MARKER, START_FAILURE_MARKER].map(|verb| format!("{verb}{name:?}"));
+    let unready = format!("{name}{READINESS_TIMEOUT_MARKER}");
     let mut runs = Vec::new();
     // The start of the first run may lie before the part of the log that was read.
     let mut current = InstanceLogSegment::default();

@@ -17,6 +17,7 @@ use crate::lithos::config::sandbox::OutputLogFormat;
 use crate::lithos::knot::message::{signal_name, ContainerExitStatus};
 use crate::lithos::log::lines::{OutputLineFormatter, OutputLineSplitter};
 use crate::lithos::log::reopen::{self, ContainerLogKind};
+use crate::lithos_config::log_markers::{PROCESS_MARKER, READINESS_TIMEOUT_MARKER, START_MARKER};
 
 /// Writes to the two log files of one container: the sandbox log for the messages of `lithos_knot`, and the
 /// output log for the service's stdout and stderr.
@@ -81,7 +82,7 @@ impl ContainerLogger {
     /// Logs that the process is about to start.
     pub fn log_start(&self, program: &str, arguments: &[String]) {
         let name = &self.formatter.name;
-        let mut text = format!("Starting {name:?}: {program:?}");
+        let mut text = format!("{START_MARKER}{name:?}: {program:?}");
         for argument in arguments {
             text.push_str(&format!(" {argument:?}"));
         }
@@ -94,7 +95,7 @@ impl ContainerLogger {
         let (name, uptime) = (&self.formatter.name, outcome.uptime as u64);
         let oom = if outcome.oom { ", out of memory" } else { "" };
         let health = if outcome.unhealthy { ", unhealthy" } else { "" };
-        let text = format!("Process {name:?} {outcome}{oom}{health}, uptime {uptime}s");
+        let text = format!("{PROCESS_MARKER}{name:?} {outcome}{oom}{health}, uptime {uptime}s");
         self.marker(&text);
         let level = if outcome.normal { Level::Info } else { Level::Error };
         self.log(level, &text);
@@ -103,10 +104,7 @@ impl ContainerLogger {
     /// Logs that the process missed its readiness timeout. The `reason` for the latest failed probe also goes to
     /// the output log, where developers can see it.
     pub fn log_readiness_timeout(&self, reason: Option<&str>) {
-        let mut text = format!(
-            "{} did not become ready within its readiness timeout",
-            self.formatter.name
-        );
+        let mut text = format!("{}{READINESS_TIMEOUT_MARKER}", self.formatter.name);
         if let Some(reason) = reason {
             text = format!("{text}: {reason}");
             self.marker(&text);
@@ -118,8 +116,9 @@ impl ContainerLogger {
     pub fn log_stop_timeout(&self, signal: i32, after: Duration, uptime: Duration) {
         let (name, uptime) = (&self.formatter.name, uptime.as_secs());
         let signal = signal_name(signal);
-        let text =
-            format!("Process {name:?} did not respond to {signal} in {after:?}, uptime {uptime}s. Killing..");
+        let text = format!(
+            "{PROCESS_MARKER}{name:?} did not respond to {signal} in {after:?}, uptime {uptime}s. Killing.."
+        );
         self.marker(&text);
         self.log(Level::Error, &text);
     }

@@ -36,6 +36,7 @@ use crate::daemon::pid_file::PidFile;
 use crate::lithos::log::lines::OutputLineFormatter;
 use crate::lithos::log::reopen;
 use crate::lithos::{history, init};
+use crate::lithos_config::log_markers::START_FAILURE_MARKER;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildWaitOptions};
 use crate::sys::time::MonotonicTime;
@@ -148,7 +149,7 @@ impl NodeContainerSupervisor {
             else {
                 continue;
             };
-            let text = format!("Cannot start {name:?}: {}", reason.replace('\n', "; "));
+            let text = format!("{START_FAILURE_MARKER}{name:?}: {}", reason.replace('\n', "; "));
             let form = OutputLineFormatter {
                 format: log.format,
                 name,
