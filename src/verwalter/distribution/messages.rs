@@ -43,6 +43,9 @@ pub struct NodeReleaseAnnouncement {
     /// The errors that prevent the node from completing images, indexed by image name.
     #[serde(rename = "troubles")]
     pub image_errors: BTreeMap<String, String>,
+    /// The keys of `image_errors` whose only problem is that no reachable node has the whole image.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unavailable_images: BTreeSet<String>,
     /// Images that a deployment client is currently uploading to the node.
     #[serde(rename = "receives")]
     pub active_uploads: BTreeSet<String>,

@@ -499,6 +499,8 @@ fn join(server: &SetupServer, member: &SetupServer) -> Result<(), String> {
     let cluster_key = Zeroizing::new(member.ssh.run(&format!("cat {KEY_FILE}"))?);
     server.create_file(KEY_FILE, &cluster_key, 0o600)?;
     let own = server.ips();
+    let has_options = || server.ssh.run("test -e /etc/default/verwalter").is_ok();
+    let had_options = has_options();
     let mut errors = Vec::new();
     for ip in member.join_addresses().iter().filter(|ip| !own.contains(ip)) {
         match server.verwalter(&format!("join {}", quote(&ip.to_string())), "") {
@@ -508,7 +510,7 @@ fn join(server: &SetupServer, member: &SetupServer) -> Result<(), String> {
                 return Ok(());
             }
             // Once `join` has written files, the address works and another one would conflict with them.
-            Err(reason) if reason.contains("wrote /") => {
+            Err(reason) if !had_options && has_options() => {
                 return Err(reason.lines().last().unwrap_or_default().trim().into())
             }
             Err(reason) => errors.push(format!("\n  {reason}")),

@@ -21,9 +21,6 @@ use crate::verwalter::distribution::messages::{
 };
 use crate::verwalter::distribution::release_variables;
 
-/// Identifies the error of an image that no node can provide, also in the announcements of verwalter 0.10.0.
-const UNAVAILABLE_IMAGE: &str = "no reachable node has the rest";
-
 /// Returns the name of the key that signed `release`, or its fingerprint if the key is unknown.
 pub(super) fn signer_name<'a>(
     rules: &'a DeployAcceptanceRules,
@@ -89,6 +86,7 @@ pub(super) fn build_announcement(
         applications: Some(process.applications.settings.clone()),
         images: store.available_fractions(),
         image_errors: store.image_errors(),
+        unavailable_images: BTreeSet::new(),
         active_uploads: store.active_uploads(now.monotonic),
         active_versions: active,
         grants: Some(process.rules.grants()),
@@ -111,10 +109,10 @@ pub(super) fn build_announcement(
         }
     }
     for image in store.stalled_images(now.monotonic) {
-        announcement.image_errors.extend(
-            unavailable_image_error(process, &image, announcement.image_fraction(&image))
-                .map(|reason| (image, reason)),
-        );
+        if let Some(reason) = unavailable_image_error(process, &image, announcement.image_fraction(&image)) {
+            announcement.unavailable_images.insert(image.clone());
+            announcement.image_errors.insert(image, reason);
+        }
     }
     announcement
 }
@@ -141,7 +139,7 @@ fn unavailable_image_error(process: &ImageDistributionProcess, image: &str, frac
     };
     let percent = (fraction * 100.0) as u64;
     Some(format!(
-        "only {percent} % of {image} is on this node, and {UNAVAILABLE_IMAGE}; deploy it again{restart_hint}"
+        "only {percent} % of {image} is on this node, and no reachable node has the rest; deploy it again{restart_hint}"
     ))
 }
 
@@ -376,11 +374,8 @@ pub(super) fn rollout_status(
             let error = release.image_names().find_map(|image| {
                 // A peer may have reported the error before the upload finished.
                 let is_stale =
-                    |error: &str| error.contains(UNAVAILABLE_IMAGE) && is_complete_somewhere(process, image);
-                announcement
-                    .image_errors
-                    .get(image)
-                    .filter(|error| !is_stale(error))
+                    announcement.unavailable_images.contains(image) && is_complete_somewhere(process, image);
+                announcement.image_errors.get(image).filter(|_| !is_stale)
             });
             node.error = refusal.or(error.cloned());
             node.active_version = announcement.active_versions.get(application).cloned();
