@@ -220,7 +220,6 @@ impl SandboxConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos_config::host_resources::{DEFAULT_HOSTS_FILE, VOLUME_PATH_MAP};
     use crate::lithos_config::images::SandboxImageConfig;
 
     #[test]

@@ -242,7 +242,10 @@ fn add_arguments(
     };
     let text = arguments.join(" ");
     let Some(command) = server_command(run, names) else {
-        return (!words(run).into_iter().any(is_option)).then_some(RequiredServerArguments::Missing(text));
+        // Options before the server's name belong to another program, like the `-c` of `sh -c`.
+        let is_before_server = |word: &&str| word.rsplit('/').next() != names.first().copied();
+        let has_option = words(run).into_iter().skip_while(is_before_server).any(is_option);
+        return (!has_option).then_some(RequiredServerArguments::Missing(text));
     };
     if command.iter().any(|word| is_option(&word.text)) {
         return None;
