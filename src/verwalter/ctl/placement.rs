@@ -116,7 +116,6 @@ impl NodeDrainArgs<'_> {
 /// A reason why a node may never be verified as empty.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum DrainObstacle {
-    Unreachable,
     FailingRole,
     InstancesNotStopping,
 }
@@ -124,9 +123,6 @@ enum DrainObstacle {
 impl DrainObstacle {
     fn text(self, host: &str) -> String {
         let reason = match self {
-            Self::Unreachable => {
-                "it is unreachable; it stays drained, so check that it is switched off".into()
-            }
             Self::FailingRole => format!("a role fails there; see verwalter status --node {host}"),
             Self::InstancesNotStopping => "its instances are not stopping; see `lithos ps` there".into(),
         };
@@ -148,6 +144,7 @@ struct NodeDrainProgress {
     /// Whether the node has applied the current schedule, and the instances that were moved away have exited.
     is_settled: bool,
     obstacle: Option<DrainObstacle>,
+    is_unreachable: bool,
 }
 
 impl NodeDrainProgress {
@@ -173,10 +170,10 @@ impl NodeDrainProgress {
             return Ok(None);
         };
         progress.obstacle = has_errors.then_some(DrainObstacle::FailingRole);
-        // Containers keep running on a node whose daemon is down.
+        // A dead node is drained before it is removed, so the command cannot wait for its report.
         let address = member["primary_addr"].as_str().and_then(parse_address);
         let Some(address) = address.filter(|_| member["alive"] != false) else {
-            (progress.is_settled, progress.obstacle) = (false, Some(DrainObstacle::Unreachable));
+            (progress.is_settled, progress.is_unreachable) = (true, true);
             return Ok(Some(progress));
         };
         if is_settled && progress.remaining.is_empty() {
@@ -232,6 +229,7 @@ impl NodeDrainProgress {
             remaining,
             is_settled,
             obstacle: None,
+            is_unreachable: false,
         })
     }
 
@@ -258,9 +256,9 @@ impl NodeDrainProgress {
             return lines.collect::<Vec<_>>().join("\n");
         }
         match (self.is_settled, self.roles.is_empty()) {
-            (false, _) if self.obstacle == Some(DrainObstacle::Unreachable) => {
-                format!("{host} is unreachable")
-            }
+            _ if self.is_unreachable => format!(
+                "{host} is drained but unreachable; its containers may still run unless it is switched off"
+            ),
             (false, _) => format!("{host}: waiting for its instances to exit"),
             (true, true) => format!("{host} is empty"),
             (true, false) => format!(
