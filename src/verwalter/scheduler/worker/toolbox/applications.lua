@@ -120,7 +120,10 @@ end
 
 local function report_unconnected_nodes(app)
     for _, host in ipairs(app.plan.hosts) do
-        if not app.memory.connected[host] and (app.plan.machines[host].role_errors or {})[network.ROLE] then
+        local conflict = (app.members[host] or {}).conflict
+        if conflict then
+            app:warning(nil, ("%s is not used, because its address is in the application network %s; change its address"):format(host, conflict))
+        elseif not app.memory.connected[host] and (app.plan.machines[host].role_errors or {})[network.ROLE] then
             app:warning(nil, ("%s is not used, because its network setup fails; see `verwalter status --node %s`"):format(host, host))
         end
     end
@@ -297,7 +300,8 @@ function applications.place(plan)
     if not parent and not plan.state.applications then return end
     parent, stored = parent or {}, stored or {}
     plan:meet()
-    local members, memories, statuses, networks = network.members(plan, stored.members), {}, {}, {}
+    local previous_networks = ((parent.roles or {})[network.ROLE] or {}).networks or {}
+    local members, memories, statuses, networks = network.members(plan, stored.members, previous_networks), {}, {}, {}
     -- Unreachable nodes are added last, because the plan treats every node in `plan.nodes` as up.
     local unreachable_roles, next_run_at = {}, nil
     local function assign(host, name, variables)

@@ -26,8 +26,15 @@ local function allocate_number(plan, members)
     end
 end
 
+-- Returns whether the /16 network `subnet` contains `address`.
+local function contains(subnet, address)
+    local prefix = subnet:match "^%d+%.%d+%."
+    return address ~= nil and address:sub(1, #prefix) == prefix
+end
+
 -- Returns the nodes that have joined the network, { host = { number, id, key, address } }, updated from their reports.
-function network.members(plan, previous)
+-- A node whose address is in a network with services gets only { number, conflict }, so that those services keep their network.
+function network.members(plan, previous, previous_networks)
     local members = func.deepcopy(previous or {})
     for host in pairs(plan.nodes) do
         local node, member = plan.machines[host], members[host]
@@ -37,6 +44,9 @@ function network.members(plan, previous)
         if number then
             local address = node.wireguard.address or node.addr and node.addr:match "^%[?(.-)%]?:%d+$" or members[host] and members[host].address
             members[host] = { number = number, id = id, key = node.wireguard.key, address = address }
+            for _, used in pairs(previous_networks) do
+                if used.services and contains(used.network, address) then members[host] = { number = number, conflict = used.network } end
+            end
         end
     end
     return members
@@ -52,9 +62,8 @@ end
 
 -- Returns a node whose own address is in the /16 network `subnet`. The nodes reject the whole network role if it has such a network.
 function network.node_inside(plan, members, subnet)
-    local prefix = subnet:match "^%d+%.%d+%."
     for host, member in pairs(network.member_variables(plan, members)) do
-        if member.address and member.address:sub(1, #prefix) == prefix then return host end
+        if contains(subnet, member.address) then return host end
     end
 end
 

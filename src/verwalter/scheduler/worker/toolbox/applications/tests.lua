@@ -219,6 +219,15 @@ function tests.a_network_that_contains_a_node_fails_only_its_application()
     same({ world:run(16).upgrades.staging, world.schedule.problems }, { { from = "v1", to = "v1" } })
 end
 
+function tests.a_node_inside_a_network_with_services_is_not_used()
+    local world = running()
+    world.nodes.c.address = "10.201.0.7"
+    world:run(30)
+    same({ func.keys(network(world).members), network(world).networks.shop.network }, { { "a", "b" }, "10.201.0.0/16" })
+    same(func.keys(network(world).networks.shop.services.web.nodes), { "a", "b" })
+    contains(status(world).problems[1].message, "c is not used, because its address is in the application network 10.201.0.0/16")
+end
+
 function tests.a_scheduled_command_runs_once_and_its_failure_stays_until_a_success()
     local world = running()
     same(status(world).jobs.report.next_run_at % 86400000, 12600000)
