@@ -264,7 +264,6 @@ alike() {
     run -1 on alpha verwalter_ctl init --owner /srv/ops.pub --zone east
     [[ $output == *'/etc/default/verwalter already exists with different content'* ]]
 
-    took 60 is_joinable alpha
     run -1 on beta verwalter_ctl join alpha
     [[ $output == *'/etc/orchestration.key is missing; copy it from alpha'* ]]
     (umask 077; echo 'the key of another cluster' > "$CLUSTER/beta/etc/orchestration.key")

@@ -111,9 +111,6 @@ accept() {
 
 port_is_open() { on "$1" bash -c ': < /dev/tcp/127.0.0.1/8380'; }
 
-# `init` waits for verwalter's API only. `join` also needs the deployment port and cantal, and tries each once.
-is_joinable() { port_is_open "$1" && on "$1" curl -fs http://127.0.0.1:22682/status.json; }
-
 # At least so many machines, itself among them.
 knows() { [ "$(on "$1" curl -fs http://127.0.0.1:8379/v1/status.gron | sed -n 's/^json.peers = //p')" -ge $(($2 - 1)) ]; }
 

@@ -27,7 +27,6 @@ copy_cluster_key() { cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key; }
     [ ! -e "$CLUSTER/alpha/etc/default/cantal" ]
     run -0 on alpha verwalter_ctl init --owner /srv/ops.pub --network 10.77.0.0/24 --network fd77::/64
     copy_cluster_key
-    took 60 is_joinable alpha
     run -1 on beta verwalter_ctl join 203.0.113.11
     [[ $output == *'outside the cluster network 10.77.0.0/24, fd77::/64'* ]]
     [ ! -e "$CLUSTER/beta/etc/default/cantal" ]
@@ -46,7 +45,6 @@ copy_cluster_key() { cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key; }
     [[ ${lines[-1]} == *'verwalter join 10.77.0.11' ]]
     use_whole_disk alpha
     copy_cluster_key
-    took 60 is_joinable alpha
     run -0 on beta verwalter_ctl join 203.0.113.11
     [[ $output == *'Warning: 203.0.113.11 is a public address'* ]]
     configuration_new configuration

@@ -7,7 +7,7 @@ mod services;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -81,6 +81,13 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         wait_for("verwalter is not responding", || {
             remote.get(local_daemon_address(), "/v1/status").ok()
         })?;
+        // A script may run `join` on the next node at once, and `join` tries these ports only once.
+        for port in [DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET, CANTAL_PORT] {
+            let address = SocketAddr::new(local_daemon_address().ip(), port);
+            wait_for(&format!("port {port} is not open"), || {
+                TcpStream::connect_timeout(&address, REQUEST_TIMEOUT).ok()
+            })?;
+        }
     }
     if let Some(warning) = local_ip.and_then(network::public_address_warning) {
         print_line(&warning)?;
