@@ -140,7 +140,8 @@ fn decode(bytes: &[u8]) -> Option<BTreeMap<CachedFileIdentity, ScannedFileDigest
     Some(entries)
 }
 
-#[cfg(all(test, feature = "verwalter"))]
+#[cfg(feature = "verwalter")]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
