@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::ipc::RolloutSummary;
 use crate::application::process::ReleaseProcessKind;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::status::{ApplicationReleaseOutcome, ApplicationStatus};
 use crate::verwalter::instances::ServiceInstanceStatus;
+use crate::verwalter::schedule::rollout::RolloutSummary;
 
 /// The state of one application, as seen by one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -19,6 +19,7 @@ use crate::sys::time::UnixTime;
 use crate::verwalter::applications::input::ApplicationSettings;
 use crate::verwalter::applications::status::ApplicationStatus;
 use crate::verwalter::applications::variables::NETWORK_ROLE;
+use crate::verwalter::schedule::rollout::RolloutSummary;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -177,22 +178,6 @@ pub enum RoleHealthLevel {
     /// The role has failed. Holds the error message, followed by the last lines of the log.
     #[serde(rename = "fails")]
     Failing(Vec<String>),
-}
-
-/// A summary of the rolling update of a role (application). `verwalter::schedule::rollout` defines the
-/// complete state.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct RolloutSummary {
-    /// The previous version, which is also the target of a rollback.
-    pub from: String,
-    /// The version being rolled out. Equal to `from` when no rollout is in progress.
-    pub to: String,
-    /// The version that was rolled back, if any.
-    pub failed: Option<String>,
-    /// The reason why the `failed` version was rolled back.
-    #[serde(rename = "why")]
-    pub failure_reason: Option<String>,
 }
 
 /// The state of images and releases in the cluster, as the distribution process reports it to the verwalter

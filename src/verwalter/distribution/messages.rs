@@ -9,12 +9,13 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::accept::DeployKeyGrants;
 use super::application_sandboxes::ApplicationSettingsByName;
-use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel, RolloutSummary};
+use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel};
 use super::listing::ConfigDirListing;
 use super::manifest::ReleaseManifest;
 use super::sandbox::SandboxIdMaps;
 use super::volumes::StatefulContainerConfigPaths;
 use crate::verwalter::applications::status::ApplicationStatus;
+use crate::verwalter::schedule::rollout::RolloutSummary;
 
 /// A node's announcement of its releases, images and running versions to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

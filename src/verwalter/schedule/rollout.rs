@@ -9,8 +9,6 @@ use serde::de::{Deserialize as _, DeserializeOwned, Deserializer, Error as _};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Number, Value};
 
-use crate::verwalter::distribution::ipc::RolloutSummary;
-
 /// The key under which a schedule stores the rollout state of each role (application).
 pub const KEY: &str = "upgrades";
 
@@ -151,6 +149,21 @@ impl RoleRolloutProgress {
             failure_reason: self.failure_reason,
         }
     }
+}
+
+/// The part of [`RoleRolloutProgress`] that nodes report to deployment clients.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RolloutSummary {
+    /// The previous version, which is also the target of a rollback.
+    pub from: String,
+    /// The version being rolled out. Equal to `from` when no rollout is in progress.
+    pub to: String,
+    /// The version that was rolled back, if any.
+    pub failed: Option<String>,
+    /// The reason why the `failed` version was rolled back.
+    #[serde(rename = "why")]
+    pub failure_reason: Option<String>,
 }
 
 #[cfg(test)]

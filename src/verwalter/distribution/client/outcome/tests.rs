@@ -1,7 +1,7 @@
 use super::*;
-use crate::verwalter::distribution::ipc::RolloutSummary;
 use crate::verwalter::distribution::manifest::tests::sample_manifest;
 use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
+use crate::verwalter::schedule::rollout::RolloutSummary;
 
 const fn at(millis: u64) -> MonotonicTime {
     MonotonicTime::from_millis(millis)
