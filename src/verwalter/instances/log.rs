@@ -51,6 +51,11 @@ pub fn last_lines(log: &str, role: &str, services: &InstancesByRole) -> Vec<Stri
     let Some((daemon, instance)) = failing_instance(role, services) else {
         return Vec::new();
     };
+    // A full tail usually begins in the middle of a line, which may belong to any instance.
+    let log = match log.split_once('\n') {
+        Some((_, rest)) if log.len() >= LOG_TAIL_BYTES as usize => rest,
+        _ => log,
+    };
     let mut runs = split_into_runs(log, role, &format!("{role}/{daemon}.{}", instance.number));
     let lines = if instance.crashes {
         crash_output(
@@ -248,6 +253,14 @@ mod tests {
             extract_lines(&[START, marker, STOP, START, "booting"], None),
             ["booting"]
         );
+    }
+
+    #[test]
+    fn the_partial_first_line_of_a_full_tail_is_ignored() {
+        let mut log = vec!["2031-04-05T06:07:08Z shop/mailer.0: mail sent"; 1000];
+        log[0] = "ail sent";
+        log.push("booting");
+        assert_eq!(extract_lines(&log, None), ["booting"]);
     }
 
     #[test]

@@ -174,7 +174,11 @@ impl RolloutMonitor {
                     one_time_messages.push(format!("{version} is running on {name}"))
                 }
                 Some(RoleHealthLevel::Failing(reason)) => {
-                    self.failures.insert(name.clone(), reason.clone());
+                    // The output of healthy instances pushes the failing one's lines out of the end of the log.
+                    let known = self.failures.entry(name.clone()).or_default();
+                    if reason.len() >= known.len() {
+                        known.clone_from(reason);
+                    }
                     one_time_messages.push(format!("{version} failed on {name}"));
                 }
                 _ => {}

@@ -134,6 +134,13 @@ fn rollback_is_reported_once_previous_version_runs() {
         .step(&tried, at(0))
         .0
         .contains(&"v2 failed on alpha".into()));
+    // A later report without the log lines does not replace the first one.
+    set_state(
+        &mut tried,
+        "alpha",
+        RoleHealthLevel::Failing(vec!["web crashes".into()]),
+    );
+    assert_eq!(monitor.step(&tried, at(5_000)).1, None);
     let mut rolled_back = status_with(["v1", "v1"]);
     set_state(&mut rolled_back, "alpha", RoleHealthLevel::Starting);
     assert_eq!(monitor.step(&rolled_back, at(11_000)).1, None);
