@@ -53,7 +53,8 @@ commands:
         work-dir: /
         environ: { LISTEN_ADDRESS: 127.0.0.1 }
         ready: { tcp: 6379 }
-        run: exec redis-server --bind "$LISTEN_ADDRESS" --protected-mode no --save ""
+        # Redis hands jobs to a worker on a failed server until keepalive probes close that worker's connection.
+        run: exec redis-server --bind "$LISTEN_ADDRESS" --protected-mode no --save "" --tcp-keepalive 3
       migrate: !Command
         container: shop
         job: true
