@@ -63,7 +63,7 @@ YAML
     [ "$status" -ne 0 ]
 }
 
-# bats test_tags=network
+# bats test_tags=network,long
 @test "scripts after packages of Python find what these could have been built with" {
     shared_cache
     project() { # project PACKAGES [STEP]
@@ -138,7 +138,7 @@ YAML
     contains "$output" "sqv:"
 }
 
-# bats test_tags=network,slow
+# bats test_tags=network,slow,long
 @test "variants: build tools and a standard system" {
     shared_cache
     setup_project c-program

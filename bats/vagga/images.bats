@@ -534,7 +534,7 @@ YAML
     vagga _pack_image d | cmp - one.tar
 }
 
-# bats test_tags=network,slow
+# bats test_tags=network,slow,long
 @test "two builds of a real Debian with packages and PyPI are alike to the byte" {
     export VAGGA_SETTINGS="{ index-all-images: true, cache-dir: ${VAGGA_FIXTURES%/fixtures}/cache.$VAGGA_MODE }"
     write_project <<'YAML'

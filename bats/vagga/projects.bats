@@ -29,6 +29,7 @@ passes() { # passes TEXT COMMAND…: vagga succeeds, and prints this
 
 served() { curl -s http://127.0.0.1:5199/src/main.jsx | grep -q "$1"; }
 
+# bats test_tags=root,young,network,long
 @test "Vite and React: a build, and an edit that is served at once" {
     passes 'built in' react-build
     [ -s react/dist/index.html ]
