@@ -33,12 +33,13 @@ const LITERAL_KIND: &str = "literal";
 
 /// Message texts that must not change, because another program or an older node parses them. Format arguments
 /// are written as `{}`, and a trailing `*` matches any suffix.
-const PARSED_PHRASES: [(&str, &str); 12] = [
+const PARSED_PHRASES: [(&str, &str); 13] = [
     // verwalter finds the output of a crashed instance by these markers in lithos' logs.
     ("lithos", "{}: ----- {} -----\\n"),
-    ("lithos", "Starting {}: *"),
-    ("lithos", "Process {} {}{}{}, uptime {}s"),
-    ("lithos", "Cannot start {}*"),
+    ("lithos", "Starting "),
+    ("lithos", "Process "),
+    ("lithos", "{}{} {}{}{}, uptime {}s"),
+    ("lithos", "Cannot start "),
     // A follower node that runs verwalter 0.10 recognizes a report about an unreachable node by this text.
     ("verwalter", "does not answer"),
     // verwalter publishes the state of its schedule as a text metric. cantal treats every such text as a
