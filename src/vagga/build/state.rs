@@ -75,8 +75,6 @@ pub struct UsedPackageManagers {
 /// image are in `AccumulatedBuildSettings::startup`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DockerfileBuildTimeSettings {
-    /// The shell set by `SHELL`, or an empty list for the default shell.
-    pub shell: Vec<String>,
     /// Values of the `ARG` variables in the current stage.
     pub arguments: BTreeMap<String, String>,
     /// Whether the current Dockerfile stage has its own `CMD`. An `ENTRYPOINT` instruction clears only a

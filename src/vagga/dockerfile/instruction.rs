@@ -5,7 +5,9 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::lexer::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
 use super::words;
+use crate::config::duration;
 use crate::vagga::expansion::InputExpansionByteBudget;
+use crate::vagga::storage::ImageHealthCheck;
 
 /// A parsed Dockerfile instruction. Instructions that affect neither files nor commands, such as `EXPOSE` and
 /// `LABEL`, are not represented.
@@ -45,6 +47,10 @@ pub enum DockerfileOperation {
     Volume(Vec<String>),
     /// A `SHELL` instruction.
     Shell(Vec<String>),
+    /// A `HEALTHCHECK` instruction.
+    HealthCheck(ImageHealthCheck),
+    /// A `STOPSIGNAL` instruction.
+    StopSignal(String),
     /// An `ENTRYPOINT` instruction.
     Entrypoint(DockerfileCommandForm),
     /// A `CMD` instruction.
@@ -177,7 +183,7 @@ pub struct DockerfileInlineFile {
 }
 
 /// Instructions that are ignored because they affect neither files nor commands.
-const IGNORED_INSTRUCTIONS: [&str; 5] = ["EXPOSE", "LABEL", "MAINTAINER", "HEALTHCHECK", "STOPSIGNAL"];
+const IGNORED_INSTRUCTIONS: [&str; 3] = ["EXPOSE", "LABEL", "MAINTAINER"];
 
 /// Parses one instruction. Returns `None` for an instruction that vagga ignores.
 pub fn parse(
@@ -209,6 +215,8 @@ pub fn parse(
             DockerfileCommandForm::Words(words) if !words.is_empty() => Ok(DockerfileOperation::Shell(words)),
             _ => Err("expected a JSON array, such as [\"/bin/bash\", \"-c\"]".into()),
         },
+        "HEALTHCHECK" => parse_health_check(rest).map(DockerfileOperation::HealthCheck),
+        "STOPSIGNAL" => Ok(DockerfileOperation::StopSignal(rest.into())),
         "ENTRYPOINT" => Ok(DockerfileOperation::Entrypoint(parse_command(rest))),
         "CMD" => Ok(DockerfileOperation::Cmd(parse_command(rest))),
         "ONBUILD" => return parse_on_build(line, escape),
@@ -313,6 +321,41 @@ fn parse_env(rest: &str) -> Result<Vec<(String, String)>, String> {
     words.iter().map(pair).collect()
 }
 
+fn parse_health_check(rest: &str) -> Result<ImageHealthCheck, String> {
+    let (flags, rest) = split_flags(rest);
+    let (kind, command) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
+    let test = match (kind.to_ascii_uppercase().as_str(), parse_command(command.trim())) {
+        ("NONE", _) if command.is_empty() => vec!["NONE".into()],
+        ("CMD", DockerfileCommandForm::Words(words)) if !words.is_empty() => {
+            [vec!["CMD".into()], words].concat()
+        }
+        ("CMD", DockerfileCommandForm::Text(text)) if !text.is_empty() => vec!["CMD-SHELL".into(), text],
+        _ => return Err("expected NONE, or CMD followed by a command".into()),
+    };
+    let mut check = ImageHealthCheck {
+        test,
+        ..ImageHealthCheck::default()
+    };
+    for (name, value) in flags {
+        let expected = |kind: &str| format!("--{name}={value}: expected {kind}");
+        let time = duration::parse_compose(if value == "0" { "0s" } else { &value });
+        let time = time.ok_or_else(|| expected("a duration, such as 30s"));
+        match name.as_str() {
+            "interval" => check.interval = Some(time?),
+            "timeout" => check.timeout = Some(time?),
+            "start-period" => check.start_period = Some(time?),
+            "start-interval" => check.start_interval = Some(time?),
+            "retries" => check.retries = Some(value.parse().map_err(|_| expected("a number"))?),
+            _ => return Err(unsupported_flag(&name)),
+        }
+    }
+    Ok(check)
+}
+
+fn unsupported_flag(flag: &str) -> String {
+    format!("unsupported flag --{flag}; remove it from this Dockerfile instruction")
+}
+
 /// Parses a command in exec form (a JSON array), falling back to shell form.
 fn parse_command(rest: &str) -> DockerfileCommandForm {
     match serde_json::from_str(rest) {
@@ -355,11 +398,7 @@ fn parse_run(rest: &str, documents: &[DockerfileHeredoc]) -> Result<DockerfileRu
                         .into(),
                 )
             }
-            _ => {
-                return Err(format!(
-                    "unsupported flag --{name}={value}; remove it from this Dockerfile instruction"
-                ))
-            }
+            _ => return Err(unsupported_flag(&format!("{name}={value}"))),
         }
     }
     Ok(run)
@@ -485,11 +524,7 @@ fn parse_copy(
                 let digest = value.strip_prefix("sha256:");
                 copy.sha256 = Some(digest.ok_or("--checksum: expected sha256:DIGEST")?.into());
             }
-            _ => {
-                return Err(format!(
-                    "unsupported flag --{name}; remove it from this Dockerfile instruction"
-                ))
-            }
+            _ => return Err(unsupported_flag(&name)),
         }
     }
     Ok(copy)

@@ -20,7 +20,7 @@ use crate::sys::process::ChildWaitStatus;
 use crate::vagga::failure::{with_next_step, VaggaError};
 use crate::vagga::image::{pack, ImageFileIdMaps};
 use crate::vagga::layers::{image_layers, BuildLayerCache};
-use crate::vagga::storage::ContainerImage;
+use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
 
 const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG_MEDIA_TYPE: &str = "application/vnd.oci.image.config.v1+json";
@@ -120,10 +120,7 @@ impl OciExportParams<'_> {
         let configuration = OciImageConfig {
             architecture: platform.architecture.clone(),
             os: platform.os.clone(),
-            config: OciRuntimeDefaults {
-                env: self.environ.iter().map(|(k, v)| format!("{k}={v}")).collect(),
-                ..OciRuntimeDefaults::default()
-            },
+            config: OciRuntimeDefaults::new(ImageStartupConfig::read(&self.image.dir)?, &self.environ),
             rootfs: OciRootFs {
                 kind: "layers".into(),
                 diff_ids,

@@ -8,6 +8,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::{OciDigest, MAX_LAYERS};
 use crate::vagga::failure::VaggaError;
+use crate::vagga::storage::{ImageHealthCheck, ImageStartupConfig};
 
 /// The `Accept` header for manifest requests: the media types of image manifests and image indexes.
 pub const MANIFEST_ACCEPT_HEADER: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
@@ -223,7 +224,7 @@ pub struct OciImageConfig {
     #[serde(default)]
     pub os: String,
     /// Default settings for running a container from the image.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "or_empty")]
     pub config: OciRuntimeDefaults,
     /// The digests of the uncompressed layers.
     #[serde(default)]
@@ -244,23 +245,65 @@ pub struct OciRuntimeDefaults {
     #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub cmd: Vec<String>,
     /// The initial working directory.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
     /// The user to run as.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "String::is_empty")]
     pub user: String,
     /// `ONBUILD` instructions for Dockerfiles that use this image as their base.
     #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
     /// Mount points declared with `VOLUME`. The values are empty objects.
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<String, serde_json::Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub volumes: Option<BTreeMap<String, serde_json::Value>>,
+    pub healthcheck: Option<ImageHealthCheck>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<String>,
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
+    pub shell: Vec<String>,
 }
 
-/// Deserializes a list that Docker writes as `null` when it is empty.
-fn or_empty<'de, D: serde::Deserializer<'de>>(d: D) -> Result<Vec<String>, D::Error> {
-    use serde::Deserialize as _;
-    Ok(Option::<Vec<String>>::deserialize(d)?.unwrap_or_default())
+impl OciRuntimeDefaults {
+    /// Converts the settings of a vagga image for export.
+    pub fn new(startup: ImageStartupConfig, environ: &BTreeMap<String, String>) -> OciRuntimeDefaults {
+        let volume = |path: &PathBuf| (path.display().to_string(), serde_json::json!({}));
+        OciRuntimeDefaults {
+            env: environ.iter().map(|(k, v)| format!("{k}={v}")).collect(),
+            entrypoint: startup.entrypoint,
+            cmd: startup.command,
+            working_dir: startup.work_dir,
+            user: startup.user,
+            on_build: Vec::new(),
+            volumes: startup.volumes.iter().map(volume).collect(),
+            healthcheck: startup.healthcheck,
+            stop_signal: startup.stop_signal,
+            shell: startup.shell,
+        }
+    }
+
+    /// Returns the settings that vagga stores with an image.
+    pub fn into_startup(self) -> ImageStartupConfig {
+        let mut startup = ImageStartupConfig {
+            entrypoint: self.entrypoint,
+            command: self.cmd,
+            work_dir: self.working_dir,
+            user: self.user,
+            healthcheck: self.healthcheck,
+            stop_signal: self.stop_signal.filter(|signal| !signal.is_empty()),
+            shell: self.shell,
+            ..ImageStartupConfig::default()
+        };
+        self.volumes.keys().for_each(|path| startup.add_volume(path));
+        startup
+    }
+}
+
+/// Deserializes a value that some tools write as `null` when it is empty.
+fn or_empty<'de, D: serde::Deserializer<'de>, T: serde::Deserialize<'de> + Default>(
+    d: D,
+) -> Result<T, D::Error> {
+    serde::Deserialize::deserialize(d).map(Option::unwrap_or_default)
 }
 
 /// The layers of an image, identified by the digests of their uncompressed tar streams.

@@ -6,7 +6,8 @@
 mod anonymous;
 mod cache;
 mod checkout;
-pub mod image;
+pub mod health_check;
+mod image;
 mod link;
 pub mod lock;
 mod marker_files;
@@ -17,6 +18,7 @@ mod startup;
 mod subdir;
 
 pub use anonymous::AnonymousVolumeOwner;
+pub use health_check::ImageHealthCheck;
 pub use image::ContainerImage;
 pub use marker_files::IGNORE_FILES;
 pub use startup::ImageStartupConfig;

@@ -10,6 +10,8 @@ use std::path::{Component, Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::ImageHealthCheck;
+
 const STARTUP_FILE: &str = "startup.json";
 /// Maximum size of `startup.json`. An OCI image configuration is at most 4 MiB.
 const MAX_STARTUP_FILE_BYTES: u64 = 8 << 20;
@@ -29,10 +31,15 @@ pub struct ImageStartupConfig {
     pub user: String,
     /// Absolute mount points declared with `VOLUME`.
     pub volumes: BTreeSet<PathBuf>,
-    /// Whether the image or cached layer was built by vagga 0.10 or earlier. Those releases ignored `VOLUME`
-    /// instructions and did not write this field, so a missing field is read as `true`.
+    pub healthcheck: Option<ImageHealthCheck>,
+    /// The name or number of the signal that stops the process (`STOPSIGNAL`).
+    pub stop_signal: Option<String>,
+    /// The command that runs Dockerfile instructions in shell form (`SHELL`).
+    pub shell: Vec<String>,
+    /// Whether the image or cached layer was built by vagga 0.10 or earlier. Those releases ignored `VOLUME`,
+    /// `HEALTHCHECK` and `STOPSIGNAL` and did not write this field, so a missing field is read as `true`.
     #[serde(default = "true_if_absent")]
-    pub predates_volumes: bool,
+    pub predates_metadata: bool,
 }
 
 fn true_if_absent() -> bool {
@@ -56,16 +63,16 @@ impl ImageStartupConfig {
         }
     }
 
-    /// Returns whether the image may declare volumes that were not recorded when it was built.
-    pub fn may_lack_volumes(&self) -> bool {
-        self.predates_volumes && !self.is_empty()
+    /// Returns whether the image may have settings that were not recorded when it was built.
+    pub fn may_lack_metadata(&self) -> bool {
+        self.predates_metadata && !self.is_empty()
     }
 
     /// Returns whether the image sets no entrypoint, command or other defaults. That is the case for
     /// containers that are not based on an OCI image or a Dockerfile.
     fn is_empty(&self) -> bool {
         let empty = ImageStartupConfig {
-            predates_volumes: self.predates_volumes,
+            predates_metadata: self.predates_metadata,
             ..ImageStartupConfig::default()
         };
         *self == empty
@@ -110,12 +117,12 @@ mod tests {
     }
 
     #[test]
-    fn records_of_earlier_releases_may_lack_volumes() {
+    fn records_of_earlier_releases_may_lack_metadata() {
         let parse = |text: &str| serde_json::from_str::<ImageStartupConfig>(text).unwrap();
         let old = parse(r#"{"entrypoint":[],"command":["postgres"],"work_dir":"","user":""}"#);
-        assert!(old.may_lack_volumes());
-        // A container that is derived from an image of vagga 0.10 inherits the `predates_volumes` flag.
-        assert!(parse(&serde_json::to_string(&old).unwrap()).may_lack_volumes());
-        assert!(!parse(r#"{"entrypoint":[],"command":[],"work_dir":"","user":""}"#).may_lack_volumes());
+        assert!(old.may_lack_metadata());
+        // A container that is derived from an image of vagga 0.10 inherits the `predates_metadata` flag.
+        assert!(parse(&serde_json::to_string(&old).unwrap()).may_lack_metadata());
+        assert!(!parse(r#"{"entrypoint":[],"command":[],"work_dir":"","user":""}"#).may_lack_metadata());
     }
 }

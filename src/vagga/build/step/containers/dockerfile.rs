@@ -118,10 +118,14 @@ impl BuildStep for DockerfileInstructionStep {
         result.map_err(|e| e.with_context(&self.location))
     }
 
-    /// Returns the implementation revision, which is part of the layer cache key. It is 1 for `FROM`, to
-    /// invalidate layers cached by earlier vagga versions, which lost the volumes of the base image.
+    /// Returns the implementation revision, which is part of the layer cache key. The revision of `FROM`
+    /// invalidates all layers of a Dockerfile. Earlier revisions lost parts of the base image's configuration.
     fn revision(&self) -> u32 {
-        u32::from(matches!(self.op, DockerfileOperation::From { .. }))
+        match self.op {
+            DockerfileOperation::From { .. } => 2,
+            DockerfileOperation::Shell(_) => 1,
+            _ => 0,
+        }
     }
 
     fn title(&self) -> String {
@@ -192,7 +196,11 @@ impl DockerfileInstructionStep {
                     b.state.startup.add_volume(&path);
                 }
             }
-            DockerfileOperation::Shell(words) => b.state.docker.get_or_insert_default().shell = words.clone(),
+            DockerfileOperation::Shell(words) => b.state.startup.shell = words.clone(),
+            DockerfileOperation::HealthCheck(check) => b.state.startup.healthcheck = Some(check.clone()),
+            DockerfileOperation::StopSignal(signal) => {
+                b.state.startup.stop_signal = Some(self.expand_word(b, signal)?)
+            }
             DockerfileOperation::Entrypoint(program) => {
                 b.state.startup.entrypoint = self.argv(b, program);
                 if !b.state.docker.get_or_insert_default().has_command {
@@ -227,12 +235,7 @@ impl DockerfileInstructionStep {
             DockerfileCommandForm::Text(text) if text.is_empty() => return Vec::new(),
             DockerfileCommandForm::Text(text) => text.clone(),
         };
-        let shell = b
-            .state
-            .docker
-            .as_ref()
-            .map(|docker| docker.shell.clone())
-            .unwrap_or_default();
+        let shell = b.state.startup.shell.clone();
         let mut argv = if shell.is_empty() {
             ["/bin/sh", "-c"].map(String::from).to_vec()
         } else {

@@ -17,7 +17,6 @@ use crate::vagga::oci::{
     self, HostRegistryConfig, LocalOciImage, OciImageConfig, OciLayoutDir, OciPlatform, OciRegistryClient,
     RegistryImageRef, MAX_DOCUMENT_BYTES,
 };
-use crate::vagga::storage::ImageStartupConfig;
 
 keys! {
     /// Uses a Docker or OCI image as the base.
@@ -66,10 +65,9 @@ impl BuildStep for FromImageStep {
     }
 
     /// Returns the implementation revision, which is part of the layer cache key so that layers cached by
-    /// older vagga versions are not reused. Revision 0 lost the image's entry point, and revision 1 lost its
-    /// volumes.
+    /// older vagga versions are not reused. Earlier revisions lost parts of the image's configuration.
     fn revision(&self) -> u32 {
-        2
+        3
     }
 
     fn title(&self) -> String {
@@ -235,14 +233,5 @@ fn apply_image_config(b: &mut ImageBuilder, configuration: &OciImageConfig) {
              steps after !FromImage or to your Dockerfile. Skipped instructions: {text}"
         ));
     }
-    b.state.startup = ImageStartupConfig {
-        entrypoint: config.entrypoint.clone(),
-        command: config.cmd.clone(),
-        work_dir: config.working_dir.clone(),
-        user: config.user.clone(),
-        ..ImageStartupConfig::default()
-    };
-    for path in config.volumes.iter().flat_map(|volumes| volumes.keys()) {
-        b.state.startup.add_volume(path);
-    }
+    b.state.startup = config.clone().into_startup();
 }
