@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use super::command::{
-    ContainerCommandConfig, Pid1Mode, ServiceCommandConfig, ServiceGroupConfig, ServiceReadinessCheck,
-    ServiceRestartPolicy,
+    CommandScriptOrArgv, ContainerCommandConfig, Pid1Mode, ServiceCommandConfig, ServiceGroupConfig,
+    ServiceReadinessCheck, ServiceRestartPolicy,
 };
 use crate::daemon::http_check::HttpCheckTarget;
+use crate::sys::process::signal_by_name;
 
 /// A configuration error that prevents a service group from running.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,10 +33,34 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             })
         };
         let info = child.info();
-        for dependency in info.after.iter().filter(|o| !group.children.contains_key(*o)) {
+        for (key, dependencies) in [("after", &info.after), ("after-start", &info.after_start)] {
+            for dependency in dependencies.iter().filter(|o| !group.children.contains_key(*o)) {
+                add_error(
+                    key,
+                    format!("{dependency:?} is not a service of this group; use a name from its `children`"),
+                );
+            }
+        }
+        for (key, is_set) in [
+            ("healthcheck", info.healthcheck.is_some()),
+            ("stop-signal", info.stop_signal.is_some()),
+            ("stop-timeout", info.stop_timeout.is_some()),
+        ] {
+            if is_set && !group.keeps_running() {
+                add_error(key, format!("`{key}` requires `mode: keep-running` on the group"));
+            }
+        }
+        if let Some(text) = validate_healthcheck(info) {
+            add_error("healthcheck", text.into());
+        }
+        if let Some(name) = info
+            .stop_signal
+            .as_ref()
+            .filter(|name| signal_by_name(name).is_none())
+        {
             add_error(
-                "after",
-                format!("{dependency:?} is not a service of this group; use a name from its `children`"),
+                "stop-signal",
+                format!("{name:?} is not a signal; use a name such as SIGINT"),
             );
         }
         if let Some(text) = info.ready.as_deref().and_then(validate_readiness_check) {
@@ -96,6 +121,15 @@ fn validate_liveness_check(info: &ContainerCommandConfig) -> Option<String> {
     validate_check_target(health.tcp.as_deref(), health.http.as_deref())
 }
 
+fn validate_healthcheck(info: &ContainerCommandConfig) -> Option<&'static str> {
+    let check = info.healthcheck.as_ref().filter(|check| !check.disable)?;
+    if info.ready.is_some() || info.health.is_some() {
+        return Some("`healthcheck` cannot be combined with `ready` or `health`; remove one of them");
+    }
+    let has_command = check.command.is_some() || matches!(info.run, CommandScriptOrArgv::Image(_));
+    (!has_command).then_some("set `command`; only `run: !Image` uses the health check of the image")
+}
+
 fn validate_check_target(tcp: Option<&str>, http: Option<&str>) -> Option<String> {
     if let Some(Err(reason)) = http.map(str::parse::<HttpCheckTarget>) {
         return Some(format!("`http`: {reason}"));
@@ -120,15 +154,15 @@ pub fn tcp_addresses(text: &str, service_ip: Option<IpAddr>) -> Option<Vec<Socke
     (address.port() > 0).then(|| vec![address])
 }
 
-/// Finds a cycle in the `after` dependencies and returns the names of the services in the cycle. The first
+/// Finds a cycle in the dependencies and returns the names of the services in the cycle. The first
 /// name is repeated at the end. The search does not use recursion.
 fn find_dependency_cycle(children: &BTreeMap<String, ServiceCommandConfig>) -> Option<Vec<&str>> {
-    let after = |name: &str| children.get(name).map_or(&[][..], |c| &c.info().after);
+    let dependency = |name: &str, index| children.get(name)?.info().dependencies().nth(index);
     let mut finished: Vec<&str> = Vec::new();
     for start in children.keys() {
         let mut stack: Vec<(&str, usize)> = vec![(start, 0)];
         while let Some((name, next)) = stack.last_mut() {
-            let other = after(name).get(*next).map(String::as_str);
+            let other = dependency(name, *next).map(String::as_str);
             *next += 1;
             match other {
                 Some(other) => {
@@ -197,6 +231,24 @@ mod tests {
         assert!(all[0].starts_with("a.ready: set exactly one"));
         assert!(all[2].contains("\"localhost:80\""));
         assert!(all[3].contains("d.after: \"nobody\" is not a service"));
+    }
+
+    #[test]
+    fn validates_the_keys_of_keep_running_groups() {
+        for (keys, expected) in [
+            (
+                "after-start: [nobody]",
+                "a.after-start: \"nobody\" is not a service",
+            ),
+            ("after-start: [a]", "a -> a"),
+            ("stop-timeout: 1s", "requires `mode: keep-running`"),
+            ("stop-signal: SIGNONE", "is not a signal"),
+            ("healthcheck: {interval: 1s}", "set `command`"),
+            ("healthcheck: {command: x}, ready: {tcp: 1}", "cannot be combined"),
+        ] {
+            let all = error_messages(&child("a", keys));
+            assert!(all.iter().any(|text| text.contains(expected)), "{all:?}");
+        }
     }
 
     #[test]

@@ -117,8 +117,8 @@ keys! {
 }
 
 keys! {
-    /// Whether the group stops when any service exits, or only when one fails.
-    pub enum ServiceGroupStopMode = stop_on_failure | wait_all_successful;
+    /// Whether the group stops when any service exits, when one fails, or only when all have exited.
+    pub enum ServiceGroupStopMode = stop_on_failure | wait_all_successful | keep_running;
 }
 
 keys! {
@@ -198,9 +198,12 @@ keys! {
         /// `wait`: the container exits when the program exits. `wait-all-children`: it exits when the last process
         /// exits. `exec`: the program runs as PID 1.
         pid1mode: Pid1Mode,
-        /// Services that must be ready before this one starts.
+        /// Services that must be ready or healthy before this one starts.
         #[serde(default)]
         after: Vec<String>,
+        /// Services that must have started before this one starts. They need not be ready or healthy.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        after_start: Vec<String>,
         /// Readiness check: one of `tcp`, `http`, `file` and `command`. Without a check, the service is ready as soon as it
         /// starts.
         ready: Option<Box<ServiceReadinessCheck>>,
@@ -208,6 +211,10 @@ keys! {
         /// killed if the check keeps failing.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         health: Option<Box<ServiceLivenessCheck>>,
+        /// Docker-style health check, instead of `ready` and `health`. It marks the service as healthy or
+        /// unhealthy, and never stops it. Requires `mode: keep-running`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        healthcheck: Option<Box<ServiceHealthcheckConfig>>,
         /// Marks a one-off job, such as a migration. Services that depend on it start after it exits with code 0,
         /// and the group keeps running.
         #[serde(default)]
@@ -215,6 +222,20 @@ keys! {
         /// Whether to restart the service when it exits.
         #[serde(default)]
         restart: ServiceRestartPolicy,
+        /// Signal that stops the service. Defaults to the image's `STOPSIGNAL` for `run: !Image`, or else to
+        /// SIGTERM. Requires `mode: keep-running`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        stop_signal: Option<String>,
+        /// Time between the stop signal and SIGKILL. Defaults to 10 seconds, or to the group's
+        /// `kill-unresponsive-after` if that is longer. Requires `mode: keep-running`.
+        #[serde(default, skip_serializing_if = "Option::is_none", with = "optional_millis")]
+        stop_timeout: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
+        /// Connects stdout and stderr to a pseudo-terminal, so that programs do not buffer their output.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        tty: bool,
+        /// Keeps stdin open without any input, for programs that exit at the end of their input.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        stdin_open: bool,
         /// Gives the service its own network namespace and IP address.
         network: Option<ServiceNetworkConfig>,
         ..common: CommonCommandOptions,
@@ -236,6 +257,10 @@ keys! {
 /// Allowed range of the readiness check timeout, in milliseconds.
 const TIMEOUT: ConfigValueSchema = ConfigValueSchema::Duration {
     min: 1,
+    max: 86_400_000,
+};
+const PERIOD: ConfigValueSchema = ConfigValueSchema::Duration {
+    min: 0,
     max: 86_400_000,
 };
 const FAILURES: ConfigValueSchema = ConfigValueSchema::Number { min: 1, max: 1000 };
@@ -282,6 +307,39 @@ keys! {
     }
 }
 
+keys! {
+    /// Docker-style health check of a service. With `run: !Image`, the image's `HEALTHCHECK` provides the
+    /// keys that are not set.
+    #[derive(Default)]
+    pub struct ServiceHealthcheckConfig {
+        /// Command that must exit with code 0 in the service's container.
+        command: Option<CommandScriptOrArgv>,
+        /// Time before the first check, and between two checks. Defaults to 30 seconds.
+        #[serde(with = "optional_millis")]
+        interval: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
+        /// Timeout of one check. Defaults to 30 seconds.
+        #[serde(with = "optional_millis")]
+        timeout: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
+        /// Number of consecutive failed checks after which the service is unhealthy. Defaults to 3.
+        retries: Option<u32>,
+        /// Time after the start in which failed checks do not count. The first successful check ends it.
+        #[serde(with = "optional_millis")]
+        start_period: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
+        /// Replaces `interval` during the start period. Defaults to 5 seconds.
+        #[serde(with = "optional_millis")]
+        start_interval: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
+        /// Disables the check, including the image's.
+        disable: bool,
+    }
+}
+
+impl ContainerCommandConfig {
+    /// Returns the services in `after` and `after-start`.
+    pub fn dependencies(&self) -> impl Iterator<Item = &String> {
+        self.after.iter().chain(&self.after_start)
+    }
+}
+
 impl ServiceReadinessCheck {
     /// Returns the port or `ADDRESS:PORT` to which a `tcp` or `http` check connects.
     pub fn endpoint(&self) -> Option<String> {
@@ -315,6 +373,21 @@ mod duration_as_millis {
     }
 }
 
+/// Like `duration_as_millis`, for an optional key.
+mod optional_millis {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<S: Serializer>(duration: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
+        duration.map(crate::sys::time::millis).serialize(serializer)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+        Ok(Option::deserialize(deserializer)?.map(Duration::from_millis))
+    }
+}
+
 const KILL_TIMEOUT_SECS: ConfigValueSchema = ConfigValueSchema::Number { min: 1, max: 86400 };
 
 keys! {
@@ -323,7 +396,7 @@ keys! {
         /// Services by name: `!Command` or `!BridgeCommand`.
         children: BTreeMap<String, ServiceCommandConfig>,
         /// `stop-on-failure` stops the group when any service exits. `wait-all-successful` stops it only when a
-        /// service fails.
+        /// service fails. `keep-running` leaves the other services running, as Docker Compose does.
         mode: ServiceGroupStopMode,
         /// Seconds to wait for services to stop before killing them with SIGKILL.
         kill_unresponsive_after: u32 as KILL_TIMEOUT_SECS = 2,
@@ -351,6 +424,12 @@ keys! {
         /// Group IDs to map for the command.
         gids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
         ..common: CommonCommandOptions,
+    }
+}
+
+impl ServiceGroupConfig {
+    pub fn keeps_running(&self) -> bool {
+        self.mode == ServiceGroupStopMode::keep_running
     }
 }
 

@@ -28,6 +28,12 @@ pub fn command() -> ContainerCommandConfig {
         after: Vec::new(),
         ready: None,
         health: None,
+        after_start: Vec::new(),
+        healthcheck: None,
+        stop_signal: None,
+        stop_timeout: None,
+        tty: false,
+        stdin_open: false,
         job: false,
         restart: Default::default(),
     }

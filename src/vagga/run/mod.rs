@@ -222,6 +222,12 @@ fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> Container
         after: Vec::new(),
         ready: None,
         health: None,
+        after_start: Vec::new(),
+        healthcheck: None,
+        stop_signal: None,
+        stop_timeout: None,
+        tty: false,
+        stdin_open: false,
         job: false,
         restart: ServiceRestartPolicy::never,
     }
