@@ -117,6 +117,24 @@ pub fn restrict_to(set: CapabilitySet, ambient: bool) -> io::Result<()> {
     Ok(())
 }
 
+/// Lets the programs that this process executes as a non-root user bypass file permissions and ownership
+/// checks. Fails with `EPERM` unless the process has these capabilities and `CAP_SETPCAP`.
+pub fn keep_file_access_across_exec() -> io::Result<()> {
+    for capability in [
+        Capability::CAP_CHOWN,
+        Capability::CAP_DAC_OVERRIDE,
+        Capability::CAP_FOWNER,
+    ] {
+        for set in [CapSet::Inheritable, CapSet::Ambient] {
+            caps::raise(None, set, capability).map_err(io::Error::other)?;
+        }
+    }
+    // Without this flag, access(2) ignores the capabilities of a non-root user.
+    let flags = libc::SECBIT_NO_SETUID_FIXUP as libc::c_ulong;
+    // SAFETY: the call takes only integer arguments.
+    check_errno(unsafe { libc::prctl(libc::PR_SET_SECUREBITS, flags, 0, 0, 0) })
+}
+
 /// Keeps the permitted capabilities when the process next switches from root to another user
 /// (`PR_SET_KEEPCAPS`).
 pub fn keep_across_setuid() -> io::Result<()> {

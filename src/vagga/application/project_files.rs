@@ -193,6 +193,7 @@ impl DeployedProjectFiles {
                     init_command: None,
                     owner_uid: process.info.user_id,
                     owner_gid: process.info.group_id,
+                    read_only: false,
                 });
                 "becomes a persistent volume"
             } else {

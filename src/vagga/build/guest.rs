@@ -237,6 +237,7 @@ impl BuildCommandLauncher<'_> {
         let ids = CommandUidAndGids {
             uid: c.user_id,
             external: c.external_user_id,
+            swaps_with_root: false,
             gid: c.group_id,
             groups: c.supplementary_gids.clone(),
         };

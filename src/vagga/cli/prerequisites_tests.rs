@@ -141,6 +141,7 @@ fn persistent(name: &str, init: Option<&str>) -> VaggaVolumeConfig {
         name: name.into(),
         owner_uid: 0,
         owner_gid: 0,
+        read_only: false,
         init_command: init.map(String::from),
     })
 }

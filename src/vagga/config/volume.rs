@@ -90,5 +90,8 @@ keys! {
         owner_uid: u32 = 0,
         /// Group ID that owns the volume when it is created.
         owner_gid: u32 = 0,
+        /// Mounts the volume read-only.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        read_only: bool,
     }
 }

@@ -39,6 +39,30 @@ pub fn translate_to_namespace(
     })
 }
 
+/// Returns the map for a nested namespace in which `id` and 0 trade places. All other IDs of `outer`, the map
+/// of the enclosing namespace, are unchanged.
+pub fn swap_with_root(outer: &UserNamespaceIdMap, id: u32) -> UserNamespaceIdMap {
+    let mut lines = Vec::new();
+    for range in &outer.0 {
+        let (mut outside, end) = (range.inside, range.inside.saturating_add(range.count));
+        while outside < end {
+            let (inside, count) = match outside {
+                0 => (id, 1),
+                _ if outside == id => (0, 1),
+                _ if outside < id => (outside, end.min(id) - outside),
+                _ => (outside, end - outside),
+            };
+            lines.push(UidGidMapRange {
+                inside,
+                outside,
+                count,
+            });
+            outside += count;
+        }
+    }
+    UserNamespaceIdMap(lines)
+}
+
 /// Swaps the inside and outside IDs of a mapping.
 fn swap(m: &UidGidMapRange) -> UidGidMapRange {
     UidGidMapRange {
@@ -51,6 +75,17 @@ fn swap(m: &UidGidMapRange) -> UidGidMapRange {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn swapping_with_root_keeps_all_other_ids() {
+        let map = |text| UserNamespaceIdMap::parse(text).unwrap();
+        let outer = map("0 1000 1\n1 200000 99\n");
+        assert_eq!(
+            swap_with_root(&outer, 70),
+            map("70 0 1\n1 1 69\n0 70 1\n71 71 29\n")
+        );
+        assert_eq!(swap_with_root(&outer, 0), outer.identity());
+    }
 
     #[test]
     fn maps_are_translated_into_the_outer_namespace() {

@@ -6,20 +6,25 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use super::nested::swap_with_root;
 use super::ContainerIdMaps;
 use crate::sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use crate::sys::{descriptors, keyring, seccomp};
+use crate::sys::{capability, descriptors, keyring, seccomp};
 use crate::vagga::failure::{exit, VaggaError};
 
 /// The user and group IDs that a command runs with.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CommandUidAndGids {
     /// User ID that the command sees.
     pub uid: u32,
     /// The value of the `external-user-id` key. If set, the command runs in a nested user namespace. Its
     /// `uid` in that namespace maps to this UID in the container's namespace.
     pub external: Option<u32>,
+    /// Whether `uid` and `gid` trade places with 0 in the nested user namespace, so that the command owns the
+    /// caller's files. `external` must be 0. The files of `uid` in the image then appear to belong to root, so
+    /// the command also gets the capabilities to modify them.
+    pub swaps_with_root: bool,
     /// Primary group ID.
     pub gid: u32,
     /// The complete list of supplementary groups.
@@ -41,6 +46,15 @@ pub fn share_streams() {
         // Ignore errors: pipes that belong to other host users cannot be changed.
         let _ = descriptors::share_pipe(stream);
     }
+}
+
+/// Grants the capabilities described at [`CommandUidAndGids::swaps_with_root`].
+pub fn keep_file_access() -> Result<(), VaggaError> {
+    capability::keep_file_access_across_exec().map_err(|e| {
+        fail(format!(
+            "cannot give the image's user access to its files: {e}; set `user-id` in vagga.yaml"
+        ))
+    })
 }
 
 /// Prepares the current process for `exec`: switches to the user, group and supplementary groups in `ids`,
@@ -94,7 +108,8 @@ pub fn ids_error((uid, gid, groups): (u32, u32, Option<&[u32]>), e: io::Error) -
     let groups = groups.unwrap_or_default();
     fail(format!(
         "cannot switch to user {uid}, group {gid} and supplementary groups {groups:?}: {e}; in vagga.yaml, \
-         the container's `uids` must include this user and its `gids` must include these groups"
+         the container's `uids` must include this user and its `gids` must include these groups; \
+         with `external-user-id` or without subordinate IDs, only the command's own user exists"
     ))
 }
 
@@ -121,10 +136,13 @@ impl CommandUidAndGids {
         if let Some(external) = self.external {
             self.enter_nested_namespace(external, maps).map_err(|e| {
                 fail(format!(
-                    "cannot create the user namespace that `external-user-id: {external}` in vagga.yaml \
-                     requires: {e}; run `vagga _doctor` to check this host's user namespace support"
+                    "cannot create the user namespace that maps user {} to user {external} \
+                     (`external-user-id`): {e}; run `vagga _doctor` to check this host's user namespace support", self.uid
                 ))
             })?;
+        }
+        if self.swaps_with_root {
+            keep_file_access()?;
         }
         self.prepare_files(work_dir)?;
         drop_privileges(self.ids(maps), terminal, first_closed)
@@ -150,14 +168,22 @@ impl CommandUidAndGids {
         (self.uid, self.gid, groups)
     }
 
-    /// Enters a nested user namespace that maps `self.uid` to `external` and leaves group IDs unchanged. A
-    /// helper process stays in the outer namespace to write the maps.
+    /// Enters a nested user namespace that maps `self.uid` to `external`. A helper process stays in the
+    /// outer namespace to write the maps.
     fn enter_nested_namespace(&self, external: u32, maps: &ContainerIdMaps) -> io::Result<()> {
-        let uid = UserNamespaceIdMap(vec![UidGidMapRange {
-            inside: self.uid,
-            outside: external,
-            count: 1,
-        }]);
+        let (uid, gid) = if self.swaps_with_root {
+            (
+                swap_with_root(&maps.uid, self.uid),
+                swap_with_root(&maps.gid, self.gid),
+            )
+        } else {
+            let user = UidGidMapRange {
+                inside: self.uid,
+                outside: external,
+                count: 1,
+            };
+            (UserNamespaceIdMap(vec![user]), maps.gid.identity())
+        };
         let command_pid = i32::try_from(std::process::id()).map_err(io::Error::other)?;
         let (start_read, start_write) = process::pipe()?;
         let (error_read, error_write) = process::pipe()?;
@@ -169,9 +195,9 @@ impl CommandUidAndGids {
         match process::fork(NamespaceFlags::empty())? {
             ForkParentOrChild::Child => {
                 drop(start_write);
-                let result = File::from(start_read).read_exact(&mut [0]).and_then(|()| {
-                    namespace::write_maps(command_pid, &uid, &maps.gid.identity(), &IdMapWriteMethod::Direct)
-                });
+                let result = File::from(start_read)
+                    .read_exact(&mut [0])
+                    .and_then(|()| namespace::write_maps(command_pid, &uid, &gid, &IdMapWriteMethod::Direct));
                 if let Err(e) = &result {
                     let _ = File::from(error_write).write_all(e.to_string().as_bytes());
                 }

@@ -9,6 +9,7 @@
 
 pub mod planning;
 pub mod running_groups;
+pub mod session;
 pub mod setup;
 mod sharing;
 pub mod supervision;

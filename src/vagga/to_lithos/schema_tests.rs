@@ -119,6 +119,7 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!Persistent.name", Translated, "name: data", "name: other"),
     ("!Persistent.owner_uid", Translated, "name: data", "name: data, owner-uid: 5"),
     ("!Persistent.owner_gid", Translated, "name: data", "name: data, owner-gid: 5"),
+    ("!Persistent.read_only", Reported, "name: data", "name: data, read-only: true"),
     ("!Empty", Translated, "#container", "volumes: { /x: !Empty }"),
     ("!CacheDir", Translated, "#container", "volumes: { /x: !CacheDir x }"),
     ("!BindRO", Reported, "#container", "volumes: { /x: !BindRO /work/x }"),

@@ -498,6 +498,9 @@ fn translate_volume(
             vec![("mode", GeneratedYamlValue::octal(0o777))],
         )),
         VaggaVolumeConfig::Persistent(p) => {
+            if p.read_only {
+                note("exported as a writable volume, because `read-only` applies only in development");
+            }
             // All persistent volumes share one host directory, in which lithos creates missing
             // subdirectories.
             requirements.writable.insert("/".into(), data_dir(input.name));

@@ -62,6 +62,7 @@ pub mod programs {
     //! Steps that run commands or set environment variables.
     pub mod cmd;
     pub mod env;
+    mod home_check;
     pub mod run_as;
     pub mod sh;
 }

@@ -1,19 +1,46 @@
 //! The `vagga _exec` command, which runs a program inside a running service or command.
 
 use super::{
-    BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
+    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
 };
 use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::cli::table::RUNNING;
 use crate::vagga::run::running_groups::RunningServiceGroups;
+use crate::vagga::run::session::ServiceSettingOverrides;
 use crate::vagga::run::supervision::container_exec;
+
+pub const USER: VaggaCliOptionSpec = flag(
+    &["-u", "--user"],
+    "Run as this user instead of the service's user",
+)
+.takes("USER[:GROUP]");
+pub const ENV: VaggaCliOptionSpec = flag(
+    &["-e", "--env"],
+    "Add to the service's environment variables; NAME alone passes on your value",
+)
+.takes("NAME=VALUE");
+pub const WORK_DIR: VaggaCliOptionSpec = flag(
+    &["-w", "--workdir"],
+    "Run in this directory instead of the service's working directory",
+)
+.takes("DIR");
+pub const STREAMS: VaggaCliOptionSpec = flag(
+    &["-i", "-t", "-T"],
+    "Accepted for Docker compatibility; the program always uses your terminal or pipes",
+);
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_exec",
     "Run a program inside a running service or command, as its user",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _exec web sh", "vagga _exec run/db psql"])
+.examples(&[
+    "vagga _exec web sh",
+    "vagga _exec run/db psql",
+    "vagga _exec -u postgres db pg_dump app > dump.sql",
+])
+.flags(&[USER, ENV, WORK_DIR, STREAMS])
 .positionals(&[
     PositionalArg {
         name: "child",
@@ -38,6 +65,19 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
+/// Returns the values of the options that `_exec` shares with `_run --service`.
+pub fn overrides(parsed: &ParsedVaggaArgs) -> ServiceSettingOverrides {
+    let variable = |text: String| match text.split_once('=') {
+        Some((name, value)) => Some((name.into(), value.into())),
+        None => std::env::var(&text).ok().map(|value| (text, value)),
+    };
+    ServiceSettingOverrides {
+        user: parsed.last(USER.key).map(Into::into),
+        work_dir: parsed.last(WORK_DIR.key).map(Into::into),
+        environ: parsed.values(ENV.key).into_iter().filter_map(variable).collect(),
+    }
+}
+
 fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let name = parsed.positionals.get(..1).unwrap_or_default();
     let groups = RunningServiceGroups::for_project(project)?;
@@ -51,7 +91,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
     };
     match target.state()? {
         Some(child) => match child.pid {
-            Some(pid) => container_exec::run(pid, parsed.positionals_from(1)),
+            Some(pid) => container_exec::run(pid, parsed.positionals_from(1), &overrides(parsed)),
             None => Err(VaggaError::new(format!(
                 "{:?} is not running (state: {}); `vagga _logs` shows its output",
                 parsed.positional(0),

@@ -4,9 +4,12 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use super::environ_file;
+use super::volumes::PROJECT_MOUNT_POINT;
 use crate::vagga::config::VaggaSettings;
+use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch;
 use crate::vagga::host_integration;
 use crate::vagga::options::VaggaGlobalOptions;
@@ -41,6 +44,19 @@ impl LayeredCommandEnvVars {
         all.extend(self.overrides.clone());
         host_integration::yield_to_custom_certificates(&mut all);
         all
+    }
+
+    /// Reads an `environ-file` below `/work` from the host, for a container that does not mount the project.
+    pub fn load_project_file(&mut self, project: &Path) -> Result<(), VaggaError> {
+        if let Some(Ok(path)) = self
+            .file
+            .as_ref()
+            .map(|file| file.strip_prefix(PROJECT_MOUNT_POINT))
+        {
+            self.defaults.extend(environ_file::read(project, path)?);
+            self.file = None;
+        }
+        Ok(())
     }
 
     /// Adds `hosts` to `no_proxy` if the caller's proxy variables are passed to the command.

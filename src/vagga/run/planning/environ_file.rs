@@ -2,9 +2,29 @@
 //! compose` and `/etc/environment`.
 
 use std::ffi::OsString;
+use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
+use std::path::Path;
 
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::program::EnvironmentVariableMap;
+
+/// Maximum number of bytes read from `environ-file`.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// Reads the variables in the file `path` beneath the directory `root`.
+pub fn read(root: &Path, path: &Path) -> Result<EnvironmentVariableMap, VaggaError> {
+    let error = |reason: String| {
+        VaggaError::new(format!("cannot read the environment file {path:?}: {reason}")).with_exit(exit::SETUP)
+    };
+    let mut text = Vec::new();
+    ConfinedRootDir::open(root)
+        .and_then(|root| root.open_read(path))
+        .and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut text))
+        .map_err(|e| error(e.to_string()))?;
+    parse(&text).map_err(|(line, reason)| error(format!("line {line}: {reason}")))
+}
 
 /// Parses an environment file. Blank lines and comments are skipped. An `export ` prefix and whitespace
 /// around `=` are allowed.

@@ -3,13 +3,17 @@
 
 use std::path::Path;
 
+use super::volumes::PROJECT_MOUNT_POINT;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::account::ImageUserAccount;
 use crate::vagga::config::command::ImageEntrypointOptions;
-use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
+
+/// The UID that images give to the account that stands for the developer, such as `node`.
+const FIRST_REGULAR_UID: u32 = 1000;
 
 /// Fills in the program, working directory and user of a command from its image. Values that the command sets
 /// itself take precedence. Returns the completed command, and the command-line arguments that still have to
@@ -60,6 +64,34 @@ pub fn resolve(
         set_user(&mut resolved, account, maps);
     }
     Ok((resolved, Vec::new()))
+}
+
+/// Returns whether the image's user `uid` should be mapped to the caller, because the command `info` mounts a
+/// project directory writable.
+///
+/// The service account of an image with a `VOLUME` keeps its own ID. Such an image is usually a database, which
+/// refuses a data directory that appears to belong to another user.
+pub fn user_needs_project_access(
+    project: &VaggaProject,
+    info: &ContainerCommandConfig,
+    image: &ContainerImage,
+    uid: u32,
+) -> bool {
+    let is_project_dir = |volume: &VaggaVolumeConfig| match volume {
+        VaggaVolumeConfig::BindRW(source) => source
+            .strip_prefix(PROJECT_MOUNT_POINT)
+            .is_ok_and(|path| !project.resolve_path(path).is_ok_and(|path| path.is_file())),
+        _ => false,
+    };
+    let container = project.config.containers.get(&info.container);
+    let mut volumes = container
+        .iter()
+        .flat_map(|c| c.volumes.values())
+        .chain(info.volumes.values());
+    let is_developer = uid == FIRST_REGULAR_UID || uid == nix::unistd::geteuid().as_raw();
+    volumes.any(is_project_dir)
+        && (is_developer
+            || ImageStartupConfig::read(&image.dir).is_ok_and(|startup| startup.volumes.is_empty()))
 }
 
 /// Combines the entrypoint and the command in the same way as Docker.

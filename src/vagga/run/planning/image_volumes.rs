@@ -46,6 +46,7 @@ pub fn find(
             init_command: None,
             owner_uid: 0,
             owner_gid: 0,
+            read_only: false,
         };
         (path, volume)
     };

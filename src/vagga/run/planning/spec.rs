@@ -28,6 +28,7 @@ use super::volumes::{
 };
 use super::{image_command, image_volumes};
 use crate::vagga::program::ProgramInvocation;
+use crate::vagga::run::session::{self, InteractiveDefaults};
 use crate::vagga::run::setup::home_cache;
 use crate::vagga::run::setup::persistent::{self, PendingVolumeInit};
 use crate::vagga::run::setup::socket;
@@ -76,7 +77,10 @@ pub struct VaggaProcessSpec {
     pub program: ProgramInvocation,
     /// Absolute path of the working directory inside the container.
     pub work_dir: PathBuf,
+    /// Whether a missing working directory is created, as in Docker.
+    pub creates_work_dir: bool,
     pub environ: LayeredCommandEnvVars,
+    pub interactive: Option<InteractiveDefaults>,
     /// The operations that build the root file system.
     pub plan: MountPlan,
     /// Host path of the project that is mounted at `/work`. The project's Git repository may be stored
@@ -128,16 +132,22 @@ impl InvocationWideSettings<'_> {
         let container = self.runnable_container(&info.container)?;
         let image = self.image(&info.container)?;
         let maps = ids::maps_for(&container.uids, &container.gids)?;
-        let convention = match info.run {
-            CommandScriptOrArgv::Image(_) => DefaultMountConvention::Docker {
+        let convention = match &info.run {
+            CommandScriptOrArgv::Image(options) => DefaultMountConvention::Docker {
+                hides_project: options.hide_project,
                 writable: info.write_mode != RootfsWriteMode::read_only,
             },
             _ => DefaultMountConvention::Vagga,
         };
         let image_volumes = self.image_volumes(container, info, &image)?;
+        let configured_uid = info.user_id;
         let (info, arguments) = image_command::resolve(info, &image, &maps, arguments)?;
         let (info, arguments) = (&info, &arguments[..]);
-        let ids = command_ids(info, &maps)?;
+        let mut ids = command_ids(info, &maps)?;
+        let is_image_user = ids.uid != configured_uid && ids.external.is_none();
+        if is_image_user && image_command::user_needs_project_access(self.project, info, &image, ids.uid) {
+            (ids.external, ids.swaps_with_root) = (Some(0), true);
+        }
         // If vagga runs as root, root in the container may be the host's root, which can modify the host
         // through procfs without any capability.
         let is_host_root = nix::unistd::geteuid().is_root();
@@ -164,6 +174,15 @@ impl InvocationWideSettings<'_> {
             &pending_volumes,
         )?;
         let mut environ = self.environ(&image, container, info, fixed)?;
+        if convention.hides_project() {
+            environ.load_project_file(&self.project.root)?;
+        }
+        let is_image_command = convention != DefaultMountConvention::Vagga;
+        let interactive = self.service.is_none().then(InteractiveDefaults::detect).flatten();
+        // Other commands are rarely entered, and start faster without the session directory.
+        if is_image_command || self.service.is_some() || interactive.is_some() {
+            session::add_mounts(&mut ops, self.home_cache(info, &setup_tasks));
+        }
         host_integration::add_certificates(&mut ops);
         ops.extend(host_integration::forward_ssh_agent(
             &mut environ.overrides,
@@ -188,9 +207,11 @@ impl InvocationWideSettings<'_> {
         Ok(VaggaProcessSpec {
             program: ProgramInvocation::new(&info.run, &container.default_shell, arguments),
             work_dir: self.work_dir(info.work_dir.as_deref()),
+            creates_work_dir: is_image_command,
             environ,
+            interactive,
             plan: MountPlan { base, ops },
-            project: Some(self.project.root.clone()),
+            project: (!convention.hides_project()).then(|| self.project.root.clone()),
             setup_tasks: setup_tasks.into_inner(),
             ids,
             maps,
@@ -313,7 +334,7 @@ impl InvocationWideSettings<'_> {
                 .is_ok()
                 .then_some(DnsConfigFileOrigin::Host(path))
         };
-        self.create_bind_sources(container, info)?;
+        self.create_bind_sources(container, info, convention)?;
         let image_root = match convention {
             DefaultMountConvention::Vagga => None,
             DefaultMountConvention::Docker { .. } => {
@@ -371,11 +392,12 @@ impl InvocationWideSettings<'_> {
     }
 
     /// Creates the missing project directories that `!BindRW` volumes refer to, because git does not track
-    /// empty directories. A missing `!BindRO` source is an error.
+    /// empty directories. A missing `!BindRO` source is an error, except with Docker's conventions.
     fn create_bind_sources(
         &self,
         container: &VaggaContainerConfig,
         info: &ContainerCommandConfig,
+        convention: DefaultMountConvention,
     ) -> Result<(), VaggaError> {
         let project = ConfinedRootDir::open(&self.project.root).with_path("open", &self.project.root)?;
         let mut volumes = container.volumes.clone();
@@ -391,7 +413,7 @@ impl InvocationWideSettings<'_> {
             else {
                 continue;
             };
-            if let VaggaVolumeConfig::BindRO(_) = volume {
+            if let (VaggaVolumeConfig::BindRO(_), DefaultMountConvention::Vagga) = (volume, convention) {
                 return Err(
                     VaggaError::new(format!("cannot mount {target:?}: {path:?} does not exist"))
                         .with_exit(exit::SETUP)
@@ -538,6 +560,7 @@ fn command_ids(
     Ok(CommandUidAndGids {
         uid: info.user_id,
         external: info.external_user_id,
+        swaps_with_root: false,
         gid: info.group_id,
         groups: info.supplementary_gids.clone(),
     })

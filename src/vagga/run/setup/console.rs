@@ -8,8 +8,10 @@
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{fchown, MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
+
+use nix::sys::stat::{fchmod, Mode};
 
 use crate::container::{BindMountSource, MountOperation};
 use crate::sys::{at, process, tty};
@@ -54,6 +56,23 @@ pub fn reopen_streams() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Makes `uid` the owner of the pseudo-terminals that capture a service's output, so that the service can open
+/// `/dev/stdout`. `captured_streams` must not include the user's own terminal.
+pub fn give_terminals_to(uid: u32, captured_streams: &[i32]) {
+    for (number, stream) in [(1, io::stdout().as_fd()), (2, io::stderr().as_fd())] {
+        if uid != 0 && captured_streams.contains(&number) && tty::is_terminal(stream) {
+            // Replace the host's `tty` group first, because capabilities apply only to files with mapped IDs.
+            let result = fchmod(stream, Mode::S_IRUSR | Mode::S_IWUSR)
+                .map_err(io::Error::from)
+                .and_then(|()| fchown(stream, None, Some(0)))
+                .and_then(|()| fchown(stream, Some(uid), None));
+            if let Err(e) = result {
+                log::info!("cannot give the service's terminal to user {uid}: {e}");
+            }
+        }
+    }
 }
 
 /// Returns the device number of `fd` if it is a terminal.

@@ -8,7 +8,7 @@
 
 use std::borrow::Cow;
 use std::ffi::OsStr;
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -36,6 +36,7 @@ use crate::vagga::run::planning::environ_file;
 use crate::vagga::run::planning::home;
 use crate::vagga::run::planning::spec::VaggaProcessSpec;
 use crate::vagga::run::planning::terminal_name;
+use crate::vagga::run::session;
 use crate::vagga::run::supervision::init_channel::{
     InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,
 };
@@ -43,17 +44,21 @@ use crate::vagga::run::supervision::pid1::{ContainerInitStateMachine, InitProces
 use crate::vagga::run::supervision::prober;
 use crate::vagga::run::supervision::terminal::{ControllingTerminal, HANDLED_SIGNALS};
 
-/// Maximum number of bytes read from `environ-file`.
-const MAX_ENVIRON_FILE_BYTES: u64 = 1 << 20;
 /// The environment variable that names the terminal type.
 const TERM_VARIABLE: &str = "TERM";
 /// The file descriptor number on which the command receives the listening socket that its `pass-tcp-socket`
 /// key requests.
 const PASSED_SOCKET_FD: i32 = 3;
 
-/// Runs the init process and returns its exit code. Errors are printed to stderr.
-pub fn run(process: &VaggaProcessSpec, channel: InitProcessChannel, terminal: &ControllingTerminal) -> u8 {
-    match try_run(process, channel, terminal) {
+/// Runs the init process and returns its exit code. Errors are printed to stderr. `captured_streams`
+/// lists the standard streams that the launcher created for this container.
+pub fn run(
+    process: &VaggaProcessSpec,
+    channel: InitProcessChannel,
+    terminal: &ControllingTerminal,
+    captured_streams: &[i32],
+) -> u8 {
+    match try_run(process, channel, terminal, captured_streams) {
         Ok(code) => code,
         Err(failure) => {
             crate::report!("vagga: {}", failure.report());
@@ -66,6 +71,7 @@ fn try_run(
     process: &VaggaProcessSpec,
     channel: InitProcessChannel,
     terminal: &ControllingTerminal,
+    captured_streams: &[i32],
 ) -> Result<u8, VaggaError> {
     detach_from_launcher(process, &channel, terminal).map_err(|e| {
         setup_failure(format!(
@@ -81,7 +87,12 @@ fn try_run(
     for task in &process.setup_tasks {
         task.run()?;
     }
+    console::give_terminals_to(process.ids.external.unwrap_or(process.ids.uid), captured_streams);
     build_root(process, terminal)?;
+    if process.creates_work_dir {
+        // A failure is reported when the command enters the directory.
+        let _ = ConfinedRootDir::open("/").and_then(|root| root.mkdir_all(&process.work_dir, 0o755));
+    }
     close_unneeded_fds(process, &channel, terminal).map_err(start_error)?;
     let mut environ = environment(process, terminal)?;
     // The command can create its own namespaces if no other process, such as a readiness check, has to share
@@ -107,6 +118,7 @@ fn try_run(
     }
     let wrapped_program = oversized_variables::move_to_file(&process.program, &mut environ)?;
     let program = wrapped_program.as_ref().unwrap_or(&process.program);
+    session::prepare(process, &mut environ);
     let prober = start_prober(process, &environ, &channel, terminal)?;
     let signals = if process.pid1 == Pid1Mode::exec {
         None
@@ -216,7 +228,12 @@ fn environment(
     process: &VaggaProcessSpec,
     terminal: &ControllingTerminal,
 ) -> Result<EnvironmentVariableMap, VaggaError> {
-    let mut all = configured_environment(process)?;
+    let file = process
+        .environ
+        .file
+        .as_ref()
+        .map(|path| environ_file::read(Path::new("/"), path));
+    let mut all = process.environ.merge(file.transpose()?.unwrap_or_default());
     let inherited_term = process.environ.defaults.get(OsStr::new(TERM_VARIABLE));
     if let Some(name) =
         inherited_term.filter(|name| terminal.exists() && all.get(OsStr::new(TERM_VARIABLE)) == Some(name))
@@ -256,22 +273,6 @@ fn prepare_home(process: &VaggaProcessSpec) -> PathBuf {
         }
     }
     home.path
-}
-
-fn configured_environment(process: &VaggaProcessSpec) -> Result<EnvironmentVariableMap, VaggaError> {
-    let Some(path) = &process.environ.file else {
-        return Ok(process.environ.merge(EnvironmentVariableMap::new()));
-    };
-    let error =
-        |reason: String| setup_failure(format!("cannot read the environment file {path:?}: {reason}"));
-    let mut text = Vec::new();
-    ConfinedRootDir::open("/")
-        .and_then(|root| root.open_read(path))
-        .and_then(|file| file.take(MAX_ENVIRON_FILE_BYTES).read_to_end(&mut text))
-        .map_err(|e| error(e.to_string()))?;
-    let variables =
-        environ_file::parse(&text).map_err(|(line, reason)| error(format!("line {line}: {reason}")))?;
-    Ok(process.environ.merge(variables))
 }
 
 /// Forks the process that runs the health checks, if the command has any.

@@ -117,6 +117,7 @@ fn create(
         owner_uid: uid,
         owner_gid: gid,
         init_command,
+        ..
     } = volume;
     let (uid, gid) = (*uid, *gid);
     match init_command {
@@ -202,6 +203,7 @@ mod tests {
             name: name.into(),
             owner_uid: 1,
             owner_gid: 2,
+            read_only: false,
             init_command: init.map(String::from),
         }
     }

@@ -1,43 +1,51 @@
-//! Implements `vagga _exec`, which starts a program in a running container. The program has the same
-//! namespaces, user, environment and working directory as the container's command, but uses the caller's
-//! terminal.
+//! Implements `vagga _exec`, which starts a program in a running container. The program joins the namespaces
+//! of the container's command. It gets the user, environment and working directory with which that command was
+//! started, but uses the caller's terminal.
 //!
-//! The program must not be more privileged than the container's command. It cannot mount file systems unless
+//! The program has the same restrictions as the container's command. It cannot mount file systems unless
 //! the command can. It gets no host file descriptors, no access to the user's keyring and no way to inject
 //! terminal input.
 
-use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use nix::fcntl::OFlag;
 
 use crate::sys::namespace::{owner, setns};
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::{find_field, parse_numbers, ProcPidStatFields, ProcfsReader};
 use crate::sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 use crate::sys::{at, capability, descriptors, pidfd};
+use crate::vagga::account::ImageUserAccount;
 use crate::vagga::config::CommandScriptOrArgv;
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::privileges;
 use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
 use crate::vagga::run::planning::terminal_name;
+use crate::vagga::run::session::{CommandStartSettings, InteractiveDefaults, ServiceSettingOverrides};
 
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop, ServiceProcessTable};
 use super::terminal::HANDLED_SIGNALS;
 
+/// Maximum time to wait for a container's setup, which may copy an image or fill a volume.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+const SETUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of the capability that allows mounting.
 const CAP_SYS_ADMIN: u32 = 21;
+/// The number of the capability that bypasses file permissions.
+const CAP_DAC_OVERRIDE: u32 = 1;
 /// The ID shown for users and groups that are not mapped in a user namespace
 /// (`/proc/sys/kernel/overflowuid`).
-const OVERFLOW_ID: u64 = 65534;
+const OVERFLOW_ID: u32 = 65534;
 /// The namespaces to enter, with their file names in `/proc/PID/ns`.
 const NAMESPACE_KINDS: [(&str, NamespaceFlags); 5] = [
     ("net", NamespaceFlags::NET),
@@ -54,58 +62,70 @@ struct ProcessNamespacesToJoin {
     namespaces: Vec<(OwnedFd, NamespaceFlags)>,
     /// The directory `/proc/PID` of the process.
     proc_dir: OwnedFd,
-    work_dir: OwnedFd,
-    environ: EnvironmentVariableMap,
+    /// Whether the target process has the capabilities of `privileges::keep_file_access`.
+    has_file_access: bool,
     /// Whether the target process is forbidden to mount file systems.
     forbid_mounts: bool,
 }
 
 /// Runs `argv` in the container whose init process is `init_pid`, and returns its exit code.
-pub fn run(init_pid: i32, argv: &[String]) -> Result<u8, VaggaError> {
+pub fn run(init_pid: i32, argv: &[String], overrides: &ServiceSettingOverrides) -> Result<u8, VaggaError> {
     let fail = |e: io::Error| {
         VaggaError::new(format!(
             "cannot enter the container of process {init_pid}: {e}; check with `vagga _ps` that it is \
          still running"
         ))
     };
-    let target = find_command_pid(init_pid)
+    let target = wait_for_command(init_pid.unsigned_abs())
         .and_then(ProcessNamespacesToJoin::open)
         .map_err(fail)?;
     let program = ProgramInvocation::new(&CommandScriptOrArgv::Command(argv.to_vec()), &[], &[]);
+    let interactive = InteractiveDefaults::detect();
+    let exec = || match prepare_exec(&target, overrides, interactive.as_ref()) {
+        Ok(environ) => program.exec(&environ),
+        Err(e) => e.with_context("cannot start the program").with_exit(exit::SETUP),
+    };
     let mut launcher = RunningCommandEventLoop::new(None, None)?;
     let mut group = ServiceGroupStateMachine::new(LauncherSupervisionMode::Single);
     group.add("command", ServiceSupervisionRules::default());
-    let mut starter = |_: &RunningCommandEventLoop, _: usize| start(&target, &program).map_err(fail);
+    let mut starter = |_: &RunningCommandEventLoop, _: usize| start(&target, &exec).map_err(fail);
     launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter))
 }
 
-/// Returns the PID of the container's command: the oldest child of the init process that leads a process
-/// group.
-fn find_command_pid(init_pid: i32) -> io::Result<u32> {
-    let init_pid = init_pid.unsigned_abs();
+/// Waits until the container has executed its command, and returns the command's PID. Before that, the
+/// container's processes may still see the host's files and have all capabilities.
+fn wait_for_command(init_pid: u32) -> io::Result<u32> {
     let mut proc = ProcfsReader::open(Path::new("/proc"))?;
-    let mut oldest: Option<(u64, u32)> = None;
-    for pid in proc.pids()? {
-        let Some(stat) = proc.read(pid, "stat").ok().and_then(ProcPidStatFields::parse) else {
-            continue;
-        };
-        let is_group_leader = stat.parent_pid == init_pid && stat.process_group == pid && stat.is_alive();
-        if is_group_leader && oldest.is_none_or(|(start, other)| (stat.start_ticks, pid) < (start, other)) {
-            oldest = Some((stat.start_ticks, pid));
+    let deadline = Instant::now() + SETUP_TIMEOUT;
+    while Instant::now() < deadline {
+        if let Some(pid) = find_command_pid(&mut proc, init_pid)? {
+            return Ok(pid);
         }
+        std::thread::sleep(SETUP_POLL_INTERVAL);
     }
-    // With `pid1mode: exec`, the init process is the command.
-    Ok(oldest.map_or(init_pid, |(_, pid)| pid))
+    Err(io::Error::other("its command has not started yet"))
+}
+
+/// Returns the PID of the container's command: the oldest child of the init process that has executed a
+/// program. With `pid1mode: exec`, the init process is the command.
+fn find_command_pid(proc: &mut ProcfsReader, init_pid: u32) -> io::Result<Option<u32>> {
+    let init = ProcPidStatFields::parse(proc.read(init_pid, "stat")?).ok_or(io::ErrorKind::InvalidData)?;
+    if init.has_executed {
+        return Ok(Some(init_pid));
+    }
+    let init_name = init.name.to_vec();
+    let children = proc.pids()?.into_iter().filter_map(|pid| {
+        let stat = ProcPidStatFields::parse(proc.read(pid, "stat").ok()?)?;
+        // A daemon that outlives the command has only forked, but it has inherited the command's name.
+        let is_program = stat.has_executed || stat.name != init_name;
+        (stat.parent_pid == init_pid && stat.is_alive() && is_program).then_some((stat.start_ticks, pid))
+    });
+    Ok(children.min().map(|(_, pid)| pid))
 }
 
 impl ProcessNamespacesToJoin {
     fn open(pid: u32) -> io::Result<ProcessNamespacesToJoin> {
         let open = |name: &str| File::open(format!("/proc/{pid}/{name}"));
-        let read = |name: &str| -> io::Result<Vec<u8>> {
-            let mut text = Vec::new();
-            open(name)?.read_to_end(&mut text)?;
-            Ok(text)
-        };
         let mut by_depth = Vec::new();
         for (name, kind) in NAMESPACE_KINDS {
             let namespace = open(&format!("ns/{name}"))?;
@@ -128,18 +148,16 @@ impl ProcessNamespacesToJoin {
             }
             namespaces.extend(namespace.map(|(file, kind)| (file.into(), kind)));
         }
-        let status = read("status")?;
-        let bounding_set =
-            find_field(&status, "CapBnd").and_then(|text| std::str::from_utf8(text.trim_ascii()).ok());
-        let bounding_set = bounding_set
-            .and_then(|text| u64::from_str_radix(text, 16).ok())
-            .unwrap_or(0);
+        let status = std::fs::read(format!("/proc/{pid}/status"))?;
+        let capabilities = |set| {
+            let text = String::from_utf8_lossy(find_field(&status, set).unwrap_or_default());
+            u64::from_str_radix(text.trim(), 16).unwrap_or(0)
+        };
         Ok(ProcessNamespacesToJoin {
             namespaces,
             proc_dir: File::open(format!("/proc/{pid}"))?.into(),
-            work_dir: open("cwd")?.into(),
-            environ: parse_environ(&read("environ")?),
-            forbid_mounts: bounding_set & (1 << CAP_SYS_ADMIN) == 0,
+            has_file_access: capabilities("CapAmb") & (1 << CAP_DAC_OVERRIDE) != 0,
+            forbid_mounts: capabilities("CapBnd") & (1 << CAP_SYS_ADMIN) == 0,
         })
     }
 }
@@ -161,27 +179,26 @@ fn namespace_id(namespace: &File) -> io::Result<u64> {
     Ok(namespace.metadata()?.ino())
 }
 
-fn parse_environ(text: &[u8]) -> EnvironmentVariableMap {
+fn parse_environ(text: &[u8]) -> Vec<(OsString, OsString)> {
     let pair = |line: &[u8]| {
         let at = line.iter().position(|b| *b == b'=')?;
         let (name, value) = (line.get(..at)?, line.get(at + 1..)?);
         Some((OsStr::from_bytes(name).into(), OsStr::from_bytes(value).into()))
     };
-    let all: BTreeMap<OsString, OsString> = text.split(|b| *b == 0).filter_map(pair).collect();
-    all
+    text.split(|b| *b == 0).filter_map(pair).collect()
 }
 
-/// Forks a short-lived helper process that enters the namespaces of `target` and starts `program` as a child
+/// Forks a short-lived helper process that enters the namespaces of `target` and calls `exec` in a child
 /// of this process.
 fn start(
     target: &ProcessNamespacesToJoin,
-    program: &ProgramInvocation,
+    exec: &dyn Fn() -> VaggaError,
 ) -> io::Result<ContainerProcessHandle> {
     let (pid_reader, pid_writer) = process::pipe()?;
     match process::fork(NamespaceFlags::empty())? {
         ForkParentOrChild::Child => {
             drop(pid_reader);
-            let result = spawn(target, program, File::from(pid_writer));
+            let result = spawn(target, exec, File::from(pid_writer));
             if let Err(e) = &result {
                 crate::report!(
                     "vagga: cannot enter the container: {e}; check with `vagga _ps` that it is still \
@@ -207,7 +224,7 @@ fn start(
 
 fn spawn(
     target: &ProcessNamespacesToJoin,
-    program: &ProgramInvocation,
+    exec: &dyn Fn() -> VaggaError,
     mut pid_writer: File,
 ) -> io::Result<()> {
     // From here on, processes in the container can see this process, so block their access to it through
@@ -226,62 +243,109 @@ fn spawn(
         ForkParentOrChild::Parent(ChildProcess { pid, .. }) => pid_writer.write_all(&pid.to_ne_bytes()),
         ForkParentOrChild::Child => {
             drop(pid_writer);
-            let failure = match prepare_exec(target) {
-                Ok(()) => program.exec(&environment(target)),
-                Err(e) => e.with_context("cannot start the program").with_exit(exit::SETUP),
-            };
+            let failure = exec();
             crate::report!("vagga: {}", failure.report());
             process::exit_now(failure.exit.into())
         }
     }
 }
 
-/// Adopts the working directory, IDs and restrictions of the target process before the exec.
-fn prepare_exec(target: &ProcessNamespacesToJoin) -> Result<(), VaggaError> {
+/// Adopts the working directory, IDs and restrictions of the container's command, and returns the program's
+/// environment. Must be called in the container's namespaces.
+fn prepare_exec(
+    target: &ProcessNamespacesToJoin,
+    overrides: &ServiceSettingOverrides,
+    interactive: Option<&InteractiveDefaults>,
+) -> Result<EnvironmentVariableMap, VaggaError> {
     process::set_process_group(0, 0).with_action("create a process group")?;
-    nix::unistd::fchdir(target.work_dir.as_fd())
-        .map_err(io::Error::from)
-        .with_action("enter the service's working directory")
-        .map_err(|e| e.or_hint("check the permissions of the service's `work-dir`"))?;
-    // Read `/proc/PID/status` from inside the user namespace, so that it shows the UIDs and GIDs that the
-    // container sees.
-    let status = at::open(target.proc_dir.as_fd(), "status".as_ref(), OFlag::O_RDONLY, 0)
-        .with_action("read the status of the service's process")?;
-    let mut text = Vec::new();
-    File::from(status)
-        .read_to_end(&mut text)
-        .with_action("read the status of the service's process")?;
-    let ids = |name| find_field(&text, name).into_iter().flat_map(parse_numbers);
-    let id = |name| ids(name).next().and_then(|id| u32::try_from(id).ok());
-    let missing = || {
-        VaggaError::new(
-            "internal error: /proc/PID/status of the service has no Uid or Gid \
-        line; please report this bug",
-        )
-    };
-    let (uid, gid) = (id("Uid").ok_or_else(missing)?, id("Gid").ok_or_else(missing)?);
-    let groups = ids("Groups").filter(|id| *id != OVERFLOW_ID);
-    let groups: Vec<u32> = groups.filter_map(|id| u32::try_from(id).ok()).collect();
-    // If the target process is root and has no supplementary groups that are mapped in the container, keep
-    // this process's groups. Any unmapped groups of the target are host groups, which this process already
-    // has.
-    let keep_groups = uid == 0 && groups.is_empty();
-    if target.forbid_mounts {
-        capability::forbid_mounting()
-            .with_action("drop the capability to mount file systems, which the service also runs without")?;
+    let root = ConfinedRootDir::open("/").with_action("open the container's root directory")?;
+    let mut settings = CommandStartSettings::load(&root)
+        .or_else(|_| current_settings(target))
+        .with_action("read the settings of the service's process")?;
+    let service_uid = settings.uid;
+    if let Some(user) = &overrides.user {
+        set_user(&mut settings, &root, user)?;
     }
-    if uid != 0 {
-        privileges::share_streams();
-    }
-    privileges::drop_privileges((uid, gid, (!keep_groups).then_some(groups.as_slice())), true, 3)
-}
-
-/// Returns the environment of the target process, with `TERM` set for the caller's terminal.
-fn environment(target: &ProcessNamespacesToJoin) -> EnvironmentVariableMap {
-    let mut environ = target.environ.clone();
+    let mut work_dir = PathBuf::from(settings.work_dir);
+    work_dir.extend(&overrides.work_dir);
+    root.open_dir(&work_dir)
+        .and_then(|dir| Ok(nix::unistd::fchdir(dir)?))
+        .with_path("change to the working directory", &work_dir)
+        .map_err(|e| e.or_hint("select an existing directory with --workdir"))?;
+    let mut environ: EnvironmentVariableMap = settings.environ.into_iter().collect();
     if let Some(name) = std::env::var_os("TERM") {
         let term = terminal_name::fallback_for(&name).map_or(name, OsString::from);
         environ.insert("TERM".into(), term);
     }
-    environ
+    environ.extend(
+        overrides
+            .environ
+            .iter()
+            .map(|(name, value)| (name.into(), value.into())),
+    );
+    if let Some(defaults) = interactive {
+        defaults.apply(settings.uid, &mut environ);
+    }
+    if target.forbid_mounts {
+        capability::forbid_mounting()
+            .with_action("drop the capability to mount file systems, which the service also runs without")?;
+    }
+    if target.has_file_access && settings.uid == service_uid {
+        privileges::keep_file_access()?;
+    }
+    if settings.uid != 0 {
+        privileges::share_streams();
+    }
+    privileges::drop_privileges((settings.uid, settings.gid, settings.groups.as_deref()), true, 3)?;
+    Ok(environ)
+}
+
+/// Replaces the IDs and `HOME` in `settings` with those of `user`, which has the form `USER[:GROUP]`.
+fn set_user(
+    settings: &mut CommandStartSettings,
+    root: &ConfinedRootDir,
+    user: &str,
+) -> Result<(), VaggaError> {
+    let account = ImageUserAccount::find(root, user).map_err(VaggaError::new)?;
+    if account.uid != settings.uid {
+        settings
+            .environ
+            .push(("HOME".into(), account.home.as_deref().unwrap_or("/").into()));
+    } else if !user.contains(':') {
+        return Ok(());
+    }
+    (settings.uid, settings.gid, settings.groups) = (account.uid, account.gid, Some(account.groups));
+    Ok(())
+}
+
+/// Returns the current settings of the target process, for a container without stored settings. Must be called
+/// in the container's namespaces, where `/proc` shows the container's IDs and grants access to all its users.
+fn current_settings(target: &ProcessNamespacesToJoin) -> io::Result<CommandStartSettings> {
+    let read = |name: &str| -> io::Result<Vec<u8>> {
+        let mut text = Vec::new();
+        File::from(at::open(
+            target.proc_dir.as_fd(),
+            name.as_ref(),
+            OFlag::O_RDONLY,
+            0,
+        )?)
+        .read_to_end(&mut text)?;
+        Ok(text)
+    };
+    let status = read("status")?;
+    let ids = |name| {
+        let numbers = find_field(&status, name).into_iter().flat_map(parse_numbers);
+        numbers.filter_map(|id| u32::try_from(id).ok())
+    };
+    let uid = ids("Uid").next().ok_or(io::ErrorKind::InvalidData)?;
+    let gid = ids("Gid").next().ok_or(io::ErrorKind::InvalidData)?;
+    let groups: Vec<u32> = ids("Groups").filter(|id| *id != OVERFLOW_ID).collect();
+    Ok(CommandStartSettings {
+        uid,
+        gid,
+        // The unmapped groups of a root process are host groups, which this process already has.
+        groups: (uid != 0 || !groups.is_empty()).then_some(groups),
+        work_dir: nix::fcntl::readlinkat(&target.proc_dir, "cwd")?,
+        environ: parse_environ(&read("environ")?),
+    })
 }

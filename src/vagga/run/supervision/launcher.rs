@@ -186,8 +186,14 @@ impl RunningCommandEventLoop {
                 let _ = process::dup_to(stream.as_fd(), *number);
             }
         }
+        let captured: Vec<i32> = self
+            .streams
+            .borrow()
+            .iter()
+            .flat_map(|(_, numbers)| numbers.clone())
+            .collect();
         let code = catch_unwind(AssertUnwindSafe(|| {
-            init_process::run(process, channel, &self.terminal)
+            init_process::run(process, channel, &self.terminal, &captured)
         }));
         process::exit_now(code.unwrap_or(exit::SETUP).into())
     }

@@ -1,8 +1,8 @@
 //! The `!Cmd` build step, which runs a program without a shell.
 
+use super::home_check;
 use crate::config::schema::ConfigValueSchema;
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
@@ -27,7 +27,7 @@ impl BuildStep for CmdStep {
             return Err(VaggaError::new("the command is empty")
                 .with_hint("specify a program, for example !Cmd [/bin/true]"));
         }
-        source_mtimes::run(b, &InContainerBuildCommand::new(&self.0))
+        home_check::run(b, &InContainerBuildCommand::new(&self.0))
     }
 
     fn title(&self) -> String {

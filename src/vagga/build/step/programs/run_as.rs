@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use super::home_check;
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
@@ -50,7 +50,7 @@ impl BuildStep for RunAsStep {
             isolate_network: self.isolate_network,
             ..InContainerBuildCommand::shell(&self.script)
         };
-        source_mtimes::run(b, &command)
+        home_check::run(b, &command)
     }
 
     fn title(&self) -> String {

@@ -1,7 +1,7 @@
 //! The `!Sh` build step, which runs a shell script.
 
+use super::home_check;
 use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::source_mtimes;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
@@ -18,7 +18,7 @@ impl BuildStep for ShStep {
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        source_mtimes::run(b, &InContainerBuildCommand::shell(&self.0))
+        home_check::run(b, &InContainerBuildCommand::shell(&self.0))
     }
 
     fn title(&self) -> String {

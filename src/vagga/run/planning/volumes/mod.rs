@@ -74,7 +74,15 @@ pub enum DefaultMountConvention {
     Docker {
         /// Whether the root file system is writable.
         writable: bool,
+        hides_project: bool,
     },
+}
+
+impl DefaultMountConvention {
+    /// Returns whether the project is not mounted at `/work`.
+    pub fn hides_project(self) -> bool {
+        matches!(self, Self::Docker { hides_project, .. } if hides_project)
+    }
 }
 
 /// Returns all mount operations for a process in `container` whose command defines `command_volumes`.
@@ -88,7 +96,7 @@ pub fn mount_operations(
 ) -> Result<Vec<MountOperation>, VaggaError> {
     let mut volumes = match sources.convention {
         DefaultMountConvention::Vagga => default_volumes(),
-        DefaultMountConvention::Docker { writable } => docker_default_volumes(writable),
+        DefaultMountConvention::Docker { writable, .. } => docker_default_volumes(writable),
     };
     for (path, volume) in sources.image_volumes {
         volumes.insert(path.clone(), VaggaVolumeConfig::Persistent(volume.clone()));
@@ -99,11 +107,14 @@ pub fn mount_operations(
     let mut ops = standard_mounts(sources);
     let in_storage = |path: &PathBuf| path.starts_with("/work/.vagga");
     let allow_storage_read = sources.reads_storage || volumes.keys().any(in_storage);
-    ops.extend(sources.cover.mount_ops(
-        sources.project,
-        Path::new(PROJECT_MOUNT_POINT),
-        allow_storage_read,
-    ));
+    if !sources.convention.hides_project() {
+        ops.push(MountOperation::writable(sources.project, PROJECT_MOUNT_POINT));
+        ops.extend(sources.cover.mount_ops(
+            sources.project,
+            Path::new(PROJECT_MOUNT_POINT),
+            allow_storage_read,
+        ));
+    }
     let mut ordered: Vec<_> = volumes.iter().collect();
     if !sources.image_volumes.is_empty() {
         // Mount the configured volumes after the image's volumes, so that they end up on top. An image's
@@ -113,7 +124,7 @@ pub fn mount_operations(
         });
     }
     for (path, volume) in ordered {
-        check_target(path)?;
+        check_target(path, sources.convention)?;
         let mounts = mount(path, volume, sources)?;
         match sources.convention {
             DefaultMountConvention::Vagga => ops.extend(mounts),
@@ -140,7 +151,7 @@ pub fn mount_operations(
     for (target, file) in files {
         if let (Some(target), Some(file)) = (target, file) {
             if !volumes.contains_key(target) {
-                ops.extend(host_file(target, file));
+                ops.extend(host_file(target, file, sources.convention));
             }
         }
     }
@@ -203,8 +214,13 @@ pub fn has_private_shm(
     volume.is_none_or(|volume| matches!(volume, VaggaVolumeConfig::Tmpfs(_)))
 }
 
-/// Returns the operations that bind-mount a host file or a generated file read-only.
-fn host_file(target: &Path, file: DnsConfigFileOrigin<'_>) -> Vec<MountOperation> {
+/// Returns the operations that bind-mount a host file or a generated file. Only a generated file is writable,
+/// and only with Docker's conventions.
+fn host_file(
+    target: &Path,
+    file: DnsConfigFileOrigin<'_>,
+    convention: DefaultMountConvention,
+) -> Vec<MountOperation> {
     let mut ops = Vec::new();
     let source = match file {
         DnsConfigFileOrigin::Host(path) => BindMountSource::Host(path.into()),
@@ -221,12 +237,13 @@ fn host_file(target: &Path, file: DnsConfigFileOrigin<'_>) -> Vec<MountOperation
     ops.push(MountOperation::Bind {
         source,
         target: target.into(),
-        write: false,
+        write: matches!(file, DnsConfigFileOrigin::Generated(_))
+            && convention != DefaultMountConvention::Vagga,
     });
     ops
 }
 
-/// Returns the operations that mount `/dev`, `/proc`, `/sys` and `/work`.
+/// Returns the operations that mount `/dev`, `/proc` and `/sys`.
 fn standard_mounts(sources: &ContainerMountPlanParams<'_>) -> Vec<MountOperation> {
     let mut ops = dev::minimal();
     ops.extend([
@@ -235,7 +252,6 @@ fn standard_mounts(sources: &ContainerMountPlanParams<'_>) -> Vec<MountOperation
             guard: sources.is_host_root,
         },
         MountOperation::read_only("/sys", "/sys"),
-        MountOperation::writable(sources.project, PROJECT_MOUNT_POINT),
     ]);
     ops
 }
@@ -304,8 +320,8 @@ fn default_volumes() -> BTreeMap<PathBuf, VaggaVolumeConfig> {
 }
 
 /// Rejects mount points that would hide the container's root directory or the project at `/work`.
-fn check_target(path: &Path) -> Result<(), VaggaError> {
-    if path == Path::new("/") || path == Path::new(PROJECT_MOUNT_POINT) {
+fn check_target(path: &Path, convention: DefaultMountConvention) -> Result<(), VaggaError> {
+    if path == Path::new("/") || (path == Path::new(PROJECT_MOUNT_POINT) && !convention.hides_project()) {
         return Err(setup_error(format!(
             "cannot mount a volume at {path:?}; use a directory below {path:?} instead"
         )));
@@ -348,7 +364,9 @@ fn mount(
             },
         }],
         VaggaVolumeConfig::Container(name) => bind((sources.image)(name)?, false),
-        VaggaVolumeConfig::Persistent(options) => bind((sources.persistent)(target, options)?, true),
+        VaggaVolumeConfig::Persistent(options) => {
+            bind((sources.persistent)(target, options)?, !options.read_only)
+        }
     })
 }
 
@@ -372,8 +390,21 @@ fn writable_bind(
         target: target.into(),
         write: host.as_ref().is_none_or(|host| sources.cover.allows_writes(host)),
     };
-    let cover = host.map(|host| sources.cover.mount_ops(&host, target, true));
-    std::iter::once(bind).chain(cover.into_iter().flatten()).collect()
+    let readable = sources.reads_storage || !sources.convention.hides_project();
+    let cover = host.map(|host| sources.cover.mount_ops(&host, target, readable));
+    // Entrypoints run `chmod -R` on the mounted project, which fails on a read-only placeholder.
+    let make_writable = |op| match op {
+        MountOperation::Empty { target, mode } => MountOperation::Tmpfs {
+            target,
+            size: None,
+            mode,
+            owner: FileOwnerOverride::default(),
+        },
+        op => op,
+    };
+    std::iter::once(bind)
+        .chain(cover.into_iter().flatten().map(make_writable))
+        .collect()
 }
 
 fn tmpfs(target: &Path, options: &TmpfsVolumeOptions) -> Vec<MountOperation> {

@@ -151,6 +151,7 @@ fn each_volume_kind_produces_its_operation() {
         name: "db".into(),
         owner_uid: 0,
         owner_gid: 0,
+        read_only: false,
         init_command: None,
     });
     let lines = plan(
