@@ -370,6 +370,44 @@ YAML
     contains "$output" 'Did you mean "FROM_IMAGE"?'
 }
 
+@test "an imported Compose project is deployed without the developer's variables" {
+    write_project < /dev/null
+    rm vagga.yaml
+    printf '%s\n' 'FROM scratch AS base' 'ARG FLAVOR' 'ENV FLAVOR=$FLAVOR' 'ADD busybox.tar /' 'FROM base' > Dockerfile
+    cat > compose.yaml <<'YAML'
+services:
+  site:
+    build: { context: ., args: { FLAVOR: $TASTE } }
+    command: httpd -f -r ${REALM}
+    ports: ["${PORT}:3000"]
+    env_file: .env
+    environment: ["URL=pg://app:${PASS:?}@db", "LEVEL=${LEVEL:-info}", OPTIONAL]
+YAML
+    printf '%s\n' PORT=8080 {PASS,REALM,LEVEL,OPTIONAL,TASTE}=hunter2 'COPY=$PASS' > .env
+    vagga _import
+    commit
+    echo 'services: {site: {environment: [LOCAL=hunter2]}}' > compose.override.yaml
+    export VAGGAENV_LEVEL=hunter2
+    run -126 vagga --on shop _deploy
+    contains "$output" 'URL of site uses ${PASS}'
+    echo production | vagga --on shop _secret URL
+    run -126 vagga --on shop _deploy
+    contains "$output" 'site uses ${REALM}'
+    printf '%s\n' 'environ:' '  REALM: public' >> shop.deploy.yaml
+    run -126 vagga --on shop _deploy
+    contains "$output" 'uses ${TASTE}'
+    echo '  TASTE: sweet' >> shop.deploy.yaml
+    # The second deployment has no .env, as in CI.
+    for _ in 1 2; do
+        run -0 vagga --on shop _deploy
+        contains "$output" OPTIONAL
+        released 'p["site"]["port"]' 3000
+        for part in public info sweet; do contains "$(recorded site/site.yaml)" "$part"; done
+        run -1 grep -r -e hunter2 -e vagga_unset "$RECORD"
+        rm -f .env
+    done
+}
+
 @test "Ctrl-C during _deploy leaves no export behind" {
     shop
     HANG=1 play <<'PYTHON'

@@ -343,7 +343,7 @@ EOF
     run --separate-stderr vagga run
     contains "$output" 'the image'
     rm vagga.yaml
-    printf 'web: echo "web $PORT $A"; sleep 1\nworker: sleep 20\n' > Procfile
+    printf 'web: echo "web $PORT $A"\nworker: true\n' > Procfile
     echo A=1 > .env
     vagga _import
     run --separate-stderr timeout 60 vagga up

@@ -209,7 +209,6 @@ YAML
     echo 'services: {web: {build: ., stop_grace_period: 1m}}' > compose.yaml
     vagga _import
     run -0 --separate-stderr vagga _to_lithos -o out web
-    contains "$stderr" 'up-web: exported as a daemon'
     grep -qx 'kind: Daemon' out/images/web.*/config/up-web.yaml
     grep -qx 'kill-timeout: 60' out/images/web.*/config/up-web.yaml
     vagga_rm out

@@ -10,6 +10,7 @@
 //! | Export the images and start the deployment | [`release`] |
 
 mod command_words;
+mod compose;
 pub mod deploy_file;
 mod loopback;
 pub mod plan;

@@ -12,7 +12,7 @@ use super::plan::{self, PlannedReleaseProcess};
 use super::project_files::{self, DeployedProjectFiles};
 use super::variables::{self, DeployedContainerEnviron, DeployedEnvironByContainer};
 use super::verwalter::{run_with_image_ids, VerwalterInvocation};
-use super::{loopback, ports, servers};
+use super::{compose, loopback, ports, servers};
 use crate::application::process::{self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
 use crate::sys::namespace::UserNamespaceIdMap;
 use crate::sys::process::ChildWaitStatus;
@@ -39,8 +39,10 @@ pub fn deploy(
     options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
     let file = ApplicationDeployFile::load(project, application)?;
-    let mut processes = plan::select(&project.config, &file)?;
     let files = DeployedProjectFiles::list(project, &file)?;
+    let project = &compose::with_production_variables(project, &file, &files)?;
+    let mut processes = plan::select(&project.config, &file)?;
+    compose::check(project, &file, &processes)?;
     let mut production = project.clone();
     variables::adopt_init_variables(&mut production, &mut processes);
     let mut containers = project.config.containers.clone();
@@ -51,7 +53,7 @@ pub fn deploy(
             let environ = DeployedContainerEnviron::read(project, container, images.get(name), &files)?;
             all.insert(name.clone(), environ);
         }
-        variables::check(&file, &processes, &all).map(|()| all)
+        variables::check(&file, &processes, &all, &project.compose.copied_values).map(|()| all)
     };
     // The first check refuses what it can before the build. The second one includes the images' variables.
     let mut images = BTreeMap::new();

@@ -9,6 +9,7 @@ use super::project_files::DeployedProjectFiles;
 use crate::config::suggest;
 use crate::vagga::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::import::variables::UNSET_MARKER;
 use crate::vagga::storage::ContainerImage;
 use crate::vagga::to_lithos::{self, persistent_volumes};
 
@@ -125,6 +126,7 @@ pub fn check(
     file: &ApplicationDeployFile,
     processes: &[PlannedReleaseProcess],
     containers: &DeployedEnvironByContainer,
+    compose_variables: &[String],
 ) -> Result<(), VaggaError> {
     let (config, application) = (&file.config, &file.application);
     for (name, value) in &config.secrets {
@@ -145,7 +147,11 @@ pub fn check(
     }
     let defined = defined_names(processes, containers);
     let is_complete = containers.values().all(|c| !c.lacks_file && !c.awaits_image);
-    let environ = config.environ.keys().map(|name| ("environ", name));
+    let environ = config
+        .environ
+        .keys()
+        .filter(|name| !compose_variables.contains(name))
+        .map(|name| ("environ", name));
     let mut listed = environ.chain(config.secrets.keys().map(|name| ("secrets", name)));
     if let Some((key, name)) = listed.find(|(_, name)| is_complete && !defined.contains(name.as_str())) {
         let hint = match suggest::closest(name, defined.iter().copied()) {
@@ -216,6 +222,12 @@ pub fn apply(
         let is_replaced =
             |name: &String| release.environ.contains_key(name) || release.secrets.contains_key(name);
         info.environ.retain(|name, _| !is_replaced(name));
+        info.environ.retain(|name, value| {
+            if value == UNSET_MARKER {
+                unset.insert(name.clone());
+            }
+            value != UNSET_MARKER
+        });
         let private = container.private_names.iter();
         unset.extend(
             private
@@ -225,7 +237,7 @@ pub fn apply(
     }
     if !unset.is_empty() {
         log::warn!(
-            "{}: not set in production, because git does not track the environ-file; list the variables \
+            "{}: not set in production, because git does not track their values; list the variables \
              that production needs under `environ` in {}",
             Vec::from_iter(unset).join(", "),
             file.name

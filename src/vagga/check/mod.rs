@@ -13,10 +13,11 @@ use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use super::config::compose::ProjectVariableSource;
 use super::config::load::{self, InvalidConfigFile, LoadedProjectConfig};
 use super::config::lookup::{self, ProjectConfigFiles};
 use super::config::references::{self, ConfigProblemSeverity, ConfigValidationProblem};
-use super::config::{settings_files, DefinitionFilesByName};
+use super::config::{settings_files, DefinitionFilesByName, VaggaSettings};
 use super::failure::VaggaError;
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::source::FILE_START;
@@ -32,6 +33,11 @@ pub struct ProjectCheckReport {
 }
 
 impl ProjectCheckReport {
+    fn add_failure(&mut self, failure: &VaggaError) {
+        self.text.push_str(&format!("{}\n", failure.report().trim_end()));
+        self.errors += 1;
+    }
+
     fn add(&mut self, problems: &ConfigDiagnosticList) {
         for problem in &problems.list {
             match problem.stage {
@@ -55,12 +61,10 @@ pub fn check_project(
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<ProjectCheckReport, VaggaError> {
     let project_files = lookup::find(cwd)?;
-    let mut report = check_files(&project_files, true);
-    if let Err(failure) = settings_files::read(&project_files.root, env) {
-        report
-            .text
-            .push_str(&format!("{}\n", failure.report().trim_end()));
-        report.errors += 1;
+    let settings = settings_files::read(&project_files.root, env);
+    let mut report = check_files(&project_files, &settings.clone().unwrap_or_default(), true);
+    if let Err(failure) = settings {
+        report.add_failure(&failure);
     }
     Ok(report)
 }
@@ -79,13 +83,29 @@ pub fn check_file(path: &Path) -> ProjectCheckReport {
         main: Some(path.to_path_buf()),
         local: Vec::new(),
     };
-    check_files(&project_files, false)
+    let settings = settings_files::read(&project_files.boundary_dir, &|name| std::env::var(name).ok());
+    check_files(&project_files, &settings.unwrap_or_default(), false)
 }
 
 /// Checks a set of configuration files. `is_complete` means that they are the whole configuration, so
 /// unreferenced containers can be reported as unused.
-fn check_files(project_files: &ProjectConfigFiles, is_complete: bool) -> ProjectCheckReport {
-    let loaded = load::read_files(project_files, true);
+fn check_files(
+    project_files: &ProjectConfigFiles,
+    settings: &VaggaSettings,
+    is_complete: bool,
+) -> ProjectCheckReport {
+    let mut report = ProjectCheckReport::default();
+    let mut loaded = load::read_files(project_files, true);
+    if let Err(failure) = loaded.add_compose(
+        &project_files.boundary_dir,
+        &ProjectVariableSource::default(),
+        settings,
+    ) {
+        report.add_failure(&failure);
+    }
+    for note in loaded.compose.notes.iter().chain(&loaded.compose.warnings) {
+        report.text.push_str(&format!("note: {note}\n"));
+    }
     let mut findings = references::findings(&loaded.config);
     let all_files_loaded = loaded.invalid_files.is_empty();
     findings.extend(lints::run_lints(
@@ -97,7 +117,6 @@ fn check_files(project_files: &ProjectConfigFiles, is_complete: bool) -> Project
     for problems in files.values_mut() {
         problems.sort();
     }
-    let mut report = ProjectCheckReport::default();
     files.values().for_each(|problems| report.add(problems));
     report
 }
@@ -108,6 +127,7 @@ fn problems_by_file(
     findings: Vec<ConfigValidationProblem>,
     project_files: &ProjectConfigFiles,
 ) -> BTreeMap<PathBuf, ConfigDiagnosticList> {
+    let mut documents = BTreeMap::from_iter(loaded.compose_document(&project_files.boundary_dir));
     let LoadedProjectConfig {
         origins,
         invalid_files: unread,
@@ -128,7 +148,6 @@ fn problems_by_file(
             Entry::Occupied(mut file) => file.get_mut().list.extend(problems.list),
         }
     }
-    let mut documents: BTreeMap<PathBuf, YamlDocument> = BTreeMap::new();
     for finding in findings {
         let path = defining_file(&finding, &origins).unwrap_or(&main);
         let document = documents

@@ -11,6 +11,16 @@ use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::options::VaggaGlobalOptions;
 
+/// The built-in commands whose result depends on the variables of a Compose file.
+const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 6] = [
+    "_build",
+    "_deploy",
+    "_dump_config",
+    "_restart",
+    "_run",
+    "_to_lithos",
+];
+
 /// The function that implements a built-in command. It returns the exit code.
 #[derive(Debug, Clone, Copy)]
 pub enum BuiltinCommandHandler {
@@ -145,7 +155,11 @@ impl BuiltinCommand {
                 Err(usage_error(text))
             }
             (BuiltinCommandHandler::Project(handler), VaggaCliParseResult::Success(parsed)) => {
-                handler(&dispatch::checked_project(globals)?, globals, &parsed)
+                let project = dispatch::checked_project(globals)?;
+                if globals.application.is_none() && COMMANDS_WITH_COMPOSE_WARNINGS.contains(&self.name) {
+                    project.log_compose_warnings();
+                }
+                handler(&project, globals, &parsed)
             }
             (BuiltinCommandHandler::Project(_), VaggaCliParseResult::UsageError(text)) => {
                 dispatch::checked_project(globals).and(Err(usage_error(text)))

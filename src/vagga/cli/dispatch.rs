@@ -17,7 +17,9 @@ use super::output;
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::run::{self, RequestedProjectCommand};
 use super::table::{RUN_MULTI, TOOL, VERSION};
-use crate::vagga::config::{load_orphaned_project, load_project, owner, VaggaProject};
+use crate::vagga::config::compose::ProjectVariableSource;
+use crate::vagga::config::load::load_project_with;
+use crate::vagga::config::{load_orphaned_project, owner, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::log;
 use crate::vagga::options::VaggaGlobalOptions;
@@ -44,8 +46,19 @@ pub fn env_var(name: &str) -> Option<String> {
 
 /// Finds and loads the project that contains the current directory.
 pub fn project() -> Result<VaggaProject, VaggaError> {
+    project_with(&VaggaGlobalOptions::default())
+}
+
+fn project_with(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    let passed = globals.use_env.iter().map(|name| (name.clone(), env_var(name)));
+    let values = passed.chain(globals.environ.clone());
+    let variables = ProjectVariableSource {
+        values: values.filter_map(|(name, value)| Some((name, value?))).collect(),
+        is_deployment: globals.application.is_some(),
+        deployed_paths: None,
+    };
     let dir = current_dir()?;
-    load_project(&dir, &env_var).map_err(|failure| import::with_import_hint(failure, &dir))
+    load_project_with(&dir, &env_var, variables).map_err(|failure| import::with_import_hint(failure, &dir))
 }
 
 /// Returns the current directory. Fails with exit code 126.
@@ -151,6 +164,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
         Some(builtin) => builtin.run(&globals, args),
         None => {
             let project = checked_project(&globals)?;
+            project.log_compose_warnings();
             let requested = RequestedProjectCommand {
                 name_or_alias: command_name.clone(),
                 args: args.to_vec(),
@@ -162,7 +176,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
 
 /// Loads the project and checks its owner, unless `--ignore-owner-check` is given.
 pub fn checked_project(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
-    let mut project = project()?;
+    let mut project = project_with(globals)?;
     project.settings.verbose |= globals.verbose;
     if !globals.ignore_owner_check {
         owner::check(&project)?;
@@ -201,6 +215,7 @@ fn run_multi(
             return Err(VaggaError::new(message));
         }
     }
+    project.log_compose_warnings();
     let to_request = |command_name| RequestedProjectCommand {
         name_or_alias: command_name,
         args: Vec::new(),

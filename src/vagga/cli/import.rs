@@ -3,17 +3,18 @@
 
 use std::path::Path;
 
-use super::dispatch;
 use super::output;
 use super::parser::ParsedVaggaArgs;
 use super::table::{flag, VaggaCliOptionSpec};
-use crate::vagga::config::{load_project, lookup};
+use crate::vagga::config::lookup;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::import::{self, GeneratedVaggaConfig, ImportableProjectFile};
-use crate::vagga::oci::HostRegistryConfig;
 
 /// The flag that prints the generated file instead of writing it.
-pub const STDOUT: VaggaCliOptionSpec = flag(&["--stdout"], "Print the file instead of writing it");
+pub const STDOUT: VaggaCliOptionSpec = flag(
+    &["--stdout"],
+    "Print the complete configuration instead of writing a file",
+);
 
 /// Writes the generated `vagga.yaml` and prints notes and next steps. With `--stdout`, only prints the file.
 pub fn write_or_print(
@@ -25,15 +26,8 @@ pub fn write_or_print(
         return output::out(&generated.text);
     }
     import::write(dir, &generated.text)?;
-    for note in &generated.notes {
+    for note in generated.notes.iter().chain(&generated.warnings) {
         output::err(&format!("{note}\n"));
-    }
-    if let Some(image) = &generated.unqualified_image {
-        let settings = load_project(dir, &dispatch::env_var).map(|project| project.settings);
-        let registry = settings.ok().and_then(|settings| settings.image_registry);
-        if let Err(e) = HostRegistryConfig::load().candidates(image, registry.as_deref()) {
-            output::err(&format!("Fix this before the first run: {}\n", e.report()));
-        }
     }
     output::out(&format!(
         "Created vagga.yaml. To get started, run: {}\n",

@@ -318,18 +318,18 @@ keys! {
         /// Command that must exit with code 0 in the service's container.
         command: Option<CommandScriptOrArgv>,
         /// Time before the first check, and between two checks. Defaults to 30 seconds.
-        #[serde(with = "optional_millis")]
+        #[serde(default, with = "optional_millis")]
         interval: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
         /// Timeout of one check. Defaults to 30 seconds.
-        #[serde(with = "optional_millis")]
+        #[serde(default, with = "optional_millis")]
         timeout: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
         /// Number of consecutive failed checks after which the service is unhealthy. Defaults to 3.
         retries: Option<u32>,
         /// Time after the start in which failed checks do not count. The first successful check ends it.
-        #[serde(with = "optional_millis")]
+        #[serde(default, with = "optional_millis")]
         start_period: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
         /// Replaces `interval` during the start period. Defaults to 5 seconds.
-        #[serde(with = "optional_millis")]
+        #[serde(default, with = "optional_millis")]
         start_interval: Option<Duration> as PERIOD = ConfigKeyDefault::Null,
         /// Disables the check, including the image's.
         disable: bool,

@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use super::compose::{outdated_import_warning, ProjectVariableSource};
 use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
 use super::{dockerfile_expansion, references, salvage, settings_files, version, ProjectConfig};
@@ -12,9 +13,10 @@ use crate::config::document::{normalize_relative, read_inside, read_limited, sym
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::source::FILE_START;
 use crate::config::YamlDocument;
-use crate::sys::path::is_escape_error;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, VaggaError};
+use crate::sys::path::{is_escape_error, ConfinedRootDir};
+use crate::vagga::config::{VaggaProject, VaggaSettings};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::vagga::import::{compose, GeneratedVaggaConfig};
 
 /// Maximum number of configuration files that can be included through the `mixins` key.
 const MAX_MIXINS: usize = 200;
@@ -33,11 +35,33 @@ pub struct DefinitionFilesByName {
 ///
 /// If any file is invalid, the error has exit code 126 and lists all problems of the first invalid file.
 pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaProject, VaggaError> {
+    load_project_with(cwd, env, ProjectVariableSource::default())
+}
+
+impl VaggaProject {
+    /// Reads the project's files again.
+    pub fn reload(&self) -> Result<VaggaProject, VaggaError> {
+        let cwd = self.root.join(&self.work_dir);
+        load_project_with(
+            &cwd,
+            &|name| std::env::var(name).ok(),
+            self.variable_source.clone(),
+        )
+    }
+}
+
+/// Like [`load_project`], with other variables for the Compose file.
+pub fn load_project_with(
+    cwd: &Path,
+    env: &dyn Fn(&str) -> Option<String>,
+    variable_source: ProjectVariableSource,
+) -> Result<VaggaProject, VaggaError> {
     let files = lookup::find(cwd)?;
-    let (mut config, origins) = read_all(&files)?;
-    references::check(&config)?;
-    dockerfile_expansion::expand_all(&mut config, &files.root);
+    let mut loaded = read_all(&files)?;
     let settings = settings_files::read(&files.root, env)?;
+    loaded.add_compose(&files.root, &variable_source, &settings)?;
+    references::check(&loaded.config)?;
+    dockerfile_expansion::expand_all(&mut loaded.config, &files.root);
     let work_dir = cwd
         .strip_prefix(&files.root)
         .unwrap_or(Path::new(""))
@@ -45,9 +69,11 @@ pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<
     Ok(VaggaProject {
         root: files.root,
         work_dir,
-        config,
-        origins,
+        config: loaded.config,
+        origins: loaded.origins,
         settings,
+        compose: loaded.compose,
+        variable_source,
     })
 }
 
@@ -89,11 +115,11 @@ pub fn problems_to_failure(problems: &ConfigDiagnosticList) -> VaggaError {
     VaggaError::new(format!("{problems}\n")).with_exit(exit::CONFIG)
 }
 
-fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, DefinitionFilesByName), VaggaError> {
+fn read_all(files: &ProjectConfigFiles) -> Result<LoadedProjectConfig, VaggaError> {
     let loaded = read_files(files, false);
-    for InvalidConfigFile { path, problems } in loaded.invalid_files {
-        if files.main.as_ref() == Some(&path) {
-            return Err(problems_to_failure(&problems));
+    for InvalidConfigFile { path, problems } in &loaded.invalid_files {
+        if files.main.as_ref() == Some(path) {
+            return Err(problems_to_failure(problems));
         }
         log::warn!(
             "skipping mixin (its containers and commands are unavailable until this is fixed): \
@@ -106,7 +132,7 @@ fn read_all(files: &ProjectConfigFiles) -> Result<(ProjectConfig, DefinitionFile
             rejected.problems
         );
     }
-    Ok((loaded.config, loaded.origins))
+    Ok(loaded)
 }
 
 /// A configuration file that could not be loaded.
@@ -130,6 +156,57 @@ pub struct LoadedProjectConfig {
     /// Errors for `mixins` entries that were rejected before the included file was read. Each error has the
     /// path of the file that contains the entry.
     pub rejected_mixins: Vec<InvalidConfigFile>,
+    /// The translation of the Compose file.
+    pub compose: GeneratedVaggaConfig,
+}
+
+impl LoadedProjectConfig {
+    /// Adds the definitions of the file `path` whose names are still free.
+    fn add_definitions(&mut self, path: &Path, config: ProjectConfig) {
+        let LoadedProjectConfig {
+            config: all, origins, ..
+        } = self;
+        for (name, command) in config.commands {
+            if let Entry::Vacant(free) = all.commands.entry(name) {
+                origins.commands.insert(free.key().clone(), path.to_path_buf());
+                free.insert(command);
+            }
+        }
+        for (name, container) in config.containers {
+            if let Entry::Vacant(free) = all.containers.entry(name) {
+                origins.containers.insert(free.key().clone(), path.to_path_buf());
+                free.insert(container);
+            }
+        }
+        all.compose = all.compose.take().or(config.compose);
+    }
+
+    /// Adds the translation of the Compose file, if the configuration has the key `compose`.
+    pub fn add_compose(
+        &mut self,
+        root: &Path,
+        variables: &ProjectVariableSource,
+        settings: &VaggaSettings,
+    ) -> Result<(), VaggaError> {
+        let Some(source) = &self.config.compose else {
+            return Ok(());
+        };
+        let dir = ConfinedRootDir::open(root).with_path("open", root)?;
+        self.compose = compose::translate(&dir, &source.files, variables.host_inputs(settings))
+            .map_err(|reason| VaggaError::new(reason).with_exit(exit::CONFIG))?;
+        if let Some((path, document)) = self.compose_document(root) {
+            let config = load_file(document).map_err(|problems| problems_to_failure(&problems))?;
+            self.add_definitions(&path, config);
+        }
+        Ok(())
+    }
+
+    /// Returns the path of the first Compose file, and the parsed translation.
+    pub fn compose_document(&self, root: &Path) -> Option<(PathBuf, YamlDocument)> {
+        let first = self.compose.compose_files.first()?;
+        let name = format!("<translation of {first}>");
+        Some((root.join(first), YamlDocument::parse(&name, &self.compose.text)))
+    }
 }
 
 /// Loads all configuration files in order of precedence, continuing past invalid files.
@@ -150,7 +227,13 @@ pub fn read_files(files: &ProjectConfigFiles, salvage: bool) -> LoadedProjectCon
     }
     if let Some(path) = &files.main {
         merge.visited.insert(path.clone());
-        match load_file(read_document(files, path)) {
+        let document = read_document(files, path);
+        merge
+            .loaded
+            .compose
+            .warnings
+            .extend(outdated_import_warning(path, &document));
+        match load_file(document) {
             Ok(config) => {
                 merge.log_overrides(&config, &files.local);
                 let all = &mut merge.loaded.config;
@@ -193,23 +276,10 @@ struct ConfigMerger<'a> {
 impl ConfigMerger<'_> {
     /// Merges `config`, then recursively merges the files listed in its `mixins` key, in reverse order.
     fn add(&mut self, path: &Path, config: ProjectConfig) {
-        let LoadedProjectConfig {
-            config: all, origins, ..
-        } = &mut self.loaded;
-        for (name, command) in config.commands {
-            if let Entry::Vacant(free) = all.commands.entry(name) {
-                origins.commands.insert(free.key().clone(), path.to_path_buf());
-                free.insert(command);
-            }
-        }
-        for (name, container) in config.containers {
-            if let Entry::Vacant(free) = all.containers.entry(name) {
-                origins.containers.insert(free.key().clone(), path.to_path_buf());
-                free.insert(container);
-            }
-        }
+        let mixins = config.mixins.clone();
+        self.loaded.add_definitions(path, config);
         let base = path.parent().unwrap_or(Path::new("/"));
-        for (index, mixin) in config.mixins.iter().enumerate().rev() {
+        for (index, mixin) in mixins.iter().enumerate().rev() {
             let Some(relative) = normalize_relative(mixin) else {
                 let reason = "the path must be relative and must not contain `..`";
                 self.reject_mixin(path, index, format!("{mixin:?}: {reason}"));

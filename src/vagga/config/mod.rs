@@ -5,6 +5,7 @@
 
 pub mod children;
 pub mod command;
+pub mod compose;
 pub mod container;
 pub mod dockerfile_expansion;
 pub mod load;
@@ -76,6 +77,10 @@ keys! {
         /// Files from which to include containers and commands. Later files override earlier ones, and this file
         /// overrides them all.
         mixins: Vec<PathBuf>,
+        /// Adds the services of a Docker Compose file, which is read at each run. All other containers and commands
+        /// take precedence.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        compose: Option<compose::ComposeSourceConfig>,
         /// Minimum vagga version. Older versions reject the file.
         minimum_vagga: Option<String>,
     }

@@ -3,10 +3,12 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use super::compose::ProjectVariableSource;
 use super::{DefinitionFilesByName, ProjectConfig, VaggaSettings};
 use crate::config::document::symlink_escape_message;
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::import::GeneratedVaggaConfig;
 
 /// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -25,6 +27,9 @@ pub struct VaggaProject {
     pub origins: DefinitionFilesByName,
     /// The settings, merged from the user's files, the environment and the project's files.
     pub settings: VaggaSettings,
+    /// The translation of the Compose file. It is empty if the project has none.
+    pub compose: GeneratedVaggaConfig,
+    pub variable_source: ProjectVariableSource,
 }
 
 impl VaggaProject {

@@ -12,6 +12,12 @@ impl VaggaSettings {
         let patterns = &self.propagate_environ;
         patterns.iter().any(|p| matches(p.as_bytes(), name.as_bytes()))
     }
+
+    /// Returns `true` if a Compose file or a build secret may read the shell variable `name`.
+    pub fn allows_reading(&self, name: &str) -> bool {
+        let mut patterns = self.allow_environ.iter().chain(&self.propagate_environ);
+        patterns.any(|p| matches(p.as_bytes(), name.as_bytes()))
+    }
 }
 
 /// Matches `text` against a pattern in which `*` is the only wildcard. On a mismatch, the matcher backtracks

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde::de::DeserializeOwned;
 
 use super::command::{CapsuleCommandConfig, CommandScriptOrArgv, CommonCommandOptions, ProjectCommandConfig};
+use super::compose::ComposeSourceConfig;
 use super::schema::CONFIG;
 use super::{ProjectConfig, VaggaContainerConfig};
 use crate::config::keys::HasConfigSchema;
@@ -21,6 +22,9 @@ pub fn recover_config(document: &YamlDocument) -> ProjectConfig {
         .and_then(|v| v.decode().ok());
     ProjectConfig {
         minimum_vagga: None,
+        compose: document
+            .top_level_value("compose", &ComposeSourceConfig::KIND)
+            .and_then(|v| v.decode().ok()),
         mixins: mixins.unwrap_or_default(),
         commands: recover_section(
             document,

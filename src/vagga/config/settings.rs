@@ -86,6 +86,9 @@ keys! {
         external_volumes: BTreeMap<PathBuf, PathBuf> as DIRECTORIES,
         /// Environment variables to pass from your shell to commands. Patterns such as `AWS_*` are allowed.
         propagate_environ: Vec<String>,
+        /// Environment variables that a Compose file or a build secret can read from your shell. Patterns such as
+        /// `APP_*` are allowed.
+        allow_environ: Vec<String>,
         /// Passes proxy environment variables such as `https_proxy` to containers, in lower or upper case.
         proxy_env_vars: bool = true,
         /// Maximum unpacked size of one archive or image.

@@ -24,7 +24,12 @@ const SETTINGS_ENV_VAR: &str = "VAGGA_SETTINGS";
 
 /// Settings keys whose values from several sources are combined. For other keys, a later source replaces the
 /// value.
-const ACCUMULATING_KEYS: [&str; 3] = ["environ", "external_volumes", "propagate_environ"];
+const ACCUMULATING_KEYS: [&str; 4] = [
+    "allow_environ",
+    "environ",
+    "external_volumes",
+    "propagate_environ",
+];
 
 /// Reads all settings that apply to the project in `root`.
 ///

@@ -1,10 +1,8 @@
 //! Parses `.env` and `env_file` files as Compose does, with quotes, trailing comments and references to
 //! earlier variables.
 
-use std::collections::BTreeMap;
-
-use super::interpolate::{interpolate_variables, InterpolatedText, InterpolationVariableLookup};
-use crate::vagga::expansion::InputExpansionByteBudget;
+use super::interpolate::{interpolate_variables, InterpolatedText};
+use super::variables::InterpolationScope;
 
 /// One variable assignment in a `.env` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,41 +16,18 @@ pub struct DotenvAssignment {
     pub has_stray_dollar: bool,
 }
 
-/// The variables visible while a `.env` file is parsed. Assignments on earlier lines take precedence over
-/// `parent`.
-struct DotenvVariableScope<'a> {
-    assigned: BTreeMap<String, String>,
-    parent: &'a dyn InterpolationVariableLookup,
-}
-
-impl InterpolationVariableLookup for DotenvVariableScope<'_> {
-    fn get(&self, name: &str) -> Option<&str> {
-        self.assigned
-            .get(name)
-            .map(String::as_str)
-            .or_else(|| self.parent.get(name))
-    }
-
-    fn budget(&self) -> &InputExpansionByteBudget {
-        self.parent.budget()
-    }
-}
-
-/// Parses a `.env` file. Values can refer to variables from earlier lines and from `parent`.
+/// Parses a `.env` file. Values can refer to variables from `parent`, or else from earlier lines.
 ///
 /// An error consists of the line number and a message.
-pub fn parse(
-    text: &str,
-    parent: &dyn InterpolationVariableLookup,
-) -> Result<Vec<DotenvAssignment>, (usize, String)> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAssignment>, (usize, String)> {
+    let text = text
+        .trim_start_matches('\u{feff}')
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
     let mut rest = text.as_str();
     let mut line = 1;
     let mut assignments = Vec::new();
-    let mut scope = DotenvVariableScope {
-        assigned: BTreeMap::new(),
-        parent,
-    };
+    let mut scope = parent.child();
     while !rest.is_empty() {
         let (first, next) = rest.split_once('\n').unwrap_or((rest, ""));
         let words = first.trim_start();
@@ -84,7 +59,7 @@ pub fn parse(
         let has_stray_dollar = filled.as_ref().is_some_and(|filled| filled.has_stray_dollar);
         let value = filled.map(|filled| filled.text);
         scope
-            .assigned
+            .defaults
             .extend(value.clone().map(|value| (name.clone(), value)));
         assignments.push(DotenvAssignment {
             line,
@@ -101,7 +76,7 @@ pub fn parse(
 }
 
 /// Parses the quoted value at the start of `text`. Returns the value and the number of lines that it spans.
-fn parse_quoted(text: &str, scope: &DotenvVariableScope<'_>) -> Result<(InterpolatedText, usize), String> {
+fn parse_quoted(text: &str, scope: &InterpolationScope<'_>) -> Result<(InterpolatedText, usize), String> {
     let quote = if text.starts_with('"') { '"' } else { '\'' };
     let text = text.get(1..).unwrap_or_default();
     let end = find_closing_quote(text, quote).ok_or_else(|| format!("the closing {quote} is missing"))?;
@@ -166,12 +141,12 @@ fn unescape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::import::interpolate::InterpolationVariableMap;
+    use crate::vagga::import::variables::InterpolationContext;
 
     fn read(text: &str) -> Vec<(usize, String, Option<String>)> {
-        let mut variables = InterpolationVariableMap::default();
-        variables.values.insert("OUT".into(), "side".into());
-        let all = parse(text, &variables).unwrap().into_iter();
+        let mut variables = InterpolationContext::default();
+        variables.host.variables.insert("OUT".into(), "side".into());
+        let all = parse(text, &variables.scope()).unwrap().into_iter();
         all.map(|a| (a.line, a.name, a.value)).collect()
     }
 
@@ -198,14 +173,14 @@ mod tests {
 
     #[test]
     fn errors_report_line_number() {
-        let variables = InterpolationVariableMap::default();
+        let variables = InterpolationContext::default();
         for (text, line, part) in [
             ("A=1\nB=\"x\nC=1\n", 2, "of B: the closing \" is missing"),
             ("\nA B=1\n", 2, "NAME=VALUE"),
             ("A=${B", 1, "invalid Compose variable syntax"),
             ("=1", 1, "NAME=VALUE"),
         ] {
-            let (at, reason) = parse(text, &variables).unwrap_err();
+            let (at, reason) = parse(text, &variables.scope()).unwrap_err();
             assert!(at == line && reason.contains(part), "{text:?}: {at}: {reason}");
         }
     }

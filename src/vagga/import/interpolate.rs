@@ -1,44 +1,13 @@
 //! Interpolation of `${NAME}` references in Compose files and `.env` files.
 
-use std::collections::BTreeMap;
-
-use crate::vagga::expansion::{nest, InputExpansionByteBudget};
-
-/// A source of variable values for interpolation.
-pub trait InterpolationVariableLookup {
-    /// Returns the value of the variable `name`, or `None` if it is not set.
-    fn get(&self, name: &str) -> Option<&str>;
-
-    /// Returns the byte counter that limits the total size of the text produced by substituting these
-    /// variables.
-    fn budget(&self) -> &InputExpansionByteBudget;
-}
-
-/// A variable source backed by a map.
-#[derive(Debug, Default)]
-pub struct InterpolationVariableMap {
-    /// Variable values, keyed by name.
-    pub values: BTreeMap<String, String>,
-    budget: InputExpansionByteBudget,
-}
-
-impl InterpolationVariableLookup for InterpolationVariableMap {
-    fn get(&self, name: &str) -> Option<&str> {
-        self.values.get(name).map(String::as_str)
-    }
-
-    fn budget(&self) -> &InputExpansionByteBudget {
-        &self.budget
-    }
-}
+use super::variables::InterpolationScope;
+use crate::vagga::expansion::nest;
 
 /// The result of interpolating the variables in a string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct InterpolatedText {
     /// The string with all variable references replaced.
     pub text: String,
-    /// Names of the variables whose values were substituted.
-    pub used: Vec<String>,
     /// Names of the referenced variables that have neither a value nor a default.
     pub unset: Vec<String>,
     /// Whether the string contains a `$` that does not start a variable reference. Such a `$` is kept
@@ -51,7 +20,7 @@ pub struct InterpolatedText {
 /// Fails on a syntax error, or with the message of a `${NAME:?…}` whose variable is not set.
 pub fn interpolate_variables(
     text: &str,
-    variables: &dyn InterpolationVariableLookup,
+    variables: &InterpolationScope<'_>,
 ) -> Result<InterpolatedText, String> {
     let mut reader = InterpolationParser {
         rest: text,
@@ -67,7 +36,7 @@ struct InterpolationParser<'a> {
     rest: &'a str,
     /// Number of `${` expressions that are currently open.
     depth: u32,
-    variables: &'a dyn InterpolationVariableLookup,
+    variables: &'a InterpolationScope<'a>,
     out: InterpolatedText,
 }
 
@@ -124,34 +93,31 @@ impl<'a> InterpolationParser<'a> {
         let value = variables.get(name);
         variables.budget().spend(value.map_or(0, str::len))?;
         if !braces {
-            return Ok(self.record_use(name, value));
+            return Ok(self.substitute(name, value));
         }
         let colon = self.consume(":");
         let is_set = value.is_some_and(|value| !colon || !value.is_empty());
         let result = match self.rest.chars().next() {
-            Some('}') if !colon => self.record_use(name, value),
+            Some('}') if !colon => self.substitute(name, value),
             Some(operator @ ('-' | '+' | '?')) => {
                 self.rest = self.rest.get(1..).unwrap_or_default();
-                let (used, unset, had_stray_dollar) = (
-                    self.out.used.len(),
-                    self.out.unset.len(),
-                    self.out.has_stray_dollar,
-                );
+                let (unset, had_stray_dollar) = (self.out.unset.len(), self.out.has_stray_dollar);
                 self.depth = nest(self.depth)?;
                 let word = self.expand_until(Some('}'))?;
                 self.depth -= 1;
                 match (operator, is_set) {
                     ('-', false) | ('+', true) => word,
-                    ('?', false) => return Err(format!("required variable {name} is not set: {word}")),
+                    ('?', false) => variables
+                        .unset_marker(name)
+                        .ok_or_else(|| format!("required variable {name} is not set: {word}"))?,
                     _ => {
                         // The operand of this `${…}` expression is not used, so discard the variable names
                         // that were recorded while expanding it.
-                        self.out.used.truncate(used);
                         self.out.unset.truncate(unset);
                         self.out.has_stray_dollar = had_stray_dollar;
                         match operator {
                             '+' => String::new(),
-                            _ => self.record_use(name, value),
+                            _ => self.substitute(name, value),
                         }
                     }
                 }
@@ -170,28 +136,27 @@ impl<'a> InterpolationParser<'a> {
         }
     }
 
-    fn record_use(&mut self, name: &str, record_use: Option<&str>) -> String {
-        let list = match record_use {
-            Some(_) => &mut self.out.used,
-            None => &mut self.out.unset,
-        };
-        if !list.iter().any(|recorded| recorded == name) {
-            list.push(name.into());
+    fn substitute(&mut self, name: &str, value: Option<&str>) -> String {
+        let value = value
+            .map(String::from)
+            .or_else(|| self.variables.unset_marker(name));
+        if value.is_none() && !self.out.unset.iter().any(|recorded| recorded == name) {
+            self.out.unset.push(name.into());
         }
-        record_use.unwrap_or_default().into()
+        value.unwrap_or_default()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vagga::import::variables::InterpolationContext;
 
-    fn variables() -> InterpolationVariableMap {
+    fn variables() -> InterpolationContext {
         let values = [("A", "one"), ("EMPTY", ""), ("B", "two")].map(|(k, v)| (k.into(), v.into()));
-        InterpolationVariableMap {
-            values: values.into(),
-            budget: InputExpansionByteBudget::default(),
-        }
+        let mut context = InterpolationContext::default();
+        context.host.variables = values.into();
+        context
     }
 
     #[test]
@@ -206,20 +171,20 @@ mod tests {
             ("${NO}.", "."),
         ] {
             assert_eq!(
-                interpolate_variables(text, &variables())
+                interpolate_variables(text, &variables().scope())
                     .map(|f| f.text)
                     .as_deref(),
                 Ok(expected),
                 "{text}"
             );
         }
-        let filled = interpolate_variables("$NO ${A:-$OTHER} ${NO}", &variables()).unwrap();
+        let filled = interpolate_variables("$NO ${A:-$OTHER} ${NO}", &variables().scope()).unwrap();
         assert_eq!(
-            (filled.used, filled.unset, filled.has_stray_dollar),
-            (vec!["A".to_string()], vec!["NO".to_string()], false)
+            (filled.unset, filled.has_stray_dollar),
+            (vec!["NO".to_string()], false)
         );
         // Passwords and password hashes often contain a literal `$`.
-        let filled = interpolate_variables("5$ ${NO:-$2a$14$x}", &variables()).unwrap();
+        let filled = interpolate_variables("5$ ${NO:-$2a$14$x}", &variables().scope()).unwrap();
         assert_eq!(
             (filled.text.as_str(), filled.has_stray_dollar),
             ("5$ $2a$14", true)
@@ -238,7 +203,7 @@ mod tests {
             ("${}", "expected a variable name"),
             ("${A!}", "invalid Compose variable syntax"),
         ] {
-            let error = interpolate_variables(text, &variables()).unwrap_err();
+            let error = interpolate_variables(text, &variables().scope()).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
         }
     }

@@ -1,5 +1,5 @@
-//! Generates `vagga.yaml`. `vagga _import` converts a Compose file or Procfile into a ready-to-run
-//! configuration, and `vagga _init` creates a starter file for the project's language.
+//! Generates vagga configuration from a Compose file, a Procfile or the project's language. `vagga _import` and
+//! `vagga _init` write `vagga.yaml` once. A Compose file is translated again at each run.
 //!
 //! Anything that cannot be converted becomes a comment with its source line, so nothing is guessed silently.
 //! Apart from reading project files, the conversion does no I/O.
@@ -9,6 +9,7 @@ mod dotenv;
 mod interpolate;
 pub mod language;
 mod procfile;
+pub mod variables;
 mod words;
 
 use std::io::{self, Write};
@@ -16,6 +17,7 @@ use std::path::Path;
 
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::failure::{exit, VaggaError};
+use variables::ComposeHostInputs;
 
 /// Size limit for an imported file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -49,12 +51,26 @@ impl ConfigImportWarning {
 pub struct GeneratedVaggaConfig {
     /// Contents of `vagga.yaml`.
     pub text: String,
-    /// Important messages to print immediately. Other warnings appear only as comments in the file.
+    /// Descriptions of the settings that vagga does not support or handles differently.
     pub notes: Vec<String>,
     /// The command line that the user should run first.
     pub first_command: String,
-    /// An image reference that has no registry host, if the configuration uses one.
-    pub unqualified_image: Option<String>,
+    /// Problems that the user can fix, such as unset variables.
+    pub warnings: Vec<String>,
+    /// The Compose files that were translated, without those that they include.
+    pub compose_files: Vec<String>,
+    /// The variables and `env_file`s whose values were copied into `text`.
+    pub copied_values: Vec<String>,
+}
+
+impl GeneratedVaggaConfig {
+    /// Returns the warning for a command whose output contains this configuration.
+    pub fn copied_values_warning(&self) -> Option<String> {
+        let names = self.copied_values.join(", ");
+        (!names.is_empty()).then(|| {
+            format!("the output can contain your values of {names}; do not publish it if they are secrets")
+        })
+    }
 }
 
 /// A file from which `vagga.yaml` can be generated. Each variant holds the file name.
@@ -96,7 +112,11 @@ pub fn detect_source(dir: &Path) -> Option<ImportableProjectFile> {
 /// Converts `files` in `dir`, or the detected Compose file or Procfile if `files` is empty.
 ///
 /// Fails with exit code 121 if there is nothing to import or a file cannot be read.
-pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, VaggaError> {
+pub fn import(
+    dir: &Path,
+    files: &[String],
+    host: ComposeHostInputs,
+) -> Result<GeneratedVaggaConfig, VaggaError> {
     let project = ConfinedRootDir::open(dir)
         .map_err(|e| fail(format!("cannot open the project directory {dir:?}: {e}")))?;
     let is_procfile = |name: &str| {
@@ -105,9 +125,8 @@ pub fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, Vagg
     };
     let generated = match (files, detect_source(dir)) {
         ([file], _) if is_procfile(file) => procfile::translate(&project, file),
-        ([_, ..], _) => compose::translate(&project, files),
-        (_, Some(ImportableProjectFile::Compose(name))) => {
-            compose::default_files(&project, dir, name).and_then(|files| compose::translate(&project, &files))
+        ([_, ..], _) | (_, Some(ImportableProjectFile::Compose(_))) => {
+            compose::translate(&project, files, host)
         }
         (_, Some(ImportableProjectFile::Procfile(name))) => procfile::translate(&project, name),
         (_, Some(ImportableProjectFile::Project(name))) => {
@@ -146,7 +165,10 @@ pub fn write(dir: &Path, text: &str) -> Result<(), VaggaError> {
         .map_err(|e| fail(format!("cannot open the project directory {dir:?}: {e}")))?;
     let mut file = root.create_new(NAME, 0o644).map_err(|e| match e.kind() {
         io::ErrorKind::AlreadyExists => fail(format!("{NAME} already exists and was not overwritten"))
-            .with_hint("use `--stdout` to print the generated file instead"),
+            .with_hint(
+            "a vagga.yaml with the key `compose: {}` reads the Compose file at each run and needs no new \
+                 import; use `--stdout` to print the generated configuration",
+        ),
         _ => fail(format!("cannot write {NAME}: {e}")),
     })?;
     file.write_all(text.as_bytes()).map_err(|e| {
@@ -183,7 +205,7 @@ fn read_project_file(project: &ConfinedRootDir, path: &str) -> Result<Option<Str
              is the right file"
         )),
         Err(_) => Err(format!(
-            "{path}: the file is not valid UTF-8; convert it to UTF-8 and import it again"
+            "{path}: the file is not valid UTF-8; convert it to UTF-8"
         )),
     }
 }

@@ -2,7 +2,7 @@
 //! for the project's language.
 
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::interpolate::InterpolationVariableMap;
+use crate::vagga::import::variables::InterpolationContext;
 use crate::vagga::import::{dotenv, language, read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
 use crate::vagga::run::planning::environ_file;
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
@@ -67,10 +67,13 @@ pub fn translate(project: &ConfinedRootDir, file: &str) -> Result<GeneratedVagga
             .collect();
         GeneratedYamlMappingEntry::new(name, process(text, process_environ))
     });
-    let mut group = vec![GeneratedYamlMappingEntry::new(
-        "description",
-        GeneratedYamlValue::text(format!("Run the processes of {file}")),
-    )];
+    let mut group = vec![
+        GeneratedYamlMappingEntry::new(
+            "description",
+            GeneratedYamlValue::text(format!("Run the processes of {file}")),
+        ),
+        GeneratedYamlMappingEntry::new("mode", GeneratedYamlValue::text("keep-running")),
+    ];
     if !draft.prerequisites.is_empty() {
         group.push(GeneratedYamlMappingEntry::new(
             "prerequisites",
@@ -102,7 +105,7 @@ pub fn translate(project: &ConfinedRootDir, file: &str) -> Result<GeneratedVagga
         text: draft.render(comments),
         notes: notes.iter().map(ConfigImportWarning::to_line).collect(),
         first_command: "vagga up".into(),
-        unqualified_image: None,
+        ..GeneratedVaggaConfig::default()
     })
 }
 
@@ -116,7 +119,7 @@ fn load_dotenv(
     let Some(text) = read_project_file(project, FILE)? else {
         return Ok((None, Vec::new()));
     };
-    let assignments = dotenv::parse(&text, &InterpolationVariableMap::default())
+    let assignments = dotenv::parse(&text, &InterpolationContext::default().scope())
         .map_err(|(line, reason)| format!("{FILE}:{line}: {reason}"))?;
     if !text.contains('$') && environ_file::parse(text.as_bytes()).is_ok() {
         let environ_file_entry =
@@ -125,7 +128,7 @@ fn load_dotenv(
     }
     notes.push(ConfigImportWarning::new(
         FILE,
-        "its values were copied here; if you change that file, update them too",
+        "its values were copied here; update them with that file, and do not publish vagga.yaml if they are secrets",
     ));
     let pairs = assignments.into_iter().filter_map(|a| Some((a.name, a.value?)));
     Ok((None, pairs.collect()))

@@ -111,6 +111,7 @@ pub fn export(
         .ok_or_else(|| fail(format!("container {name:?} not found")))?;
     check_does_not_exist(dir)?;
     let (commands, mut notes) = processes::select(&project.config, name, selected)?;
+    notes.extend(project.compose.copied_values_warning());
     let image = build::ensure(project, storage, name, mode, false)?;
     let _image_lock = storage.use_image(&image);
     let ids = ids::maps_for(&container.uids, &container.gids)?;

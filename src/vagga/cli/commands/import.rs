@@ -4,6 +4,8 @@ use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
 use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::cli::dispatch;
 use crate::vagga::cli::import::{write_or_print, STDOUT};
+use crate::vagga::config::compose::ProjectVariableSource;
+use crate::vagga::config::settings_files;
 use crate::vagga::import;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
@@ -24,5 +26,19 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 
 fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let dir = dispatch::current_dir()?;
-    write_or_print(&dir, &import::import(&dir, &parsed.positionals)?, parsed)
+    let settings = settings_files::read(&dir, &dispatch::env_var)?;
+    let host = ProjectVariableSource::default().host_inputs(&settings);
+    let mut generated = import::import(&dir, &parsed.positionals, host)?;
+    if parsed.has(STDOUT.key) {
+        for warning in generated
+            .warnings
+            .iter()
+            .chain(&generated.copied_values_warning())
+        {
+            log::warn!("{warning}");
+        }
+    } else if !generated.compose_files.is_empty() {
+        generated.text = import::compose::referring_config(&parsed.positionals);
+    }
+    write_or_print(&dir, &generated, parsed)
 }

@@ -3,12 +3,13 @@
 
 use std::path::PathBuf;
 
+use super::paths::DEFAULT_CONTEXT_KEY;
+use super::secrets::build_secrets;
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::interpolate::InterpolationVariableLookup;
+use crate::vagga::import::variables::InterpolationScope;
 use crate::vagga::import::{read_project_file, ConfigImportWarning};
-use crate::vagga::oci::has_registry_host;
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A generated container definition, shared by one or more services.
@@ -16,15 +17,14 @@ use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 struct GeneratedComposeContainer {
     name: String,
     keys: Vec<GeneratedYamlMappingEntry>,
-    /// The name of this container's base image, if that name has no registry host, as in `postgres:16`.
-    unqualified_image: Option<String>,
 }
 
 /// Collects the containers that are generated for Compose services.
 pub struct ComposeContainerSet<'a> {
     project: &'a ConfinedRootDir,
-    variables: &'a dyn InterpolationVariableLookup,
+    variables: &'a InterpolationScope<'a>,
     services: &'a ComposeYamlNode,
+    secrets: Option<&'a ComposeYamlNode>,
     containers: Vec<GeneratedComposeContainer>,
     /// Services whose containers are being generated. Prevents infinite recursion when builds depend on each
     /// other.
@@ -35,13 +35,15 @@ impl<'a> ComposeContainerSet<'a> {
     /// Creates an empty set.
     pub fn new(
         project: &'a ConfinedRootDir,
-        variables: &'a dyn InterpolationVariableLookup,
+        variables: &'a InterpolationScope<'a>,
         services: &'a ComposeYamlNode,
+        secrets: Option<&'a ComposeYamlNode>,
     ) -> ComposeContainerSet<'a> {
         ComposeContainerSet {
             project,
             variables,
             services,
+            secrets,
             containers: Vec::new(),
             in_progress: Vec::new(),
         }
@@ -53,13 +55,6 @@ impl<'a> ComposeContainerSet<'a> {
             GeneratedYamlMappingEntry::new(&container.name, GeneratedYamlValue::Map(container.keys.clone()))
         };
         self.containers.iter().map(entry).collect()
-    }
-
-    /// Returns the first image reference that has no registry host.
-    pub fn first_unqualified_image(&self) -> Option<String> {
-        self.containers
-            .iter()
-            .find_map(|container| container.unqualified_image.clone())
     }
 
     /// Adds a container for the service `item` and returns its name. Reuses an identical container if one
@@ -74,7 +69,7 @@ impl<'a> ComposeContainerSet<'a> {
         (file, extra_steps): (Option<String>, Vec<GeneratedYamlValue>),
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Option<String> {
-        let (step, unqualified_image) = self.base_step(item, notes)?;
+        let step = self.base_step(item, notes)?;
         let steps = std::iter::once(step).chain(extra_steps).collect();
         let mut keys = vec![GeneratedYamlMappingEntry::new(
             "setup",
@@ -90,7 +85,6 @@ impl<'a> ComposeContainerSet<'a> {
         self.containers.push(GeneratedComposeContainer {
             name: name.clone(),
             keys,
-            unqualified_image,
         });
         Some(name)
     }
@@ -99,7 +93,7 @@ impl<'a> ComposeContainerSet<'a> {
         &mut self,
         item: &ComposeYamlNode,
         notes: &mut Vec<ConfigImportWarning>,
-    ) -> Option<(GeneratedYamlValue, Option<String>)> {
+    ) -> Option<GeneratedYamlValue> {
         if let Some(build) = item
             .get("build")
             .filter(|build| build.value != ComposeYamlValue::Null)
@@ -110,12 +104,11 @@ impl<'a> ComposeContainerSet<'a> {
             let (at, text) = match item.get("extends") {
                 Some(extends) => (
                     &extends.location,
-                    "extends: the file or service does not exist in this project; correct `extends` and \
-                     import again",
+                    "extends: the file or service does not exist in this project; correct `extends`",
                 ),
                 None => (
                     &item.location,
-                    "the service has neither `image` nor `build`; add one of them and import again",
+                    "the service has neither `image` nor `build`; add one of them",
                 ),
             };
             notes.push(ConfigImportWarning::new(at, text));
@@ -139,15 +132,14 @@ impl<'a> ComposeContainerSet<'a> {
             ]),
             None => GeneratedYamlValue::text(image),
         };
-        let unqualified_image = (!has_registry_host(image)).then(|| image.to_string());
-        Some((GeneratedYamlValue::tagged("FromImage", step), unqualified_image))
+        Some(GeneratedYamlValue::tagged("FromImage", step))
     }
 
     fn dockerfile_step(
         &mut self,
         dockerfile_step: &ComposeYamlNode,
         notes: &mut Vec<ConfigImportWarning>,
-    ) -> Option<(GeneratedYamlValue, Option<String>)> {
+    ) -> Option<GeneratedYamlValue> {
         let note = |notes: &mut Vec<ConfigImportWarning>, location: &str, text: String| {
             notes.push(ConfigImportWarning::new(location, format!("build: {text}")));
         };
@@ -166,14 +158,15 @@ impl<'a> ComposeContainerSet<'a> {
                 notes,
                 &dockerfile_step.location,
                 format!(
-                    "{} does not exist; create this Dockerfile, or correct its path in vagga.yaml",
+                    "{} does not exist; create this Dockerfile, or correct its path",
                     path.display()
                 ),
             );
         }
         for (key, item) in dockerfile_step.entries() {
             match key.as_str() {
-                "context" | "dockerfile" | "target" | "args" | "additional_contexts" => {}
+                "context" | "dockerfile" | "target" | "args" | "additional_contexts" | "secrets" => {}
+                key if key.starts_with("x-") => {}
                 // Ignore these Compose `build` keys, because vagga manages caching and tagging itself.
                 "cache_from" | "cache_to" | "no_cache" | "pull" | "tags" | "labels" | "network"
                 | "platforms" => {}
@@ -209,11 +202,14 @@ impl<'a> ComposeContainerSet<'a> {
                 GeneratedYamlValue::pairs(args),
             ));
         }
+        let secrets = build_secrets(self.secrets, dockerfile_step, notes);
+        if !secrets.is_empty() {
+            keys.push(GeneratedYamlMappingEntry::new(
+                "secrets",
+                GeneratedYamlValue::Map(secrets),
+            ));
+        }
         let images = self.dependency_images(dockerfile_step, text.as_deref().unwrap_or_default(), notes);
-        let is_built_locally = |name: &String| images.iter().any(|(image, _)| image == name);
-        let unqualified_image = text
-            .and_then(|text| first_unqualified_base_image(&text))
-            .filter(|name| !is_built_locally(name));
         if !images.is_empty() {
             keys.push(GeneratedYamlMappingEntry::new(
                 "images",
@@ -227,7 +223,7 @@ impl<'a> ComposeContainerSet<'a> {
             keys.insert(0, GeneratedYamlMappingEntry::new("path", path));
             GeneratedYamlValue::Map(keys)
         };
-        Some((GeneratedYamlValue::tagged("Dockerfile", value), unqualified_image))
+        Some(GeneratedYamlValue::tagged("Dockerfile", value))
     }
 
     /// A service's Dockerfile can use images that other services build. Adds a container for each such image,
@@ -277,7 +273,11 @@ impl<'a> ComposeContainerSet<'a> {
 
     /// Returns the paths of the build context and the Dockerfile, or the reason why they cannot be used.
     fn build_paths(&self, build: &ComposeYamlNode) -> Result<(PathBuf, PathBuf), String> {
-        let context = build.text().or_else(|| build.get_text("context")).unwrap_or(".");
+        let context = build
+            .text()
+            .or(build.get_text("context"))
+            .or(build.get_text(DEFAULT_CONTEXT_KEY))
+            .unwrap_or(".");
         if context.contains("://") || context.starts_with("git@") {
             return Err(format!(
                 "the remote context {context} is not supported; clone it into the project"
@@ -325,22 +325,4 @@ fn referenced_images(text: &str) -> impl Iterator<Item = &str> {
             words.find_map(|word| word.strip_prefix("--from="))
         }
     })
-}
-
-/// Returns the first base image in a Dockerfile that has no registry host.
-fn first_unqualified_base_image(text: &str) -> Option<String> {
-    let mut stages = Vec::new();
-    for line in text.lines() {
-        let mut words = line.split_whitespace().filter(|word| !word.starts_with("--"));
-        let is_from = words.next().is_some_and(|word| word.eq_ignore_ascii_case("from"));
-        let Some(image) = words.next().filter(|_| is_from) else {
-            continue;
-        };
-        if !stages.contains(&image) && image != "scratch" && !image.contains('$') && !has_registry_host(image)
-        {
-            return Some(image.to_string());
-        }
-        stages.extend(words.nth(1));
-    }
-    None
 }

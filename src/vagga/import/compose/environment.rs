@@ -1,18 +1,18 @@
 //! Converts the `environment` and `env_file` keys of a Compose service.
 
+use super::paths::join;
 use super::tree::ComposeYamlNode;
-use super::volumes::project_relative;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::dotenv::{self, DotenvAssignment};
-use crate::vagga::import::interpolate::InterpolationVariableLookup;
-use crate::vagga::import::{read_project_file, ConfigImportWarning};
+use crate::vagga::import::read_project_file;
+use crate::vagga::import::variables::{InterpolationScope, UNSET_MARKER};
 use crate::vagga::run::planning::environ_file;
 
 /// Additional names of template files that users copy to `.env`.
 const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env", "env.sample"];
 
-/// Environment variables in assignment order. A `None` value is taken from the caller's environment.
-type EnvAssignmentList = Vec<(String, Option<String>)>;
+/// Environment variables in assignment order. A variable with the value `None` stays unset.
+pub type EnvAssignmentList = Vec<(String, Option<String>)>;
 
 /// Returns the path for the container's `environ-file` key, if any, and the environment variables of the
 /// Compose service `item`.
@@ -21,57 +21,58 @@ type EnvAssignmentList = Vec<(String, Option<String>)>;
 /// configuration refers to that file. Otherwise the values are copied into the configuration.
 pub fn translate(
     project: &ConfinedRootDir,
-    variables: &dyn InterpolationVariableLookup,
+    variables: &InterpolationScope<'_>,
     item: &ComposeYamlNode,
-    notes: &mut Vec<ConfigImportWarning>,
-) -> (Option<String>, EnvAssignmentList) {
+) -> Result<(Option<String>, EnvAssignmentList), String> {
+    let host = &variables.context.host;
+    let inherit = |name: &str| {
+        variables
+            .get(name)
+            .or(host.is_deployment.then_some(UNSET_MARKER))
+            .map(String::from)
+    };
     let mut environ = EnvAssignmentList::new();
+    let mut earlier_files = variables.child();
     let files = item
         .get("env_file")
         .map(ComposeYamlNode::list)
         .unwrap_or_default();
     let mut referenced_file = None;
     for file in &files {
-        let loaded = read_env_file(project, variables, file).unwrap_or_else(|reason| {
-            notes.push(ConfigImportWarning::new(
-                &file.location,
-                format!("env_file: {reason}"),
-            ));
-            None
-        });
-        let Some((path, text, all)) = loaded else {
+        let Some((path, text)) = read_env_file(project, variables, file) else {
             continue;
         };
-        if files.len() == 1 && parses_identically(&text, &all) {
+        let all = match file.get_text("format") {
+Some("raw") => return Err(format!("{}: env_file: `format: raw` is not supported; remove it, and put the values in single quotes", file.location)),
+_ => dotenv::parse(&text, &earlier_files).map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?,
+};
+        // A deployment uses only the names in a private `environ-file`, and works if that file is missing.
+        let is_private = host.is_private(&path);
+        if (files.len() == 1 || is_private) && referenced_file.is_none() && parses_identically(&text, &all) {
             referenced_file = Some(format!("/work/{path}"));
             continue;
         }
-        let text = format!(
-            "env_file: the values from {path} were copied here; if you change that file, update them too"
-        );
-        notes.push(ConfigImportWarning::new(&file.location, text));
-        for assignment in all {
-            set(&mut environ, assignment.name, assignment.value);
+        variables.context.copied.borrow_mut().insert(path);
+        for DotenvAssignment { name, value, .. } in all {
+            let value = value
+                .filter(|_| !is_private)
+                .or_else(|| earlier_files.overrides.get(&name).cloned());
+            earlier_files
+                .overrides
+                .extend(value.clone().map(|value| (name.clone(), value)));
+            let value = value.or_else(|| inherit(&name));
+            set(&mut environ, name, value);
         }
     }
-    let mut missing = Vec::new();
-    let environment = item.get("environment");
-    for (name, value, _) in environment.map(ComposeYamlNode::pairs).unwrap_or_default() {
-        let value = value.or_else(|| variables.get(&name).map(str::to_string));
-        if value.is_none() {
-            missing.push(name.clone());
-        }
+    for (name, value, _) in item
+        .get("environment")
+        .map(ComposeYamlNode::pairs)
+        .unwrap_or_default()
+    {
+        let value = value.or_else(|| inherit(&name));
         set(&mut environ, name, value);
     }
-    if let (Some(environment), Some(first)) = (environment, missing.first()) {
-        let names = missing.join(", ");
-        let text = format!(
-            "environment: no value is set for {names}; to pass one from your shell, run `vagga -e \
-             {first} up`"
-        );
-        notes.push(ConfigImportWarning::new(&environment.location, text));
-    }
-    (referenced_file, environ)
+    Ok((referenced_file, environ))
 }
 
 fn set(environ: &mut EnvAssignmentList, name: String, value: Option<String>) {
@@ -79,40 +80,28 @@ fn set(environ: &mut EnvAssignmentList, name: String, value: Option<String>) {
     environ.push((name, value));
 }
 
-/// Reads an `env_file` entry and returns its path, contents and assignments. Returns `None` if an optional
-/// file is missing.
+/// Returns the path and contents of an `env_file` entry. Records a warning if a required file is unavailable.
 fn read_env_file(
     project: &ConfinedRootDir,
-    variables: &dyn InterpolationVariableLookup,
+    variables: &InterpolationScope<'_>,
     file: &ComposeYamlNode,
-) -> Result<Option<(String, String, Vec<DotenvAssignment>)>, String> {
+) -> Option<(String, String)> {
     let path = file.text().or_else(|| file.get_text("path")).unwrap_or_default();
-    let relative = project_relative(path).ok_or_else(|| {
-        format!("{path} is outside the project; copy the file into the project and use that path")
-    })?;
-    let relative = relative.to_string_lossy().into_owned();
-    let Some(text) = read_project_file(project, &relative)? else {
-        let is_optional = file.get_text("required") == Some("false");
-        return if is_optional {
-            Ok(None)
-        } else {
-            Err(format!(
-                "{relative} does not exist; {}",
-                missing_file_hint(project, &relative)
-            ))
-        };
+    let reason = match join("", path).map(|path| (read_project_file(project, &path), path)) {
+        Some((Ok(Some(text)), path)) => return Some((path, text)),
+        Some((Ok(None), path)) if variables.context.host.is_private(&path) => {
+            return Some((path, String::new()))
+        }
+        Some((Ok(None), _)) if file.get_text("required") == Some("false") => return None,
+        Some((Ok(None), path)) => match find_template(project, &path) {
+            Some(example) => format!("{path} does not exist; run `cp {example} {path}`"),
+            None => format!("{path} does not exist; create it"),
+        },
+        Some((Err(reason), _)) => reason,
+        None => format!("{path} is outside the project; copy the file into the project and use that path"),
     };
-    let all =
-        dotenv::parse(&text, variables).map_err(|(line, reason)| format!("{relative}:{line}: {reason}"))?;
-    Ok(Some((relative, text, all)))
-}
-
-/// Returns a hint for the missing environment file `path`.
-fn missing_file_hint(project: &ConfinedRootDir, path: &str) -> String {
-    match find_template(project, path) {
-        Some(example) => format!("run `cp {example} {path}`, remove vagga.yaml, and import again"),
-        None => format!("create it, then set `environ-file: /work/{path}` on the container"),
-    }
+    variables.context.warn(format!("env_file: {reason}"));
+    None
 }
 
 /// Finds a template, such as `.env.example`, that the user can copy to the missing file `path`.

@@ -84,8 +84,6 @@ pub fn resolve(
 
 /// Merges `service` over its `base`.
 fn inherit(mut base: ComposeYamlNode, mut service: ComposeYamlNode) -> ComposeYamlNode {
-    // A service does not inherit `depends_on` from the service that it extends.
-    base.remove("depends_on");
     service.remove("extends");
     base.merge("", ComposeYamlNode { tag: None, ..service });
     base

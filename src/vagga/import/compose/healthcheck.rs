@@ -1,64 +1,62 @@
-//! Converts a Compose `healthcheck` into a readiness check. vagga stops running the check once it has passed.
+//! Converts a Compose `healthcheck` and its durations.
 
 use std::time::Duration;
 
-use super::tree::{ComposeYamlNode, ComposeYamlValue};
+use super::service::string_list;
+use super::tree::ComposeYamlNode;
 use crate::config::duration;
 use crate::vagga::import::ConfigImportWarning;
-use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::vagga::yaml::GeneratedYamlValue;
 
-/// vagga's default readiness timeout.
-const DEFAULT_READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest duration that the keys of a service accept.
+const MAX_DURATION: Duration = Duration::from_secs(86_400);
 
-/// Returns the value of the service's `ready` key, or `None` if the service is ready as soon as it starts.
-pub fn translate(
-    check: &ComposeYamlNode,
+/// Returns the value of the service's `healthcheck` key. The image provides the keys that are not set.
+pub fn translate(check: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) -> GeneratedYamlValue {
+    let test = check.get("test");
+    let words = string_list(test);
+    if check.get("disable").is_some_and(ComposeYamlNode::is_true) || words == ["NONE"] {
+        return GeneratedYamlValue::map([("disable", GeneratedYamlValue::boolean(true))]);
+    }
+    let command = match (test.and_then(ComposeYamlNode::text), words.split_first()) {
+        (Some(text), _) => Some(GeneratedYamlValue::text(text)),
+        (_, Some((first, [text, ..]))) if first == "CMD-SHELL" => Some(GeneratedYamlValue::text(text)),
+        (_, Some((first, rest @ [_, ..]))) if first == "CMD" => Some(GeneratedYamlValue::texts(rest)),
+        (_, Some(_)) => {
+            notes.push(ConfigImportWarning::new(
+                &check.location,
+                "healthcheck: `test` was ignored; start it with CMD or CMD-SHELL",
+            ));
+            None
+        }
+        (_, None) => None,
+    };
+    let mut keys = Vec::from_iter(command.map(|command| ("command".to_string(), command)));
+    for key in ["interval", "timeout", "start_period", "start_interval"] {
+        keys.extend(duration_of(check, key, notes).map(|value| (key.replace('_', "-"), value)));
+    }
+    let retries = check.get_text("retries").map(GeneratedYamlValue::text);
+    keys.extend(retries.map(|value| ("retries".into(), value)));
+    GeneratedYamlValue::map(keys)
+}
+
+/// Converts the duration under `key` in `item`.
+pub fn duration_of(
+    item: &ComposeYamlNode,
+    key: &str,
     notes: &mut Vec<ConfigImportWarning>,
 ) -> Option<GeneratedYamlValue> {
-    if check.get("disable").is_some_and(ComposeYamlNode::is_true) {
-        return None;
-    }
-    let test = check.get("test")?;
-    let words: Option<Vec<String>> = test
-        .list()
-        .iter()
-        .map(|item| item.text().map(str::to_string))
-        .collect();
-    let words = words?;
-    let command = match (&test.value, words.split_first()) {
-        (ComposeYamlValue::Text(text), _) => GeneratedYamlValue::text(text),
-        (_, Some((first, _))) if first == "NONE" => return None,
-        (_, Some((first, [text]))) if first == "CMD-SHELL" => GeneratedYamlValue::text(text),
-        (_, Some((first, rest))) if first == "CMD" && !rest.is_empty() => GeneratedYamlValue::texts(rest),
-        _ => {
-            notes.push(ConfigImportWarning::new(
-                &test.location,
-                "healthcheck: `test` must start with CMD or CMD-SHELL; the check was skipped, so add it \
-                 as `ready` in vagga.yaml",
-            ));
-            return None;
-        }
-    };
-    let mut keys = vec![GeneratedYamlMappingEntry::new("command", command)];
-    let duration_of = |key: &str, default_secs: u64| {
-        let text = check.get_text(key);
-        text.and_then(duration::parse_compose)
-            .unwrap_or(Duration::from_secs(default_secs))
-    };
-    let retries = check
-        .get_text("retries")
-        .and_then(|text| text.parse::<u32>().ok())
-        .unwrap_or(3);
-    let timeout = duration_of("interval", 30)
-        .saturating_add(duration_of("timeout", 30))
-        .saturating_mul(retries)
-        .saturating_add(duration_of("start_period", 0));
-    if timeout > DEFAULT_READY_TIMEOUT && check.get("retries").is_some() {
-        let seconds = timeout.as_secs().min(86_400);
-        keys.push(GeneratedYamlMappingEntry::new(
-            "timeout",
-            GeneratedYamlValue::text(format!("{seconds}s")),
+    let value = item.get(key)?;
+    let Some(duration) = value.text().and_then(duration::parse_compose) else {
+        notes.push(ConfigImportWarning::new(
+            &value.location,
+            format!("{key} was ignored; write a duration such as 30s"),
         ));
-    }
-    Some(GeneratedYamlValue::Map(keys))
+        return None;
+    };
+    let duration = duration.min(MAX_DURATION);
+    Some(GeneratedYamlValue::text(match duration.subsec_millis() {
+        0 => format!("{}s", duration.as_secs()),
+        _ => format!("{}ms", duration.as_millis()),
+    }))
 }

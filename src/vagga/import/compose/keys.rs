@@ -1,6 +1,6 @@
 //! Classifies the keys of a Compose service and warns about unsupported or unknown ones.
 
-use super::tree::ComposeYamlNode;
+use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use crate::config::suggest;
 use crate::vagga::import::ConfigImportWarning;
 
@@ -48,7 +48,7 @@ const PRIVILEGE_KEYS: [&str; 16] = [
     "userns_mode",
 ];
 /// Keys of a Compose service that vagga has no equivalent for, apart from those in `PRIVILEGE_KEYS`.
-const UNSUPPORTED_KEYS: [&str; 21] = [
+const UNSUPPORTED_KEYS: [&str; 20] = [
     "blkio_config",
     "credential_spec",
     "dns",
@@ -67,13 +67,12 @@ const UNSUPPORTED_KEYS: [&str; 21] = [
     "pids_limit",
     "post_start",
     "pre_stop",
-    "stop_signal",
     "storage_opt",
     "volumes_from",
 ];
 
 /// Keys of a Compose service that are converted to vagga configuration.
-const CONVERTED_KEYS: [&str; 18] = [
+const CONVERTED_KEYS: [&str; 19] = [
     "build",
     "command",
     "configs",
@@ -86,6 +85,7 @@ const CONVERTED_KEYS: [&str; 18] = [
     "restart",
     "secrets",
     "shm_size",
+    "stop_signal",
     "tmpfs",
     "volumes",
     "working_dir",
@@ -94,10 +94,43 @@ const CONVERTED_KEYS: [&str; 18] = [
     "scale",
 ];
 
+const INIT_OUTPUT_NOTE: &str = "/proc/1/fd belongs to vagga's init process; write to /dev/stdout instead";
+
+/// Unsupported options of supported keys: the key, a text that identifies the option, and the note.
+const PARTLY_SUPPORTED: &[(&str, &str, &str)] = &[
+    ("command", "/proc/1/fd", INIT_OUTPUT_NOTE),
+    ("entrypoint", "/proc/1/fd", INIT_OUTPUT_NOTE),
+    ("deploy", "max_attempts", "restarts are not limited"),
+    ("restart", "on-failure:", "restarts are not limited"),
+    ("develop", "rebuild", "to rebuild, run `vagga _restart`"),
+    ("develop", "restart", "to restart, run `vagga _restart`"),
+    ("networks", "_address", "fixed addresses are ignored"),
+    ("pull_policy", "always", "to pull, run `vagga _build --force`"),
+    ("tmpfs", ":", "mount options are ignored"),
+    ("volumes", "nocopy", "`nocopy` is ignored"),
+];
+
+/// Returns whether any key or scalar in `node` contains `pattern`.
+fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
+    match &node.value {
+        ComposeYamlValue::Null => false,
+        ComposeYamlValue::Text(text) => text.contains(pattern),
+        ComposeYamlValue::List(items) => items.iter().any(|item| mentions(item, pattern)),
+        ComposeYamlValue::Map(entries) => entries
+            .iter()
+            .any(|(key, item)| key.contains(pattern) || mentions(item, pattern)),
+    }
+}
+
 /// Adds a warning for each unsupported or unknown key of the service `item`.
 pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) {
     for (key, value) in item.entries() {
         let mut note = |text: String| notes.push(ConfigImportWarning::new(&value.location, text));
+        for (_, pattern, text) in PARTLY_SUPPORTED.iter().filter(|(name, ..)| name == key) {
+            if mentions(value, pattern) {
+                note(format!("{key}: {text}"));
+            }
+        }
         match key.as_str() {
             "deploy" | "scale" => {
                 let count = value.text().or_else(|| value.get_text("replicas")).unwrap_or("1");
@@ -112,6 +145,12 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
                     );
                 }
             }
+            "platform" if item.get("build").is_some() => {
+                note("platform is ignored; the image is built for the host's architecture".into())
+            }
+            "networks" if value.pairs().len() > 1 => {
+                note("networks: all services share one network and can reach each other".into())
+            }
             "read_only" if value.is_true() => {
                 note(
                     "read_only is ignored: the root file system is writable, and changes are discarded \
@@ -122,7 +161,17 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
             key if CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-") => {
             }
             "extra_hosts" => {
-                note("extra_hosts is not supported; add the entries to /etc/hosts on the host".into())
+                let is_builtin = |(name, address, _): &(String, Option<String>, _)| {
+                    name.starts_with("host.docker.internal")
+                        && address.as_ref().unwrap_or(name).ends_with("host-gateway")
+                };
+                if !value.pairs().iter().all(is_builtin) {
+                    note(
+                        "extra_hosts is not supported; add the entries to /etc/hosts on the host, and reach \
+                         the host as host.docker.internal"
+                            .into(),
+                    );
+                }
             }
             key if PRIVILEGE_KEYS.contains(&key) => {
                 note(format!(

@@ -1,18 +1,15 @@
 //! Loads Compose files, interpolating variables from `.env` and resolving `include` and `extends`.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::extends::{self, ComposeServiceFile};
 pub use super::paths::join;
-use super::paths::rebase;
+use super::paths::{rebase, strip_project_root};
 use super::tree::{ComposeInterpolator, ComposeYamlNode};
 use crate::config::YamlDocument;
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::expansion::InputExpansionByteBudget;
-use crate::vagga::import::interpolate::InterpolationVariableLookup;
-use crate::vagga::import::{dotenv, read_project_file, ConfigImportWarning};
+use crate::vagga::import::{read_project_file, ConfigImportWarning};
 
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
 const MAX_INCLUDE_DEPTH: u32 = 20;
@@ -20,132 +17,6 @@ const MAX_INCLUDE_DEPTH: u32 = 20;
 /// Number of bytes that each file read counts towards the limit on expanded input size, in addition to the
 /// file's size. This limits the number of files that can be read.
 const FILE_COST_BYTES: usize = 4096;
-
-/// Name of the environment variable that holds the caller's working directory.
-pub const WORKING_DIR_VARIABLE: &str = "PWD";
-
-/// Variables loaded from `.env` files.
-#[derive(Debug, Default)]
-pub struct DotenvVariables {
-    values: BTreeMap<String, String>,
-    budget: InputExpansionByteBudget,
-}
-
-impl InterpolationVariableLookup for DotenvVariables {
-    fn get(&self, name: &str) -> Option<&str> {
-        match name {
-            // `$PWD` expands to the project root, as a relative path.
-            WORKING_DIR_VARIABLE => Some("."),
-            _ => self.values.get(name).map(String::as_str),
-        }
-    }
-
-    fn budget(&self) -> &InputExpansionByteBudget {
-        &self.budget
-    }
-}
-
-/// A variable source that records the name of each variable that is looked up successfully.
-pub struct RecordingVariableLookup<'a> {
-    /// The wrapped variable source.
-    pub source: &'a DotenvVariables,
-    /// Names of the variables that were looked up and had a value.
-    pub used_names: RefCell<Vec<String>>,
-}
-
-impl InterpolationVariableLookup for RecordingVariableLookup<'_> {
-    fn get(&self, name: &str) -> Option<&str> {
-        let value = self.source.get(name);
-        let mut names = self.used_names.borrow_mut();
-        if value.is_some() && names.iter().all(|used| used != name) {
-            names.push(name.into());
-        }
-        value
-    }
-
-    fn budget(&self) -> &InputExpansionByteBudget {
-        self.source.budget()
-    }
-}
-
-/// The interpolation variables of a Compose file that another file includes. The including file's variables
-/// take precedence over those from the `env_file` of the `include` entry.
-struct ComposeIncludeVariables<'a> {
-    parent: &'a dyn InterpolationVariableLookup,
-    fallback: DotenvVariables,
-}
-
-impl InterpolationVariableLookup for ComposeIncludeVariables<'_> {
-    fn get(&self, name: &str) -> Option<&str> {
-        self.parent.get(name).or_else(|| self.fallback.get(name))
-    }
-
-    fn budget(&self) -> &InputExpansionByteBudget {
-        self.parent.budget()
-    }
-}
-
-impl DotenvVariables {
-    /// Loads the `.env` file in `dir`, which is the directory of the first Compose file. If there is none,
-    /// loads the `.env` file in the project root. Warnings are appended to `notes`.
-    pub fn open(
-        project: &ConfinedRootDir,
-        dir: &str,
-        notes: &mut Vec<ConfigImportWarning>,
-    ) -> Result<DotenvVariables, String> {
-        let mut environment = DotenvVariables::default();
-        let local_file = join(dir, ".env").unwrap_or_default();
-        let local_exists = read_project_file(project, &local_file)?.is_some();
-        environment.add_file(project, if local_exists { &local_file } else { ".env" }, notes)?;
-        Ok(environment)
-    }
-
-    /// Adds the variables defined in `file`. A missing file is ignored.
-    fn add_file(
-        &mut self,
-        project: &ConfinedRootDir,
-        file: &str,
-        notes: &mut Vec<ConfigImportWarning>,
-    ) -> Result<(), String> {
-        let Some(text) = read_project_file(project, file)? else {
-            return Ok(());
-        };
-        let assignments =
-            dotenv::parse(&text, self).map_err(|(line, reason)| format!("{file}:{line}: {reason}"))?;
-        for assignment in assignments {
-            if assignment.has_stray_dollar {
-                let text = format!(
-                    "a single `$` in {} was kept as a literal character; Compose expects `$$` or single \
-                     quotes",
-                    assignment.name
-                );
-                notes.push(ConfigImportWarning::new(
-                    &format!("{file}:{}", assignment.line),
-                    text,
-                ));
-            }
-            self.values
-                .extend(assignment.value.map(|value| (assignment.name, value)));
-        }
-        Ok(())
-    }
-
-    /// Returns `true` if no variables were loaded.
-    pub fn is_empty(&self) -> bool {
-        self.values.is_empty()
-    }
-
-    /// Splits the value of the variable `name` at `separator`. Used for Compose settings such as
-    /// `COMPOSE_PROFILES`.
-    pub fn list(&self, name: &str, separator: &str) -> Vec<String> {
-        let text = self.get(name).unwrap_or_default();
-        let parts = text.split(separator).map(str::trim);
-        parts
-            .filter(|part| !part.is_empty())
-            .map(str::to_string)
-            .collect()
-    }
-}
 
 /// Loads a Compose file and the files that it includes or extends. Relative paths in the file are resolved
 /// against `dir`.
@@ -189,6 +60,7 @@ fn parse(
     let (node, sources) = parsed.map_err(|problems| problems.to_string().trim_end().to_string())?;
     let mut document = filler.interpolate(&node, &sources)?;
     rebase(&mut document, dir);
+    strip_project_root(&mut document, "", &project.path().to_string_lossy());
     Ok(document)
 }
 
@@ -226,27 +98,26 @@ fn include(
         .and_then(|path| join(dir, path))
         .or_else(first_file_dir)
         .unwrap_or_default();
-    let mut defaults = ComposeIncludeVariables {
-        parent: filler.variables,
-        fallback: DotenvVariables::default(),
+    let mut defaults = filler.variables.child();
+    let env_files = match item.get("env_file") {
+        Some(_) => Vec::from_iter(
+            string_list(item.get("env_file"))
+                .iter()
+                .filter_map(|path| join(dir, path)),
+        ),
+        None => Vec::from_iter(join(&project_dir, ".env")),
     };
-    for path in string_list(item.get("env_file")) {
-        let file = join(dir, path).unwrap_or_default();
-        defaults.fallback.add_file(project, &file, &mut filler.notes)?;
+    for file in env_files {
+        defaults.add_file(project, &file, &mut filler.notes)?;
     }
     let mut inner = ComposeInterpolator {
         variables: &defaults,
-        used: Vec::new(),
         notes: Vec::new(),
     };
     for file in &files {
         merged.merge("", load(project, file, &project_dir, &mut inner, depth)?);
     }
-    let ComposeInterpolator { used, notes, .. } = inner;
-    let new = used.into_iter().filter(|name| !filler.used.contains(name));
-    let new: Vec<String> = new.collect();
-    filler.used.extend(new);
-    filler.notes.extend(notes);
+    filler.notes.extend(inner.notes);
     Ok(merged)
 }
 

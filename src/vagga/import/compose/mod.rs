@@ -14,20 +14,18 @@ mod service;
 mod tree;
 mod volumes;
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::rc::Rc;
-use std::time::Duration;
 
+use crate::config::YamlDocument;
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::interpolate::InterpolationVariableLookup;
-use crate::vagga::import::{ConfigImportWarning, GeneratedVaggaConfig};
+use crate::vagga::import::interpolate::interpolate_variables;
+use crate::vagga::import::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
+use crate::vagga::import::{read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
 use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 use containers::ComposeContainerSet;
 use extends::ComposeServiceFile;
-use load::{DotenvVariables, RecordingVariableLookup};
 use service::{ComposeServiceTranslator, TranslatedComposeService};
 use tree::{ComposeInterpolator, ComposeYamlNode};
 
@@ -42,41 +40,127 @@ pub const COMPOSE_FILE_NAMES: [&str; 4] = [
 /// Name of the generated command that runs all services.
 const UP_COMMAND: &str = "up";
 
-/// Returns `name`, followed by its `.override` file if one exists. Compose merges that file automatically.
-pub fn with_override(dir: &Path, name: &str) -> Vec<String> {
-    let stem = name.rsplit_once('.').map_or(name, |(stem, _)| stem);
-    let candidates = ["yml", "yaml"].map(|extension| format!("{stem}.override.{extension}"));
-    let override_file = candidates.into_iter().find(|name| dir.join(name).is_file());
-    std::iter::once(name.to_string()).chain(override_file).collect()
+/// Files that Compose merges automatically. Only the first one that exists is used.
+const OVERRIDE_FILE_NAMES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+
+/// Returns the files that Compose loads by default: those in `COMPOSE_FILE`, or else a file with a standard
+/// name and its override file.
+fn default_files(project: &ConfinedRootDir, context: &InterpolationContext) -> Result<Vec<String>, String> {
+    let variables = project_variables(project, "", context, &mut Vec::new())?;
+    let separator = variables.get("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
+    let mut files = variables.list("COMPOSE_FILE", separator);
+    let find = |names: [&str; 4]| {
+        names
+            .into_iter()
+            .find(|name| project.exists(name))
+            .map(String::from)
+    };
+    if let Some(main) = find(COMPOSE_FILE_NAMES).filter(|_| files.is_empty()) {
+        files.push(main);
+        files.extend(find(OVERRIDE_FILE_NAMES).filter(|file| !context.skips_private_file(file)));
+    }
+    Ok(files)
 }
 
-/// Returns the files that Compose loads by default: the `COMPOSE_FILE` list from `.env`, or else `name` and
-/// its override file.
-pub fn default_files(project: &ConfinedRootDir, dir: &Path, name: &str) -> Result<Vec<String>, String> {
-    let environment = DotenvVariables::open(project, "", &mut Vec::new())?;
-    let separator = environment.get("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
-    let listed = environment.list("COMPOSE_FILE", separator);
-    Ok(if listed.is_empty() {
-        with_override(dir, name)
-    } else {
-        listed
-    })
+/// Returns the host's variables and those of the `.env` beside the Compose file `first`, or else in the project
+/// root.
+pub fn project_variables<'a>(
+    project: &ConfinedRootDir,
+    first: &str,
+    context: &'a InterpolationContext,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> Result<InterpolationScope<'a>, String> {
+    let mut variables = context.scope();
+    variables
+        .overrides
+        .insert("PWD".into(), project.path().to_string_lossy().into());
+    let file = load::join(load::parent_dir(first), ".env").filter(|file| project.exists(file));
+    variables.add_file(project, file.as_deref().unwrap_or(".env"), notes)?;
+    Ok(variables)
 }
 
-/// Generates a `vagga.yaml` from Compose `files`. Later files override earlier ones.
+/// Returns the default of `COMPOSE_PROJECT_NAME`: the `name` in the Compose file `first`, or its directory.
+fn project_name(
+    project: &ConfinedRootDir,
+    first: &str,
+    variables: &InterpolationScope<'_>,
+) -> Option<String> {
+    let text = read_project_file(project, first).ok()??;
+    let name = match YamlDocument::parse(first, &text).scalar("name") {
+        Some((name, _)) => interpolate_variables(&name, variables).ok()?.text,
+        None => project
+            .path()
+            .join(first)
+            .parent()?
+            .file_name()?
+            .to_string_lossy()
+            .to_lowercase(),
+    };
+    Some(name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_".contains(c), ""))
+}
+
+/// Returns a `vagga.yaml` that reads the Compose `files` at each run.
+pub fn referring_config(files: &[String]) -> String {
+    let files = (!files.is_empty()).then(|| ("files", GeneratedYamlValue::texts(files)));
+    let mut entry = GeneratedYamlMappingEntry::new("compose", GeneratedYamlValue::map(files));
+    entry.comments = vec![
+        "vagga reads the Compose file and .env at each run. `vagga _check` lists the differences from".into(),
+        "Docker Compose. You can add your own `containers` and `commands` to this file.".into(),
+    ];
+    render_document(&[entry])
+}
+
+/// Translates Compose `files`, or the default files if the list is empty. Later files override earlier ones.
 ///
-/// Errors are one line and include the source location.
-pub fn translate(project: &ConfinedRootDir, files: &[String]) -> Result<GeneratedVaggaConfig, String> {
-    let first = files
-        .first()
-        .map(String::as_str)
-        .ok_or("no Compose file was specified; run `vagga _import FILE`")?;
+/// Errors include the source location.
+pub fn translate(
+    project: &ConfinedRootDir,
+    files: &[String],
+    host: ComposeHostInputs,
+) -> Result<GeneratedVaggaConfig, String> {
+    let context = InterpolationContext {
+        host,
+        ..InterpolationContext::default()
+    };
+    let result = match files {
+        [] => default_files(project, &context).and_then(|files| translate_files(project, &files, &context)),
+        _ => translate_files(project, files, &context),
+    };
+    let withheld = context
+        .host
+        .withheld_warning(context.referenced.borrow().iter().map(String::as_str));
+    let mut generated = result.map_err(|reason| match &withheld {
+        Some(warning) => format!("{reason}\n{warning}"),
+        None => reason,
+    })?;
+    generated
+        .warnings
+        .extend(context.warnings.take().into_iter().chain(withheld));
+    Ok(generated)
+}
+
+fn translate_files(
+    project: &ConfinedRootDir,
+    files: &[String],
+    context: &InterpolationContext,
+) -> Result<GeneratedVaggaConfig, String> {
+    let first = files.first().ok_or(
+        "no Compose file found; create compose.yaml, or set `compose: {files: [FILE]}` in vagga.yaml",
+    )?;
     let dir = load::parent_dir(first);
     let mut notes = Vec::new();
-    let variables = DotenvVariables::open(project, dir, &mut notes)?;
+    let dotenv = project_variables(project, first, context, &mut notes)?;
+    let mut variables = dotenv.child();
+    variables
+        .defaults
+        .extend(project_name(project, first, &dotenv).map(|name| ("COMPOSE_PROJECT_NAME".into(), name)));
     let mut interpolator = ComposeInterpolator {
         variables: &variables,
-        used: Vec::new(),
         notes,
     };
     let mut config = load::load(project, first, dir, &mut interpolator, 0)?;
@@ -90,28 +174,31 @@ pub fn translate(project: &ConfinedRootDir, files: &[String]) -> Result<Generate
              (Compose file format version 1, which lacks that key, is not supported)"
         )
     })?;
-    let tracked_variables = RecordingVariableLookup {
-        source: &variables,
-        used_names: RefCell::new(interpolator.used),
-    };
-    let mut scope = ComposeServiceTranslator {
-        project,
-        document: &config,
-        variables: &tracked_variables,
-        active_profiles: variables.list("COMPOSE_PROFILES", ","),
-        jobs: service::job_names(services),
-        used_ports: BTreeSet::new(),
-        containers: ComposeContainerSet::new(project, &tracked_variables, services),
-    };
     let merged = Rc::new(ComposeServiceFile {
         path: String::new(),
         dir: dir.into(),
         services: services.clone(),
     });
+    for item in config
+        .get_mut("services")
+        .into_iter()
+        .flat_map(ComposeYamlNode::values_mut)
+    {
+        *item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
+    }
+    let services = config.get("services").unwrap_or(&merged.services);
+    let mut scope = ComposeServiceTranslator {
+        project,
+        document: &config,
+        variables: &variables,
+        active_profiles: variables.list("COMPOSE_PROFILES", ","),
+        jobs: service::job_names(services),
+        host_ports: ports::ComposeHostPorts::new(services),
+        containers: ComposeContainerSet::new(project, &variables, services, config.get("secrets")),
+    };
     let mut converted = Vec::new();
     for (index, (name, item)) in services.entries().iter().enumerate() {
-        let item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
-        converted.push(scope.translate_service(name, &item, index));
+        converted.push(scope.translate_service(name, item, index)?);
     }
     let skipped: Vec<String> = converted
         .iter()
@@ -130,18 +217,16 @@ pub fn translate(project: &ConfinedRootDir, files: &[String]) -> Result<Generate
     dedup_warnings(&mut converted);
     let mut notes = interpolator.notes;
     notes.extend(top_level_warnings(&config));
-    let mut used = tracked_variables.used_names.take();
-    used.retain(|name| name != load::WORKING_DIR_VARIABLE);
     let env_path = load::join(dir, ".env").unwrap_or_default();
-    let example = environment::find_template(project, &env_path).filter(|_| variables.is_empty());
-    let mut generated = render_config(files, &scope, converted, &used, &notes);
-    generated.notes.extend(example.map(|example| {
-        format!(
-            "{env_path} does not exist, but {example} does. To use it, run `cp {example} {env_path}`, remove \
-             vagga.yaml, and import again."
-        )
-    }));
-    Ok(generated)
+    if !project.exists(&env_path) {
+        notes.extend(environment::find_template(project, &env_path).map(|example| {
+            ConfigImportWarning::new(
+                &env_path,
+                format!("the file does not exist; to use the template, run `cp {example} {env_path}`"),
+            )
+        }));
+    }
+    Ok(render_config(files, &scope, converted, &notes))
 }
 
 /// Removes duplicate warnings, which occur when several services share a source line.
@@ -156,40 +241,28 @@ fn render_config(
     files: &[String],
     scope: &ComposeServiceTranslator,
     services: Vec<TranslatedComposeService>,
-    used: &[String],
     notes: &[ConfigImportWarning],
 ) -> GeneratedVaggaConfig {
     let names = files.join(" and ");
     let (left_out, services): (Vec<TranslatedComposeService>, Vec<TranslatedComposeService>) =
         services.into_iter().partition(|s| s.is_skipped);
-    let count = notes.len() + services.iter().map(|s| s.notes.len()).sum::<usize>();
+    let all_notes = notes.iter().chain(services.iter().flat_map(|s| &s.notes));
+    let mut messages: Vec<String> = all_notes.map(ConfigImportWarning::to_line).collect();
     let commands = commands(&names, services);
     let first = commands
         .first()
         .map_or(UP_COMMAND, |command| command.key.as_str());
     let first = format!("vagga {first}");
     let mut header = vec![
-        format!("Generated from {names} by `vagga _import`. You can edit this file freely."),
-        format!("`{first}` runs all services. Changes to the source files take effect immediately."),
+        format!(
+            "A static translation of {names} by `vagga _import --stdout`. You can edit this file freely."
+        ),
+        format!("`{first}` runs all services."),
     ];
-    let mut messages = Vec::new();
-    if !used.is_empty() {
-        let text = format!("These values were copied from .env: {}.", used.join(", "));
-        messages.push(format!("{text} Do not publish vagga.yaml if they are secrets."));
-        header.push(text);
-    }
     header.extend(notes.iter().map(ConfigImportWarning::to_line));
     for service in &left_out {
         header.push(format!("The service {} was not imported:", service.name));
         header.extend(service.notes.iter().map(|note| format!("  {}", note.to_line())));
-    }
-    if count > 0 {
-        messages.push(format!(
-            "Found {count} {} from {names}; see the comments in vagga.yaml.",
-            if count == 1 { "difference" } else { "differences" }
-        ));
-    }
-    for service in &left_out {
         let reason = service
             .notes
             .last()
@@ -207,11 +280,13 @@ fn render_config(
         ]),
         notes: messages,
         first_command: first,
-        unqualified_image: scope.containers.first_unqualified_image(),
+        warnings: Vec::new(),
+        compose_files: files.to_vec(),
+        copied_values: scope.variables.context.copied.take().into_iter().collect(),
     }
 }
 
-/// Returns a warning for each unknown top-level key.
+/// Returns a warning for each unknown top-level key and each unsupported kind of network.
 fn top_level_warnings(config: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
     let known = [
         "services", "volumes", "networks", "secrets", "configs", "version", "name", "include",
@@ -220,39 +295,37 @@ fn top_level_warnings(config: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
         .entries()
         .iter()
         .filter(|(key, _)| !known.contains(&key.as_str()) && !key.starts_with("x-"));
+    let networks = config
+        .get("networks")
+        .map(ComposeYamlNode::entries)
+        .unwrap_or_default();
+    let special_networks = networks.iter().filter_map(|(name, network)| {
+        let key = ["external", "internal"]
+            .into_iter()
+            .find(|key| network.get(key).is_some_and(ComposeYamlNode::is_true))?;
+        let text = format!(
+            "networks: {name}: `{key}` is ignored; each project has one network with outbound access"
+        );
+        Some(ConfigImportWarning::new(&network.location, text))
+    });
     unknown
         .map(|(key, item)| {
             ConfigImportWarning::new(&item.location, format!("{key}: unknown top-level key, ignored"))
         })
+        .chain(special_networks)
         .collect()
 }
-
-/// The largest value that `kill-unresponsive-after` accepts.
-const MAX_STOP_GRACE_PERIOD: Duration = Duration::from_secs(86_400);
 
 /// Generates the vagga command `up`, and one `up-PROFILE` command per Compose profile. Each profile command
 /// also runs the services of `up`.
 fn commands(files: &str, services: Vec<TranslatedComposeService>) -> Vec<GeneratedYamlMappingEntry> {
     let profiles: BTreeSet<String> = services.iter().flat_map(|s| s.profiles.clone()).collect();
-    let grace_period = services.iter().filter_map(|s| s.stop_grace_period).max();
     let group = |name: &str, description: String, children: GeneratedYamlMappingEntry| {
-        let mut keys = vec![
+        let keys = vec![
             GeneratedYamlMappingEntry::new("description", GeneratedYamlValue::text(description)),
-            // As in Compose, the other services keep running when one exits successfully.
-            GeneratedYamlMappingEntry::new("mode", GeneratedYamlValue::text("wait-all-successful")),
+            GeneratedYamlMappingEntry::new("mode", GeneratedYamlValue::text("keep-running")),
+            children,
         ];
-        if let Some(grace) = grace_period {
-            keys.push(GeneratedYamlMappingEntry::new(
-                "kill-unresponsive-after",
-                GeneratedYamlValue::text(
-                    grace
-                        .as_secs()
-                        .clamp(1, MAX_STOP_GRACE_PERIOD.as_secs())
-                        .to_string(),
-                ),
-            ));
-        }
-        keys.push(children);
         GeneratedYamlMappingEntry::new(
             name,
             GeneratedYamlValue::tagged("Supervise", GeneratedYamlValue::Map(keys)),

@@ -4,6 +4,46 @@
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
 
+/// An internal key of `build` that holds the directory of the Compose file. It is separate from `context`, so
+/// that an override file without a context does not replace the context of an earlier file.
+pub const DEFAULT_CONTEXT_KEY: &str = "x-default-context";
+
+/// Keys whose values start with a host path.
+const PATH_KEYS: [&str; 9] = [
+    "build",
+    "context",
+    "dockerfile",
+    "env_file",
+    "file",
+    "include",
+    "path",
+    "source",
+    "volumes",
+];
+
+/// Makes the absolute paths below `root`, such as `${PWD}/src`, relative. `node` is the value of `key`.
+pub fn strip_project_root(node: &mut ComposeYamlNode, key: &str, root: &str) {
+    match &mut node.value {
+        ComposeYamlValue::Text(path) if PATH_KEYS.contains(&key) => {
+            if let Some(rest) = path
+                .strip_prefix(root)
+                .filter(|rest| rest.is_empty() || rest.starts_with(['/', ':']))
+            {
+                *path = format!(".{rest}");
+            }
+        }
+        ComposeYamlValue::List(items) => items
+            .iter_mut()
+            .for_each(|item| strip_project_root(item, key, root)),
+        ComposeYamlValue::Map(entries) if !["environment", "args"].contains(&key) => {
+            for (key, item) in entries {
+                strip_project_root(item, key, root);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Resolves `path` against `dir` and returns the project-relative result, or `None` if it is outside the
 /// project.
 pub fn join(dir: &str, path: &str) -> Option<String> {
@@ -45,9 +85,7 @@ pub fn rebase(document: &mut ComposeYamlNode, dir: &str) {
 fn rebase_service(service: &mut ComposeYamlNode, dir: &str) {
     if let Some(build) = service.get_mut("build") {
         if let (ComposeYamlValue::Map(keys), at) = (&mut build.value, build.location.clone()) {
-            if keys.iter().all(|(key, _)| key != "context") {
-                keys.push(("context".into(), ComposeYamlNode::from_text(&at, ".")));
-            }
+            keys.push((DEFAULT_CONTEXT_KEY.into(), ComposeYamlNode::from_text(&at, dir)));
         }
         rebase_path_or_key(build, "context", dir);
     }

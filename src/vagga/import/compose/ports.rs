@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::tree::ComposeYamlNode;
+use crate::vagga::import::variables::UNSET_MARKER;
 use crate::vagga::import::ConfigImportWarning;
 
 /// Maximum number of ports in a range that is expanded into individual mappings.
@@ -21,11 +22,51 @@ struct ComposePortMapping {
     protocol: String,
 }
 
-/// Translates a `ports` list into pairs of host port and container port. `used_ports` holds the host ports
-/// assigned so far and is updated.
+/// The host ports of all services.
+pub struct ComposeHostPorts {
+    /// The ports that the Compose file names. vagga never chooses one of them as a replacement.
+    requested: BTreeSet<u16>,
+    assigned: BTreeSet<u16>,
+}
+
+impl ComposeHostPorts {
+    pub fn new(services: &ComposeYamlNode) -> ComposeHostPorts {
+        let lists = services
+            .entries()
+            .iter()
+            .filter_map(|(_, item)| item.get("ports"));
+        let ranges = lists
+            .flat_map(ComposeYamlNode::list)
+            .filter_map(|item| parse(item)?.published);
+        ComposeHostPorts {
+            requested: ranges
+                .flat_map(|(first, last)| (first..=last).take(MAX_RANGE_PORTS.into()))
+                .collect(),
+            assigned: BTreeSet::new(),
+        }
+    }
+
+    /// Assigns `port` or a replacement. `is_requested` is `false` if the service accepts any host port.
+    fn assign(&mut self, port: u16, is_requested: bool) -> u16 {
+        let first = if port < FIRST_UNPRIVILEGED_PORT {
+            port + PRIVILEGED_PORT_OFFSET
+        } else {
+            port
+        };
+        let is_free = |candidate: &u16| {
+            !self.assigned.contains(candidate)
+                && ((is_requested && *candidate == port) || !self.requested.contains(candidate))
+        };
+        let assigned = (first..u16::MAX).find(is_free).unwrap_or(u16::MAX);
+        self.assigned.insert(assigned);
+        assigned
+    }
+}
+
+/// Translates a `ports` list into pairs of host port and container port.
 pub fn translate(
     list: &ComposeYamlNode,
-    used_ports: &mut BTreeSet<u16>,
+    host_ports: &mut ComposeHostPorts,
     notes: &mut Vec<ConfigImportWarning>,
 ) -> Vec<(u16, u16)> {
     let mut mappings = Vec::new();
@@ -33,13 +74,9 @@ pub fn translate(
         let label = item.text().unwrap_or("port").to_string();
         let mut note =
             |text: String| notes.push(ConfigImportWarning::new(&item.location, format!("ports: {text}")));
-        let port = match item.text() {
-            Some(text) => parse_short_syntax(text),
-            None => parse_long_syntax(item),
-        };
-        let Some(port) = port else {
+        let Some(port) = parse(item) else {
             note(format!(
-                "cannot parse {label:?}; the port was skipped, so add it to `ports` in vagga.yaml"
+                "cannot parse {label:?}; the port was skipped, so write it as HOST:CONTAINER"
             ));
             continue;
         };
@@ -49,7 +86,7 @@ pub fn translate(
         }
         if let Some(host) = port
             .host_ip
-            .filter(|host| !["", "127.0.0.1", "localhost", "0.0.0.0", "::", "::1"].contains(&host.as_str()))
+            .filter(|host| !["", "127.0.0.1", "localhost", "::1"].contains(&host.as_str()))
         {
             note(format!("{label:?} is published on 127.0.0.1 instead of {host}"));
         }
@@ -60,8 +97,8 @@ pub fn translate(
             || published.1.wrapping_sub(published.0) != last - first
         {
             note(format!(
-                "{label:?} was skipped: the port ranges are too large or differ in length; add the ports \
-                 that you need to `ports` in vagga.yaml"
+                "{label:?} was skipped: the port ranges are too large or differ in length; list the ports \
+                 that you need"
             ));
             continue;
         }
@@ -72,14 +109,7 @@ pub fn translate(
         }
         for offset in 0..=last - first {
             let (requested, target) = (published.0 + offset, first + offset);
-            let mut assigned = if requested < FIRST_UNPRIVILEGED_PORT {
-                requested + PRIVILEGED_PORT_OFFSET
-            } else {
-                requested
-            };
-            while used_ports.contains(&assigned) && assigned < u16::MAX {
-                assigned += 1;
-            }
+            let assigned = host_ports.assign(requested, port.published.is_some());
             if requested < FIRST_UNPRIVILEGED_PORT {
                 note(format!(
                     "host port {requested} was changed to {assigned}, because ports below {FIRST_UNPRIVILEGED_PORT} require root"
@@ -89,11 +119,20 @@ pub fn translate(
                     "host port {requested} was changed to {assigned}, because another service uses {requested}"
                 ));
             }
-            used_ports.insert(assigned);
             mappings.push((assigned, target));
         }
     }
     mappings
+}
+
+fn parse(item: &ComposeYamlNode) -> Option<ComposePortMapping> {
+    item.text()
+        .map_or_else(|| parse_long_syntax(item), parse_short_syntax)
+}
+
+/// Returns whether `text` selects a host port. A deployment publishes no ports, so it needs no value.
+fn is_host_port(text: &&str) -> bool {
+    !["", "0"].contains(text) && !text.contains(UNSET_MARKER)
 }
 
 /// Parses the short port syntax, `[[HOST_IP:]PUBLISHED:]TARGET[/PROTOCOL]`.
@@ -110,7 +149,7 @@ fn parse_short_syntax(text: &str) -> Option<ComposePortMapping> {
             None => (None, Some(rest)),
         },
     };
-    let published = match published.filter(|published| !published.is_empty()) {
+    let published = match published.filter(is_host_port) {
         Some(published) => Some(parse_range(published)?),
         None => None,
     };
@@ -123,7 +162,7 @@ fn parse_short_syntax(text: &str) -> Option<ComposePortMapping> {
 }
 
 fn parse_long_syntax(item: &ComposeYamlNode) -> Option<ComposePortMapping> {
-    let published = match item.get_text("published").filter(|text| !text.is_empty()) {
+    let published = match item.get_text("published").filter(is_host_port) {
         Some(text) => Some(parse_range(text)?),
         None => None,
     };

@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
+use super::paths::join;
 use super::tree::ComposeYamlNode;
 use super::volumes::{container_path, project_relative};
-use crate::vagga::import::interpolate::InterpolationVariableLookup;
+use crate::vagga::import::variables::InterpolationScope;
 use crate::vagga::import::ConfigImportWarning;
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
@@ -32,7 +33,7 @@ enum ComposeSecretContentOrigin {
 /// their top-level definitions.
 pub fn translate(
     config: &ComposeYamlNode,
-    variables: &dyn InterpolationVariableLookup,
+    variables: &InterpolationScope<'_>,
     item: &ComposeYamlNode,
     notes: &mut Vec<ConfigImportWarning>,
 ) -> SecretAndConfigFiles {
@@ -88,10 +89,45 @@ pub fn translate(
     files
 }
 
+/// Converts the `secrets` of a service's `build`. `definitions` is the top-level `secrets` section.
+pub fn build_secrets(
+    definitions: Option<&ComposeYamlNode>,
+    build: &ComposeYamlNode,
+    notes: &mut Vec<ConfigImportWarning>,
+) -> Vec<GeneratedYamlMappingEntry> {
+    let mut entries = Vec::new();
+    for reference in build
+        .get("secrets")
+        .map(ComposeYamlNode::list)
+        .unwrap_or_default()
+    {
+        let name = reference
+            .text()
+            .or(reference.get_text("source"))
+            .unwrap_or_default();
+        let get = |key| definitions?.get(name)?.get_text(key);
+        let (tag, source) = match (get("environment"), get("file").and_then(|file| join("", file))) {
+            (Some(variable), _) => ("Env", variable.into()),
+            (_, Some(file)) => ("File", file),
+            _ => {
+                let text = format!("build: the secret {name} needs `environment` or a `file` in the project");
+                notes.push(ConfigImportWarning::new(&reference.location, text));
+                continue;
+            }
+        };
+        let source = GeneratedYamlValue::tagged(tag, GeneratedYamlValue::Text(source));
+        entries.push(GeneratedYamlMappingEntry::new(
+            reference.get_text("target").unwrap_or(name),
+            source,
+        ));
+    }
+    entries
+}
+
 /// Returns the content source of a top-level secret or config. The error describes the problem and its fix.
 fn content_source(
     definition: Option<&ComposeYamlNode>,
-    variables: &dyn InterpolationVariableLookup,
+    variables: &InterpolationScope<'_>,
 ) -> Result<ComposeSecretContentOrigin, String> {
     let Some(definition) = definition else {
         return Err(
@@ -103,12 +139,11 @@ fn content_source(
     if let Some(name) = definition.get_text("environment") {
         let value = variables
             .get(name)
-            .map(|value| ComposeSecretContentOrigin::Text(value.into()));
+            .map(String::from)
+            .or_else(|| variables.unset_marker(name))
+            .map(ComposeSecretContentOrigin::Text);
         return value.ok_or_else(|| {
-            format!(
-                "comes from the environment variable {name}, which is not set in .env; \
-                set it there and import again"
-            )
+            format!("comes from the environment variable {name}, which is not set; set it in .env")
         });
     }
     if let Some(text) = definition.get_text("content") {
@@ -118,7 +153,7 @@ fn content_source(
     let file = file.map(|file| ComposeSecretContentOrigin::File(container_path(&file)));
     file.ok_or_else(|| {
         "has no `file` inside the project, so it was not imported; save its content to a \
-        project file and mount that file with `volumes` in vagga.yaml"
+        project file and name that file in `file`"
             .into()
     })
 }

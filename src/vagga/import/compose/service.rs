@@ -1,16 +1,14 @@
 //! Translates one Compose service into a vagga container and a service in the generated `!Supervise` command.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use super::containers::ComposeContainerSet;
 use super::healthcheck;
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes;
 use super::{environment, keys, ports, secrets};
-use crate::config::duration;
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::interpolate::InterpolationVariableLookup;
+use crate::vagga::import::variables::InterpolationScope;
 use crate::vagga::import::{words, ConfigImportWarning};
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
@@ -22,24 +20,27 @@ pub struct TranslatedComposeService {
     pub profiles: Vec<String>,
     /// Warnings about Compose settings that have no vagga equivalent.
     pub notes: Vec<ConfigImportWarning>,
-    /// The service's `stop_grace_period`.
-    pub stop_grace_period: Option<Duration>,
     /// Whether the service is omitted because it cannot be translated.
     pub is_skipped: bool,
     keys: Vec<GeneratedYamlMappingEntry>,
 }
 
 impl TranslatedComposeService {
-    /// Removes the services named in `skipped` from this service's `after` dependencies.
+    /// Removes the services named in `skipped` from this service's dependencies.
     pub fn remove_dependencies(&mut self, skipped: &[String]) {
-        for entry in self.keys.iter_mut().filter(|entry| entry.key == "after") {
+        for entry in self
+            .keys
+            .iter_mut()
+            .filter(|entry| entry.key.starts_with("after"))
+        {
             if let GeneratedYamlValue::List(names) = &mut entry.value {
                 names
                     .retain(|name| !matches!(name, GeneratedYamlValue::Text(name) if skipped.contains(name)));
             }
         }
-        self.keys
-            .retain(|entry| entry.key != "after" || entry.value != GeneratedYamlValue::List(Vec::new()));
+        self.keys.retain(|entry| {
+            !entry.key.starts_with("after") || entry.value != GeneratedYamlValue::List(Vec::new())
+        });
     }
 
     /// Returns the service as an entry for the `children` key, which lists the services of a `!Supervise`
@@ -60,15 +61,14 @@ pub struct ComposeServiceTranslator<'a> {
     pub project: &'a ConfinedRootDir,
     /// The complete Compose file.
     pub document: &'a ComposeYamlNode,
-    /// Profiles enabled by `COMPOSE_PROFILES` in `.env`.
+    /// Profiles enabled by `COMPOSE_PROFILES`.
     pub active_profiles: Vec<String>,
-    /// Variables from the `.env` file.
-    pub variables: &'a dyn InterpolationVariableLookup,
+    /// Variables from the shell and the `.env` file.
+    pub variables: &'a InterpolationScope<'a>,
     /// Names of the services that run once to completion. Another service waits for each of them to exit
     /// successfully.
     pub jobs: BTreeSet<String>,
-    /// Host ports that are already assigned to a service.
-    pub used_ports: BTreeSet<u16>,
+    pub host_ports: ports::ComposeHostPorts,
     /// The containers generated so far.
     pub containers: ComposeContainerSet<'a>,
 }
@@ -92,20 +92,17 @@ impl ComposeServiceTranslator<'_> {
         name: &str,
         item: &ComposeYamlNode,
         number: usize,
-    ) -> TranslatedComposeService {
+    ) -> Result<TranslatedComposeService, String> {
         let mut notes = Vec::new();
-        let keys = self.command_keys(name, item, number, &mut notes);
-        let grace = item
-            .get_text("stop_grace_period")
-            .and_then(duration::parse_compose);
-        TranslatedComposeService {
+        let environ = environment::translate(self.project, self.variables, item)?;
+        let keys = self.command_keys(name, item, number, environ, &mut notes);
+        Ok(TranslatedComposeService {
             name: name.into(),
             profiles: self.profiles(item),
             notes,
-            stop_grace_period: grace,
             is_skipped: keys.is_none(),
             keys: keys.unwrap_or_default(),
-        }
+        })
     }
 
     /// Returns the Compose profiles that enable the service `item`. The list is empty if the service has no
@@ -132,6 +129,7 @@ impl ComposeServiceTranslator<'_> {
         name: &str,
         item: &ComposeYamlNode,
         number: usize,
+        (file, environ): (Option<String>, environment::EnvAssignmentList),
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Option<Vec<GeneratedYamlMappingEntry>> {
         if let Some(socket) = item.get("volumes").and_then(volumes::find_docker_socket) {
@@ -140,7 +138,6 @@ impl ComposeServiceTranslator<'_> {
             notes.push(ConfigImportWarning::new(&socket.location, text));
             return None;
         }
-        let (file, environ) = environment::translate(self.project, self.variables, item, notes);
         let files = secrets::translate(self.document, self.variables, item, notes);
         let container = self.containers.add(name, item, (file, files.steps), notes)?;
         let mut entries = vec![
@@ -183,52 +180,72 @@ impl ComposeServiceTranslator<'_> {
         Some(entries)
     }
 
-    /// Builds the keys for start order, readiness and restart policy: `after`, `job`, `ready` and `restart`.
+    /// Builds the keys for start order, health, restart policy, stopping and the terminal.
     fn lifecycle_keys(
         &self,
         name: &str,
         item: &ComposeYamlNode,
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Vec<GeneratedYamlMappingEntry> {
-        let mut entries = Vec::new();
-        let after = self.dependencies(name, item, notes);
-        if !after.is_empty() {
-            entries.push(GeneratedYamlMappingEntry::new(
-                "after",
-                GeneratedYamlValue::texts(after),
-            ));
-        }
-        let check = item.get("healthcheck");
-        if self.jobs.contains(name) {
-            entries.push(GeneratedYamlMappingEntry::new(
-                "job",
-                GeneratedYamlValue::text("true"),
-            ));
-        } else if let Some(ready) = check.and_then(|check| healthcheck::translate(check, notes)) {
-            entries.push(GeneratedYamlMappingEntry::new("ready", ready));
-        }
-        let restart = self.restart_policy(name, item);
-        entries.extend(
-            restart.map(|word| GeneratedYamlMappingEntry::new("restart", GeneratedYamlValue::text(word))),
-        );
-        entries
+        let has_condition = |other: &String| {
+            let condition = item
+                .get("depends_on")
+                .and_then(|all| all.get(other)?.get_text("condition"));
+            condition.is_some_and(|condition| condition != "service_started")
+        };
+        let (after, after_start) = self
+            .dependencies(name, item, notes)
+            .into_iter()
+            .partition(has_condition);
+        let list = |names: Vec<String>| (!names.is_empty()).then(|| GeneratedYamlValue::texts(names));
+        let flag = |is_set: bool| is_set.then(|| GeneratedYamlValue::boolean(true));
+        let is_true = |key| item.get(key).is_some_and(ComposeYamlNode::is_true);
+        let keys = [
+            ("after", list(after)),
+            ("after-start", list(after_start)),
+            ("job", flag(self.jobs.contains(name))),
+            (
+                "healthcheck",
+                item.get("healthcheck")
+                    .map(|check| healthcheck::translate(check, notes)),
+            ),
+            (
+                "restart",
+                self.restart_policy(name, item).map(GeneratedYamlValue::text),
+            ),
+            (
+                "stop-signal",
+                item.get_text("stop_signal").map(GeneratedYamlValue::text),
+            ),
+            (
+                "stop-timeout",
+                healthcheck::duration_of(item, "stop_grace_period", notes),
+            ),
+            ("tty", flag(is_true("tty"))),
+            ("stdin-open", flag(is_true("stdin_open"))),
+        ];
+        keys.into_iter()
+            .filter_map(|(key, value)| Some(GeneratedYamlMappingEntry::new(key, value?)))
+            .collect()
     }
 
-    /// Returns the services in `depends_on` that must be ready before the service `name` starts. Services
-    /// whose Compose profiles keep them from running together with `name` are omitted with a warning.
+    /// Returns the services in the `depends_on` and `links` of the service `name`. Services whose Compose
+    /// profiles keep them from running together with `name` are omitted with a warning.
     fn dependencies(
         &self,
         name: &str,
         item: &ComposeYamlNode,
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Vec<String> {
-        let Some(depends_on) = item.get("depends_on") else {
+        let lists = Vec::from_iter(["depends_on", "links"].iter().filter_map(|key| item.get(key)));
+        let Some(depends_on) = lists.first() else {
             return Vec::new();
         };
-        let all: Vec<String> = match depends_on.entries() {
-            [] => string_list(Some(depends_on)),
-            entries => entries.iter().map(|(name, _)| name.clone()).collect(),
-        };
+        let all: BTreeSet<String> = lists
+            .iter()
+            .flat_map(|list| list.pairs())
+            .filter_map(|(name, ..)| name.split(':').next().map(String::from))
+            .collect();
         let profiles = self.profiles(item);
         let is_in_same_group = |other: &String| {
             let other = self.document.get("services").and_then(|all| all.get(other));
@@ -337,7 +354,7 @@ impl ComposeServiceTranslator<'_> {
             }
         }
         if let Some(list) = item.get("ports") {
-            let ports = ports::translate(list, &mut self.used_ports, notes);
+            let ports = ports::translate(list, &mut self.host_ports, notes);
             if !ports.is_empty() {
                 let pairs = ports
                     .into_iter()
@@ -382,7 +399,13 @@ impl ComposeServiceTranslator<'_> {
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Vec<GeneratedYamlMappingEntry> {
         let mut all = match item.get("volumes") {
-            Some(list) => volumes::translate(list, name, self.document.get("volumes"), notes),
+            Some(list) => volumes::translate(
+                list,
+                name,
+                self.document.get("volumes"),
+                &self.variables.context.host,
+                notes,
+            ),
             None => Vec::new(),
         };
         let watched = item.get("develop").map(|d| volumes::watch_volumes(d, container));
@@ -425,7 +448,7 @@ fn convert_size(text: &str) -> Option<String> {
     digits.parse::<u64>().ok().map(|number| format!("{number}{unit}"))
 }
 
-fn string_list(item: Option<&ComposeYamlNode>) -> Vec<String> {
+pub fn string_list(item: Option<&ComposeYamlNode>) -> Vec<String> {
     let all = item.map(ComposeYamlNode::list).unwrap_or_default();
     all.into_iter()
         .filter_map(|item| item.text().map(str::to_string))
@@ -460,7 +483,12 @@ fn image_overrides(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>)
     }
     keys.extend(
         item.get_text("user")
+            .filter(|user| !["", ":"].contains(user))
             .map(|user| GeneratedYamlMappingEntry::new("user", GeneratedYamlValue::text(user))),
     );
+    keys.push(GeneratedYamlMappingEntry::new(
+        "hide-project",
+        GeneratedYamlValue::boolean(true),
+    ));
     GeneratedYamlValue::Map(keys)
 }

@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use crate::config::node::{LocatedYamlNode, YamlNodeContent};
 use crate::config::source::ConfigSourceMap;
-use crate::vagga::import::interpolate::{interpolate_variables, InterpolationVariableLookup};
+use crate::vagga::import::interpolate::interpolate_variables;
+use crate::vagga::import::variables::InterpolationScope;
 use crate::vagga::import::ConfigImportWarning;
 
 /// A YAML value from a Compose file, with its source location.
@@ -31,13 +32,11 @@ pub enum ComposeYamlValue {
     Map(Vec<(String, ComposeYamlNode)>),
 }
 
-/// Substitutes variables in a Compose file, and records the variables used and any warnings.
+/// Substitutes variables in a Compose file, and records any warnings.
 pub struct ComposeInterpolator<'a> {
     /// The variables that are available for substitution.
-    pub variables: &'a dyn InterpolationVariableLookup,
-    /// Names of the variables that were substituted.
-    pub used: Vec<String>,
-    /// Warnings about unset variables and stray `$` characters.
+    pub variables: &'a InterpolationScope<'a>,
+    /// Warnings about stray `$` characters and missing files.
     pub notes: Vec<ConfigImportWarning>,
 }
 
@@ -71,19 +70,13 @@ impl ComposeInterpolator<'_> {
                     let text = "a single `$` was kept as a literal character; Compose expects `$$`";
                     self.notes.push(ConfigImportWarning::new(&location, text));
                 }
-                for name in filled.unset {
-                    let text = format!(
-                        "the variable {name} is not set and was replaced with an empty string; if \
-                             it needs a value, edit vagga.yaml, or set it in .env and import again"
-                    );
-                    if self.notes.iter().all(|note| note.text != text) {
-                        self.notes.push(ConfigImportWarning::new(&location, text));
-                    }
-                }
-                for name in filled.used {
-                    if !self.used.contains(&name) {
-                        self.used.push(name);
-                    }
+                let context = self.variables.context;
+                for name in filled
+                    .unset
+                    .iter()
+                    .filter(|name| !context.host.withheld.contains(*name))
+                {
+                    context.warn(format!("the variable {name} is not set and was replaced with an empty string; set it in .env"));
                 }
                 ComposeYamlValue::Text(filled.text)
             }
@@ -111,7 +104,13 @@ impl ComposeInterpolator<'_> {
 /// Keys whose sequences are replaced, not appended to, when files are merged.
 const REPLACED_KEYS: [&str; 3] = ["command", "entrypoint", "test"];
 /// Keys that accept either a mapping or a sequence of `NAME=VALUE` strings.
-const PAIR_KEYS: [&str; 4] = ["environment", "args", "labels", "extra_hosts"];
+const PAIR_KEYS: [&str; 5] = [
+    "additional_contexts",
+    "environment",
+    "args",
+    "labels",
+    "extra_hosts",
+];
 
 impl ComposeYamlNode {
     /// Creates a scalar node.
@@ -250,13 +249,21 @@ impl ComposeYamlNode {
 
     /// Merges `overlay` into this node by Compose's rules. `key` is the key under which this node appears in
     /// its parent mapping, and selects the merge rule.
-    pub fn merge(&mut self, key: &str, overlay: ComposeYamlNode) {
+    pub fn merge(&mut self, key: &str, mut overlay: ComposeYamlNode) {
+        self.expand_short_form(key);
+        overlay.expand_short_form(key);
         match (&mut self.value, overlay.value) {
-            _ if overlay.tag.as_deref() == Some("reset") => self.value = ComposeYamlValue::Null,
             (base, value) if overlay.tag.as_deref() == Some("override") => *base = value,
+            (ComposeYamlValue::Map(_), ComposeYamlValue::Null) => return,
             (ComposeYamlValue::Map(base), ComposeYamlValue::Map(entries)) => {
                 for (name, item) in entries {
+                    if item.tag.as_deref() == Some("reset") {
+                        base.retain(|(existing, _)| *existing != name);
+                        continue;
+                    }
                     match base.iter_mut().find(|(existing, _)| *existing == name) {
+                        Some((_, existing)) if PAIR_KEYS.contains(&key) => *existing = item,
+                        Some((_, existing)) if key == "services" => existing.merge("", item),
                         Some((_, existing)) => existing.merge(&name, item),
                         None => base.push((name, item)),
                     }
@@ -273,40 +280,34 @@ impl ComposeYamlNode {
                 }
                 return;
             }
-            (
-                base @ (ComposeYamlValue::Map(_) | ComposeYamlValue::List(_)),
-                value @ (ComposeYamlValue::Map(_) | ComposeYamlValue::List(_)),
-            ) if PAIR_KEYS.contains(&key) => {
-                let (mut base_map, overlay_map) = (as_map(base), as_map(&value));
-                let mut item = ComposeYamlNode {
-                    location: overlay.location,
-                    tag: None,
-                    value: ComposeYamlValue::Null,
-                };
-                std::mem::swap(&mut item.value, &mut base_map);
-                item.merge(
-                    key,
-                    ComposeYamlNode {
-                        value: overlay_map,
-                        ..item.clone()
-                    },
-                );
-                *base = item.value;
-                return;
-            }
             (base, value) => *base = value,
         }
         self.location = overlay.location;
     }
+
+    /// Converts the value of `key` to its long form, so that files that use different forms can be merged.
+    fn expand_short_form(&mut self, key: &str) {
+        self.value = match (key, &self.value) {
+            ("build", ComposeYamlValue::Text(_)) => {
+                ComposeYamlValue::Map(vec![("context".into(), self.clone())])
+            }
+            ("env_file" | "tmpfs", ComposeYamlValue::Text(_)) => ComposeYamlValue::List(vec![self.clone()]),
+            (_, ComposeYamlValue::List(items))
+                if PAIR_KEYS.contains(&key) || ["depends_on", "networks"].contains(&key) =>
+            {
+                as_map(items)
+            }
+            _ => return,
+        };
+    }
 }
 
 /// Returns the identity of the sequence element `item` for merging Compose files. An element of a later file
-/// replaces an earlier element with the same identity. The identity is the name for variables, the mount
-/// point for volumes, and the text for other elements.
+/// replaces an earlier element with the same identity. The identity is the mount point for volumes,
+/// and the text for other elements.
 fn merge_key(key: &str, item: &ComposeYamlNode) -> Option<String> {
     let text = item.text();
     match key {
-        _ if PAIR_KEYS.contains(&key) => Some(text?.split('=').next()?.to_string()),
         "volumes" => match text {
             Some(text) => {
                 let parts: Vec<&str> = text.split(':').collect();
@@ -318,10 +319,7 @@ fn merge_key(key: &str, item: &ComposeYamlNode) -> Option<String> {
     }
 }
 
-fn as_map(value: &ComposeYamlValue) -> ComposeYamlValue {
-    let ComposeYamlValue::List(items) = value else {
-        return value.clone();
-    };
+fn as_map(items: &[ComposeYamlNode]) -> ComposeYamlValue {
     let entry = |item: &ComposeYamlNode| {
         let text = item.text().unwrap_or_default();
         let (name, value) = match text.split_once('=') {
@@ -343,13 +341,13 @@ fn as_map(value: &ComposeYamlValue) -> ComposeYamlValue {
 mod tests {
     use super::*;
     use crate::config::YamlDocument;
-    use crate::vagga::import::interpolate::InterpolationVariableMap;
+    use crate::vagga::import::variables::InterpolationContext;
 
     fn item(text: &str) -> ComposeYamlNode {
         let (node, sources) = YamlDocument::parse("c", text).into_node().unwrap();
+        let context = InterpolationContext::default();
         let mut interpolator = ComposeInterpolator {
-            variables: &InterpolationVariableMap::default(),
-            used: Vec::new(),
+            variables: &context.scope(),
             notes: Vec::new(),
         };
         interpolator.interpolate(&node, &sources).unwrap()
@@ -368,7 +366,7 @@ mod tests {
         assert_eq!(texts("ports"), ["2:2", "1:1"]);
         assert_eq!(texts("volumes"), ["./b:/y", "./c:/x:ro"]);
         assert_eq!(texts("whole"), ["2"]);
-        assert_eq!(s.get("gone").unwrap().value, ComposeYamlValue::Null);
+        assert_eq!(s.get("gone"), None);
         let pairs = s.get("environment").unwrap().pairs();
         let pairs: Vec<_> = pairs
             .iter()

@@ -4,6 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::tree::ComposeYamlNode;
 use super::UP_COMMAND;
+use crate::vagga::import::variables::ComposeHostInputs;
 use crate::vagga::import::ConfigImportWarning;
 use crate::vagga::storage::AnonymousVolumeOwner;
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
@@ -37,6 +38,7 @@ pub fn translate(
     list: &ComposeYamlNode,
     service: &str,
     top_level: Option<&ComposeYamlNode>,
+    host: &ComposeHostInputs,
     notes: &mut Vec<ConfigImportWarning>,
 ) -> Vec<GeneratedYamlMappingEntry> {
     let mut entries: Vec<GeneratedYamlMappingEntry> = Vec::new();
@@ -52,14 +54,11 @@ pub fn translate(
             None => parse_long_syntax(item),
         };
         let Some(mount) = mount else {
-            note("cannot parse this entry; it was skipped, so add it to `volumes` in vagga.yaml".into());
+            note("cannot parse this entry; it was skipped, so write it as SOURCE:/TARGET".into());
             continue;
         };
-        if mount.target == "/" || Path::new(&mount.target) == Path::new("/work") {
-            note(format!(
-                "cannot mount a volume at {}, because vagga mounts the project at /work",
-                mount.target
-            ));
+        if mount.target == "/" {
+            note("cannot mount a volume at /; choose a directory".into());
             continue;
         }
         let value = match mount.kind {
@@ -76,31 +75,65 @@ pub fn translate(
                 {
                     note(format!("{}: {warning}", mount.source));
                 }
-                GeneratedYamlValue::tagged(
-                    "Persistent",
-                    GeneratedYamlValue::text(mount.source.replace('/', "-")),
-                )
-            }
-            _ => match project_relative(&mount.source) {
-                Some(path) => {
-                    let tag = if mount.read_only { "BindRO" } else { "BindRW" };
-                    GeneratedYamlValue::tagged(tag, GeneratedYamlValue::text(container_path(&path)))
-                }
-                None if IGNORED_HOST_FILES.contains(&mount.source.as_str()) => continue,
-                None => {
+                let mut name = mount.source.clone();
+                if let Some(subpath) = item.get("volume").and_then(|volume| volume.get_text("subpath")) {
                     note(format!(
-                        "{} is outside the project; add it to `external-volumes` in your settings, then \
-                         write `{}: !BindRW /volumes/NAME`",
-                        mount.source, mount.target
+                        "`subpath` is not supported; {subpath} is a separate volume, not a part of {name}"
                     ));
-                    continue;
+                    name = format!("{name}.{subpath}");
                 }
-            },
+                let name = GeneratedYamlValue::text(name.replace('/', "-"));
+                if mount.read_only {
+                    GeneratedYamlValue::tagged_map(
+                        "Persistent",
+                        vec![("name", name), ("read-only", GeneratedYamlValue::boolean(true))],
+                    )
+                } else {
+                    GeneratedYamlValue::tagged("Persistent", name)
+                }
+            }
+            _ => {
+                match bind_source(&mount.source, host) {
+                    Some(path) => {
+                        let tag = if mount.read_only { "BindRO" } else { "BindRW" };
+                        GeneratedYamlValue::tagged(tag, GeneratedYamlValue::text(path))
+                    }
+                    None if IGNORED_HOST_FILES.contains(&mount.source.as_str()) => continue,
+                    None if mount.source.starts_with('.') => {
+                        note(format!("{} is outside the project and is not mounted; run `vagga _import DIR/FILE` from a \
+                         parent directory that contains it", mount.source));
+                        continue;
+                    }
+                    None => {
+                        note(format!(
+                            "{0} is outside the project and is not mounted; to allow it, add \
+                         `external-volumes: {{NAME: {0}}}` to ~/.vagga.yaml",
+                            mount.source
+                        ));
+                        continue;
+                    }
+                }
+            }
         };
         entries.retain(|entry| entry.key != mount.target);
         entries.push(GeneratedYamlMappingEntry::new(mount.target, value));
     }
     entries
+}
+
+/// Returns the path for `!BindRW` if `source` is in the project or in one of the user's external volumes.
+fn bind_source(source: &str, host: &ComposeHostInputs) -> Option<String> {
+    if let Some(path) = project_relative(source) {
+        return Some(container_path(&path));
+    }
+    let path = match Path::new(source).strip_prefix("~") {
+        Ok(rest) => host.home.as_ref()?.join(rest),
+        Err(_) => source.into(),
+    };
+    host.external_volumes.iter().find_map(|(name, dir)| {
+        let rest = project_relative(path.strip_prefix(dir).ok()?.to_str()?)?;
+        normalize_absolute(Path::new("/volumes").join(name).join(rest).to_str()?)
+    })
 }
 
 /// Returns a `!Snapshot` volume, which is a writable copy of files from the image of `container`. The volume
@@ -160,7 +193,9 @@ fn unsupported_option_warning(volume: &ComposeYamlNode) -> Option<String> {
         .is_some_and(|e| e.is_true() || !e.entries().is_empty())
     {
         return Some(
-            "external volumes are not imported; this volume starts empty or with the image's files".into(),
+            "external volumes are not imported; this volume starts empty or with the image's files, and \
+             `vagga _down -v` deletes it"
+                .into(),
         );
     }
     let options = volume

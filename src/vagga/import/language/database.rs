@@ -42,6 +42,7 @@ pub const CONTAINER_YAML: &str = r#"  postgres:
 /// YAML for the PostgreSQL commands, appended to the `commands` section.
 pub const COMMANDS_YAML: &str = r#"  services: !Supervise
     description: Run the database on 127.0.0.1:5433
+    mode: keep-running
     children:
       postgres: !Command
         container: postgres

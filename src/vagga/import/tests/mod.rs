@@ -1,6 +1,8 @@
 //! Tests that import whole projects. Each directory in `cases` holds a project and its expected `vagga.yaml`.
 //! Set `UPDATE_DOCS=1` to regenerate the expected files.
 
+mod semantics;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -8,6 +10,10 @@ use super::*;
 use crate::config::YamlDocument;
 use crate::sys::fs::LockedTempDir;
 use crate::vagga::config::{load_file, load_project};
+
+fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, VaggaError> {
+    super::import(dir, files, ComposeHostInputs::default())
+}
 
 fn cases_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src/vagga/import/tests/cases")
@@ -37,7 +43,9 @@ fn imported_projects_match_snapshots() {
 fn project(files: &[(&str, &str)]) -> LockedTempDir {
     let dir = LockedTempDir::new(&std::env::temp_dir(), "import").unwrap();
     for (name, text) in files {
-        fs::write(dir.path().join(name), text).unwrap();
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
     }
     dir
 }
@@ -51,7 +59,7 @@ fn huge_durations_are_limited_to_one_day() {
     );
     let dir = project(&[("compose.yaml", &compose)]);
     let text = import(dir.path(), &[]).unwrap().text;
-    assert_eq!(text.matches("86400").count(), 2, "{text}");
+    assert_eq!(text.matches("86400").count(), 4, "{text}");
     load_file(YamlDocument::parse("vagga.yaml", &text)).unwrap();
 }
 

@@ -1,8 +1,8 @@
-# Generated from compose.yaml and compose.override.yaml by `vagga _import`. You can edit this file freely.
-# `vagga up` runs all services. Changes to the source files take effect immediately.
+# A static translation of compose.yaml and compose.override.yaml by `vagga _import --stdout`. You can edit this file freely.
+# `vagga up` runs all services.
 # compose.yaml:1: include: elsewhere/compose.yaml does not exist in this project; correct the path, or copy the file into the project
 # The service far was not imported:
-#   compose.yaml:11: extends: the file or service does not exist in this project; correct `extends` and import again
+#   compose.yaml:11: extends: the file or service does not exist in this project; correct `extends`
 containers:
   extra:
     setup:
@@ -13,22 +13,22 @@ containers:
 commands:
   up: !Supervise
     description: Run the services of compose.yaml and compose.override.yaml
-    mode: wait-all-successful
+    mode: keep-running
     children:
       extra: !Command
         container: extra
-        run: !Image
+        run: !Image { hide-project: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.2 }
       base: !Command
         container: base
-        run: !Image { command: [own] }
+        run: !Image { command: [own], hide-project: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.3 }
         environ: { A: 1, B: 2 }
       web: !Command
         container: base
-        run: !Image { command: [own] }
+        run: !Image { command: [own], hide-project: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.4, ports: { 2000: 2000 } }
         environ: { A: 1, B: 3, C: 4 }

@@ -1,6 +1,5 @@
-# Generated from compose.yaml and dev/more.yaml by `vagga _import`. You can edit this file freely.
-# `vagga up` runs all services. Changes to the source files take effect immediately.
-# These values were copied from .env: VERSION, SECRET.
+# A static translation of compose.yaml and dev/more.yaml by `vagga _import --stdout`. You can edit this file freely.
+# `vagga up` runs all services.
 # .env:4: a single `$` in PRICE was kept as a literal character; Compose expects `$$` or single quotes
 # compose.yaml:12: a single `$` was kept as a literal character; Compose expects `$$`
 containers:
@@ -18,18 +17,18 @@ containers:
 commands:
   up: !Supervise
     description: Run the services of compose.yaml and dev/more.yaml
-    mode: wait-all-successful
+    mode: keep-running
     children: &services
       db: !Command
         container: db
-        run: !Image
+        run: !Image { hide-project: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.2 }
         volumes:
           /data: !BindRW /work/base/data
       web: !Command
         container: web
-        run: !Image
+        run: !Image { hide-project: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.3, ports: { 8000: 80 } }
         environ: { HASH: "$2a$14" }
@@ -40,11 +39,11 @@ commands:
           /run/secrets/key: !BindRO /work/key.txt
   up-never: !Supervise
     description: Also run the services of the profile never
-    mode: wait-all-successful
+    mode: keep-running
     children:
       <<: *services
       tools: !Command
         container: tools-image
-        run: !Image
+        run: !Image { hide-project: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.4 }

@@ -12,6 +12,7 @@ containers:
 commands:
   up: !Supervise
     description: Run the processes of Procfile
+    mode: keep-running
     children:
       web: !Command
         container: python

@@ -1,0 +1,65 @@
+#!/usr/bin/env bats
+# The Compose file, .env and the allowed shell variables are read at each run.
+# bats file_tags=ranges
+load project
+
+setup() {
+    write_project < /dev/null
+    rm vagga.yaml
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'ARG FLAVOR=plain' 'ENV FLAVOR=$FLAVOR' > Dockerfile
+    cat > compose.yaml <<'YAML'
+services:
+  web:
+    build: { context: ., args: [FLAVOR] }
+    network_mode: host
+    environment: [WORD]
+    command: sh -c 'echo "$$WORD $$FLAVOR ${COUNT:-0}"'
+YAML
+    echo WORD=hunter2 > .env
+}
+
+@test "edits to .env and the Compose file apply without a new import" {
+    vagga _import
+    lacks "$(cat vagga.yaml)" hunter2
+    echo 'commands: { mine: !Command { container: web, run: [echo, "${WORD}"] } }' >> vagga.yaml
+    contains "$(vagga up)" 'hunter2 plain 0'
+    printf '%s\n' WORD=new FLAVOR=sweet COUNT=1 > .env
+    sed -i 's/echo "/echo "edited /' compose.yaml
+    echo '    privileged: true' >> compose.yaml
+    run -0 vagga up
+    contains "$output" 'edited new sweet 1'
+    contains "$output" '1 difference from Docker Compose'
+    contains "$(vagga _check)" 'compose.yaml:7: privileged is not supported'
+    [ "$(vagga mine)" = '${WORD}' ]
+    echo '    user: ${WHO:?choose one}' >> compose.yaml
+    WHO=1 run -126 vagga up
+    contains "$output" 'compose.yaml:8: required variable WHO'
+    contains "$output" 'allow-environ: [WHO]'
+}
+
+@test "a Compose file reads only the allowed shell variables and host directories" {
+    echo '    volumes: ["~/keys/a:/a:ro", "~/keys/../private:/b"]' >> compose.yaml
+    vagga _import
+    export WORD=exported
+    run -0 vagga _dump_config
+    lacks "$output" exported
+    lacks "$output" /volumes/
+    contains "$output" 'allow-environ: [WORD]'
+    VAGGA_SETTINGS='{allow-environ: ["WO*"], external-volumes: {keys: ~/keys}}' run -0 vagga _dump_config
+    contains "$output" '"WORD":"exported"'
+    contains "$output" /volumes/keys/a
+    lacks "$output" /private
+    lacks "$output" allow-environ
+    contains "$(vagga -e WORD _dump_config)" '"WORD":"exported"'
+    echo 'allow-environ: [WORD]' > .vagga.settings.yaml
+    run -126 vagga _dump_config
+}
+
+@test "a static translation warns about copied values, and one of 0.10 about a newer Compose file" {
+    run -0 --separate-stderr vagga _import --stdout
+    contains "$stderr" 'your values of WORD; do not publish'
+    printf '%s\n' '# Generated from compose.yaml by `vagga _import`. You can edit this file freely.' "$output" > vagga.yaml
+    lacks "$(vagga _dump_config 2>&1)" newer
+    touch -d '1 hour ago' vagga.yaml
+    contains "$(vagga _dump_config 2>&1)" 'compose.yaml is newer'
+}

@@ -1,0 +1,113 @@
+//! The key `compose`, which adds the translation of a Compose file to the configuration at each run, and the
+//! variables that a project is allowed to read.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::{VaggaProject, VaggaSettings};
+use crate::config::keys::keys;
+use crate::config::YamlDocument;
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::import::compose;
+use crate::vagga::import::variables::{ComposeHostInputs, InterpolationContext};
+
+keys! {
+    /// The Docker Compose files of a project.
+    pub struct ComposeSourceConfig {
+        /// Paths relative to the project directory. Later files override earlier ones. Defaults to the files that
+        /// Docker Compose reads.
+        files: Vec<String>,
+    }
+}
+
+/// The origin of a project's variables, apart from its `.env` file.
+#[derive(Debug, Clone, Default)]
+pub struct ProjectVariableSource {
+    /// The values of `-e` and `-E`, or of a deploy file.
+    pub values: BTreeMap<String, String>,
+    /// A deployment does not read the shell.
+    pub is_deployment: bool,
+    /// See [`ComposeHostInputs::deployed_paths`].
+    pub deployed_paths: Option<Vec<PathBuf>>,
+}
+
+impl ProjectVariableSource {
+    pub fn host_inputs(&self, settings: &VaggaSettings) -> ComposeHostInputs {
+        let mut host = ComposeHostInputs {
+            external_volumes: settings.external_volumes.clone(),
+            home: std::env::var_os("HOME").map(PathBuf::from),
+            is_deployment: self.is_deployment,
+            deployed_paths: self.deployed_paths.clone(),
+            ..ComposeHostInputs::default()
+        };
+        for (name, value) in std::env::vars_os().filter(|_| !self.is_deployment) {
+            let (name, value) = (name.to_string_lossy(), value.to_string_lossy().into());
+            if let Some(name) = name.strip_prefix("VAGGAENV_") {
+                host.variables.insert(name.into(), value);
+            } else if settings.allows_reading(&name) {
+                host.variables.entry(name.into()).or_insert(value);
+            } else {
+                host.withheld.insert(name.into());
+            }
+        }
+        host.variables.extend(self.values.clone());
+        host.withheld.retain(|name| !host.variables.contains_key(name));
+        host
+    }
+}
+
+impl VaggaProject {
+    /// Looks up a build secret's variable in the allowed part of the shell's environment, and then in `.env`.
+    /// Deployments use the same sources, because a build secret never enters an image.
+    pub fn variable(&self, name: &str) -> Result<Option<String>, VaggaError> {
+        let source = ProjectVariableSource {
+            values: self.variable_source.values.clone(),
+            ..ProjectVariableSource::default()
+        };
+        let context = InterpolationContext {
+            host: source.host_inputs(&self.settings),
+            ..InterpolationContext::default()
+        };
+        if let Some(warning) = context.host.withheld_warning([name]) {
+            log::warn!("{warning}");
+        }
+        let root = ConfinedRootDir::open(&self.root).with_path("open", &self.root)?;
+        let first = self.compose.compose_files.first().map_or("", String::as_str);
+        let variables =
+            compose::project_variables(&root, first, &context, &mut Vec::new()).map_err(VaggaError::new)?;
+        Ok(variables.get(name).map(String::from))
+    }
+
+    /// Logs the problems of the Compose translation, and the number of its differences from Docker Compose.
+    pub fn log_compose_warnings(&self) {
+        for warning in &self.compose.warnings {
+            log::warn!("{warning}");
+        }
+        if let count @ 1.. = self.compose.notes.len() {
+            let noun = if count == 1 { "difference" } else { "differences" };
+            crate::report!("this project has {count} {noun} from Docker Compose; see `vagga _check`");
+        }
+    }
+}
+
+/// Returns a warning if vagga 0.10 generated the file at `path` from a Compose file that has changed since.
+pub fn outdated_import_warning(path: &Path, document: &YamlDocument) -> Option<String> {
+    let header = document
+        .sources()
+        .get(0)?
+        .line(1)?
+        .strip_prefix("# Generated from ")?;
+    let (names, _) = header.split_once(" by `vagga _import`")?;
+    let root = ConfinedRootDir::open(path.parent()?).ok()?;
+    let generated = path.metadata().ok()?.modified().ok()?;
+    let modified = |name: &str| root.read_inside(name).ok()?.metadata().ok()?.modified().ok();
+    let name = names
+        .split(" and ")
+        .find(|name| !name.contains("Procfile") && modified(name) > Some(generated))?;
+    Some(format!(
+        "{name} is newer than its translation in vagga.yaml; to read it at each run, replace the generated \
+         parts of vagga.yaml with `compose: {{files: [{}]}}`, or delete the first line to keep them",
+        names.replace(" and ", ", ")
+    ))
+}

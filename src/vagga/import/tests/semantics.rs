@@ -1,0 +1,98 @@
+//! Tests of merging and variables. The expected values are those of `docker compose config`.
+
+use super::{import, project};
+
+/// Checks that the translation of `files` contains each of `parts`. `ROOT` stands for the project directory.
+fn assert_translation(files: &[(&str, &str)], parts: &[&str]) {
+    let dir = project(files);
+    let text = import(dir.path(), &[])
+        .unwrap()
+        .text
+        .replace(dir.path().to_str().unwrap(), "ROOT");
+    for part in parts {
+        assert!(text.contains(part), "{part}: {text}");
+    }
+}
+
+#[test]
+fn overrides_merge_across_yaml_forms() {
+    let base = "services:
+  web: {build: ./web, depends_on: [a], env_file: a.env, environment: [GONE=1, build=x]}
+  a: {image: a}
+  b: {image: a}";
+    let overlay = "services:
+  web:
+    build: {target: dev}
+    depends_on: {b: {condition: service_healthy}}
+    env_file: b.env
+    environment: {GONE: !reset null, build: z}";
+    assert_translation(
+        &[
+            ("docker-compose.yml", base),
+            ("compose.override.yaml", overlay),
+            ("a.env", "A=1"),
+            ("b.env", "B=${A}2"),
+        ],
+        &[
+            "path: web/Dockerfile, target: dev",
+            "after: [b]",
+            "after-start: [a]",
+            "{ A: 1, B: 12, build: z }",
+        ],
+    );
+}
+
+#[test]
+fn included_files_use_their_own_directory_and_dotenv() {
+    assert_translation(
+        &[
+            ("compose.yaml", "include: [{path: [sub/a.yaml, sub/b.yaml]}]"),
+            ("sub/a.yaml", "services: {web: {build: web}}"),
+            ("sub/b.yaml", "services: {web: {build: {target: '${A:-no}$B'}}}"),
+            ("sub/.env", "A=a\nB=no"),
+            (".env", "B=b"),
+        ],
+        &["path: sub/web/Dockerfile, target: ab"],
+    );
+}
+
+#[test]
+fn extends_inherits_dependencies() {
+    let compose = "services: {a: {image: a}, b: {image: a, depends_on: [a]}, c: {extends: b, links: [b]}}";
+    assert_translation(&[("compose.yaml", compose)], &["after-start: [a, b]"]);
+}
+
+#[test]
+fn builtin_variables_have_values() {
+    let compose = "name: shop
+services:
+  web: {image: a, environment: [D=$PWD, P=$COMPOSE_PROJECT_NAME], volumes: ['$PWD/src:/work']}";
+    assert_translation(
+        &[("compose.yaml", compose), (".env/pyvenv.cfg", "")],
+        &["D: ROOT", "P: shop", "/work: !BindRW /work/src"],
+    );
+}
+
+#[test]
+fn replacement_ports_avoid_requested_ports() {
+    let compose = "services: {a: {image: a, ports: ['80:80']}, b: {image: a, ports: ['8080:81']}}";
+    assert_translation(&[("compose.yaml", compose)], &["8081: 80 ", "8080: 81 "]);
+}
+
+#[test]
+fn translates_build_secrets_and_volume_options() {
+    let compose = "secrets: {a: {environment: TOKEN}, b: {file: ./key}}
+services:
+  web:
+    build: {secrets: [a, {source: b, target: c}]}
+    volumes: ['data:/d:ro', {type: volume, source: data, target: /e, volume: {subpath: e}}]";
+    assert_translation(
+        &[("compose.yaml", compose)],
+        &[
+            "a: !Env TOKEN",
+            "c: !File key",
+            "name: data, read-only: true",
+            "`subpath` is not supported",
+        ],
+    );
+}

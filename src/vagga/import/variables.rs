@@ -1,0 +1,179 @@
+//! The variables of a Compose project, which come from the caller's shell and from `.env` files.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use super::{dotenv, read_project_file, ConfigImportWarning};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::expansion::InputExpansionByteBudget;
+
+/// Encloses the name of a variable that has no value in a deployment. Alone, it is the value of an optional
+/// variable.
+pub const UNSET_MARKER: &str = "__vagga_unset__";
+
+/// Everything outside the project's files that affects the translation of a Compose file.
+#[derive(Debug, Clone, Default)]
+pub struct ComposeHostInputs {
+    /// The shell variables that the user has allowed, or the `environ` of a deploy file.
+    pub variables: BTreeMap<String, String>,
+    /// The names of the other shell variables.
+    pub withheld: BTreeSet<String>,
+    /// The setting `external-volumes`.
+    pub external_volumes: BTreeMap<PathBuf, PathBuf>,
+    pub home: Option<PathBuf>,
+    /// Whether variables without a value expand to [`UNSET_MARKER`].
+    pub is_deployment: bool,
+    /// If set, variable files and override files outside these paths are private to the developer.
+    pub deployed_paths: Option<Vec<PathBuf>>,
+}
+
+impl ComposeHostInputs {
+    pub fn is_private(&self, file: &str) -> bool {
+        let contains = |path: &PathBuf| Path::new(file).starts_with(path);
+        self.deployed_paths
+            .as_ref()
+            .is_some_and(|paths| !paths.iter().any(contains))
+    }
+
+    /// Returns a warning if any of `names` is set in the shell but not allowed.
+    pub fn withheld_warning<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Option<String> {
+        let names = Vec::from_iter(names.into_iter().filter(|name| self.withheld.contains(*name))).join(", ");
+        (!names.is_empty()).then(|| {
+            format!(
+                "this project is not allowed to read {names} from your shell; to allow it, add \
+                 `allow-environ: [{names}]` to ~/.vagga.yaml"
+            )
+        })
+    }
+}
+
+/// The state that all variable scopes of one translation share.
+#[derive(Debug, Default)]
+pub struct InterpolationContext {
+    pub host: ComposeHostInputs,
+    /// Limits the total size of the substituted text.
+    pub budget: InputExpansionByteBudget,
+    /// The names of all variables that were looked up.
+    pub referenced: RefCell<BTreeSet<String>>,
+    /// The variables and `env_file`s whose values were copied into the translation.
+    pub copied: RefCell<BTreeSet<String>>,
+    /// Problems that the user can fix. They are logged at each run.
+    pub warnings: RefCell<BTreeSet<String>>,
+}
+
+impl InterpolationContext {
+    /// Returns the outermost scope, which has only the host's variables.
+    pub fn scope(&self) -> InterpolationScope<'_> {
+        InterpolationScope {
+            context: self,
+            parent: None,
+            overrides: BTreeMap::new(),
+            defaults: BTreeMap::new(),
+        }
+    }
+
+    pub fn warn(&self, text: String) {
+        self.warnings.borrow_mut().insert(text);
+    }
+
+    /// Returns `true`, and records a warning, if a deployment must not read `file`.
+    pub fn skips_private_file(&self, file: &str) -> bool {
+        let is_private = self.host.is_private(file);
+        if is_private {
+            self.warn(format!(
+                "{file} is not used in production, because git does not track it; set production values in \
+                 the deploy file"
+            ));
+        }
+        is_private
+    }
+}
+
+/// The variables that are visible in one Compose file or variable file.
+pub struct InterpolationScope<'a> {
+    pub context: &'a InterpolationContext,
+    parent: Option<&'a InterpolationScope<'a>>,
+    /// Values that take precedence over those of the enclosing scope.
+    pub overrides: BTreeMap<String, String>,
+    /// Values for the variables that the enclosing scope does not set.
+    pub defaults: BTreeMap<String, String>,
+}
+
+impl InterpolationScope<'_> {
+    pub fn child(&self) -> InterpolationScope<'_> {
+        InterpolationScope {
+            parent: Some(self),
+            ..self.context.scope()
+        }
+    }
+
+    pub fn get(&self, name: &str) -> Option<&str> {
+        if let Some(value) = self.overrides.get(name) {
+            return Some(value);
+        }
+        let inherited = match self.parent {
+            Some(parent) => parent.get(name),
+            None => {
+                self.context.referenced.borrow_mut().insert(name.into());
+                self.context.host.variables.get(name).map(String::as_str)
+            }
+        };
+        let value = inherited.or_else(|| self.defaults.get(name).map(String::as_str))?;
+        self.context.copied.borrow_mut().insert(name.into());
+        Some(value)
+    }
+
+    /// In a deployment, returns the text that replaces the unset variable `name`.
+    pub fn unset_marker(&self, name: &str) -> Option<String> {
+        self.context
+            .host
+            .is_deployment
+            .then(|| format!("{UNSET_MARKER}{name}{UNSET_MARKER}"))
+    }
+
+    pub fn budget(&self) -> &InputExpansionByteBudget {
+        &self.context.budget
+    }
+
+    /// Splits the value of a variable such as `COMPOSE_PROFILES`.
+    pub fn list(&self, name: &str, separator: &str) -> Vec<String> {
+        let parts = self.get(name).unwrap_or_default().split(separator).map(str::trim);
+        parts.filter(|part| !part.is_empty()).map(String::from).collect()
+    }
+
+    /// Adds the variables of `file` to the defaults. A missing file is ignored, and so is a directory, because
+    /// `.env` is a common name for a Python virtual environment.
+    pub fn add_file(
+        &mut self,
+        project: &ConfinedRootDir,
+        file: &str,
+        notes: &mut Vec<ConfigImportWarning>,
+    ) -> Result<(), String> {
+        if project.open_dir(file).is_ok() {
+            return Ok(());
+        }
+        let text = read_project_file(project, file)?;
+        let Some(text) = text.filter(|_| !self.context.skips_private_file(file)) else {
+            return Ok(());
+        };
+        let assignments =
+            dotenv::parse(&text, self).map_err(|(line, reason)| format!("{file}:{line}: {reason}"))?;
+        for assignment in assignments {
+            if assignment.has_stray_dollar {
+                let text = format!(
+                    "a single `$` in {} was kept as a literal character; Compose expects `$$` or single \
+                     quotes",
+                    assignment.name
+                );
+                notes.push(ConfigImportWarning::new(
+                    &format!("{file}:{}", assignment.line),
+                    text,
+                ));
+            }
+            self.defaults
+                .extend(assignment.value.map(|value| (assignment.name, value)));
+        }
+        Ok(())
+    }
+}
