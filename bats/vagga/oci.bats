@@ -139,7 +139,7 @@ YAML
     vagga _build arm; [ "$(cat .vagga/arm/arch)" = arm64 ]
     # Names without a host mean what the files of the user say.
     registries=$BATS_TEST_TMPDIR/user/.config/containers/registries.conf
-    mkdir -p "${registries%/*}"; touch "$registries"
+    mkdir -p "${registries%/*}"; echo 'unqualified-search-registries = []' > "$registries"
     export HOME=$BATS_TEST_TMPDIR/user
     for case in 's390|the image is not available for linux/s390x; available platforms: linux/arm64/v8' 'missing|not found in the registry' 'unnamed|no registry specified'; do
         run --separate-stderr vagga _build "${case%%|*}"

@@ -12,7 +12,7 @@ use rustc_serialize::base64::{ToBase64, STANDARD};
 use serde_derive::Deserialize;
 
 use super::credential_helper;
-use super::reference::{RegistryImageRef, LOGIN_HOST_PREFIX};
+use super::reference::RegistryImageRef;
 use crate::vagga::failure::VaggaError;
 
 /// Maximum size of a credentials file.
@@ -97,18 +97,6 @@ pub fn find(
         }
     }
     Ok(None)
-}
-
-/// Returns the default registry for image names without a host, if the user has logged in to that registry
-/// with Docker. Docker stores the credentials of its default registry under a distinctive key that ends in
-/// `/v1/`.
-pub fn default_registry(auth_files: &[PathBuf]) -> Option<String> {
-    let registry_from_key = |key: &String| {
-        let host = host_of(key.strip_suffix("/v1/")?);
-        host.strip_prefix(LOGIN_HOST_PREFIX).map(str::to_string)
-    };
-    let registry_from_file = |path: &PathBuf| read(path).ok()??.auths?.keys().find_map(registry_from_key);
-    auth_files.iter().find_map(registry_from_file)
 }
 
 /// Directory in which Podman keeps the credentials of users without `XDG_RUNTIME_DIR`.

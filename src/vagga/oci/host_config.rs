@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::Deserialize;
 
-use super::credentials;
-use super::login::{path_from_env, user_auth_files};
-use super::reference::{has_registry_host, RegistryImageRef, OFFICIAL_IMAGE_PREFIX};
+use super::login::path_from_env;
+use super::reference::{has_registry_host, RegistryImageRef, DOCKER_HUB, OFFICIAL_IMAGE_PREFIX};
 use crate::sys::fs::read_small;
 use crate::vagga::failure::VaggaError;
 
@@ -22,8 +21,8 @@ const DOCKER_DAEMON_CONF: &str = "/etc/docker/daemon.json";
 /// The host's combined configuration of search registries, aliases and mirrors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostRegistryConfig {
-    /// Registries that are searched for image names without a host.
-    search: Vec<String>,
+    /// Registries that are searched for image names without a host. `None` selects Docker Hub.
+    search: Option<Vec<String>>,
     /// Full image names, keyed by short name.
     aliases: BTreeMap<String, String>,
     /// The `[[registry]]` entries of `registries.conf`, keyed by image name prefix. A later entry for the
@@ -47,12 +46,12 @@ struct RegistryPrefixRule {
 impl HostRegistryConfig {
     /// Loads the configuration from the host's files.
     pub fn load() -> HostRegistryConfig {
-        HostRegistryConfig::read(&path_from_env, &user_auth_files())
+        HostRegistryConfig::read(&path_from_env)
     }
 
     /// Reads the configuration files that exist. `variable` looks up the environment variables that locate
     /// them.
-    fn read(variable: &dyn Fn(&str) -> Option<PathBuf>, auth_files: &[PathBuf]) -> HostRegistryConfig {
+    fn read(variable: &dyn Fn(&str) -> Option<PathBuf>) -> HostRegistryConfig {
         let in_home = |path: &str| variable("HOME").map(|home| home.join(path));
         let user_file = in_home(".config/containers/registries.conf");
         let system = PathBuf::from(SYSTEM_REGISTRIES_CONF);
@@ -73,7 +72,6 @@ impl HostRegistryConfig {
         ];
         let mut config = HostRegistryConfig::default();
         config.read_files(&files, &daemons.into_iter().flatten().collect::<Vec<_>>());
-        config.infer_search_registry(auth_files);
         config
     }
 
@@ -96,19 +94,6 @@ impl HostRegistryConfig {
             .extend(texts.flat_map(|text| parse_daemon_mirrors(&text)));
     }
 
-    /// Infers a registry for image names without a host, if none is configured. The first choice is the
-    /// default registry that the user has logged in to with Docker. The second choice is the registry that a
-    /// `registries.conf` alias names for an official (`library/`) image.
-    fn infer_search_registry(&mut self, auth_files: &[PathBuf]) {
-        if self.search.is_empty() {
-            let official = || self.aliases.values().find_map(|name| official_image_host(name));
-            self.search = credentials::default_registry(auth_files)
-                .or_else(official)
-                .into_iter()
-                .collect();
-        }
-    }
-
     /// Adds the settings of one `registries.conf`. Unknown keys and values of the wrong type are ignored.
     fn add(&mut self, document: &toml::Value) {
         // Version 1 of the format lists the search registries in `[registries.search]`.
@@ -117,11 +102,8 @@ impl HostRegistryConfig {
             .and_then(|table| table.get("search")?.get("registries"));
         let search = version_1.or(document.get("unqualified-search-registries"));
         if let Some(hosts) = search.and_then(toml::Value::as_array) {
-            self.search = hosts
-                .iter()
-                .filter_map(toml::Value::as_str)
-                .map(str::to_string)
-                .collect();
+            let hosts = hosts.iter().filter_map(toml::Value::as_str);
+            self.search = Some(hosts.map(str::to_string).collect());
         }
         for registry in toml_array(document, "registry") {
             let location = toml_string(registry, "location");
@@ -151,6 +133,19 @@ impl HostRegistryConfig {
     ///
     /// Fails if the name is invalid or cannot be resolved to a registry.
     pub fn candidates(&self, text: &str, setting: Option<&str>) -> Result<Vec<RegistryImageRef>, VaggaError> {
+        let to_api_host = |name: RegistryImageRef| {
+            name.on_api_host()
+                .filter(|_| name.registry == DOCKER_HUB)
+                .unwrap_or(name)
+        };
+        Ok(self
+            .locations(text, setting)?
+            .into_iter()
+            .map(to_api_host)
+            .collect())
+    }
+
+    fn locations(&self, text: &str, setting: Option<&str>) -> Result<Vec<RegistryImageRef>, VaggaError> {
         if has_registry_host(text) || setting.is_some() {
             return self.with_mirrors(RegistryImageRef::parse(text, setting)?);
         }
@@ -164,11 +159,11 @@ impl HostRegistryConfig {
             let name = RegistryImageRef::parse(text, Some(mirror))?;
             candidates.extend(relocate(&name, mirror, &name.repository));
         }
-        for host in &self.search {
+        for host in self.search.as_deref().unwrap_or(&[DOCKER_HUB.into()]) {
             candidates.extend(self.with_mirrors(RegistryImageRef::parse(text, Some(host))?)?);
         }
         if candidates.is_empty() {
-            // No registry is known for this image name. Parse the name without a default registry, because
+            // The host has an empty search list. Parse the name without a default registry, because
             // that produces an error with a hint for the user.
             RegistryImageRef::parse(text, None).map(|name| vec![name])
         } else {
@@ -234,12 +229,6 @@ fn relocate(name: &RegistryImageRef, location: &str, rest: &str) -> Vec<Registry
         })
     };
     folders.iter().filter_map(in_folder).collect()
-}
-
-/// Returns the host part of `name` if it refers to an official image (in `library/`).
-fn official_image_host(name: &str) -> Option<String> {
-    let (host, rest) = name.split_once('/')?;
-    rest.starts_with(OFFICIAL_IMAGE_PREFIX).then(|| host.to_string())
 }
 
 /// Parses a TOML document. The error is the 1-based number of the invalid line.
@@ -324,7 +313,6 @@ mod tests {
         let home = dir.path().to_path_buf();
         let mut config = HostRegistryConfig::default();
         config.read_files(&[home.join("main.conf")], &[home.join("daemon.json")]);
-        config.infer_search_registry(&[home.join("config.json")]);
         config
     }
 
@@ -376,20 +364,33 @@ mod tests {
             candidate_names(&searched, "four.example/x"),
             ["four.example/x:latest"]
         );
-        let login = r#"{"auths":{"other.example":{},"https://index.hub.example/v1/":{}}}"#;
-        assert_eq!(
-            candidate_names(&load_config(&[("config.json", login)]), "a/b"),
-            ["hub.example/a/b:latest"]
-        );
-        let list = load_config(&[(
-            "main.conf",
-            "[aliases]\nx='a.example/x'\ndebian='hub.example/library/debian'\n",
-        )]);
-        assert_eq!(candidate_names(&list, "db"), ["hub.example/db:latest"]);
-        let setting = list.candidates("db", Some("mine.example")).unwrap();
+        let setting = searched.candidates("db", Some("mine.example")).unwrap();
         assert_eq!(setting[0].registry, "mine.example");
-        let error = load_config(&[]).candidates("db", None).unwrap_err();
+        let error = load_config(&[("main.conf", "unqualified-search-registries = []")])
+            .candidates("db", None)
+            .unwrap_err();
         assert!(error.hint.unwrap().contains("image-registry"));
+    }
+
+    #[test]
+    fn docker_hub_is_the_default_and_is_reached_at_its_api_host() {
+        let config = load_config(&[]);
+        let official = [format!("registry-1.{DOCKER_HUB}/library/db:16")];
+        assert_eq!(candidate_names(&config, "db:16"), official);
+        for prefix in ["", "index.", "registry-1."] {
+            assert_eq!(
+                candidate_names(&config, &format!("{prefix}{DOCKER_HUB}/db:16")),
+                official
+            );
+        }
+        assert_eq!(
+            candidate_names(&config, "a/b:1"),
+            [format!("registry-1.{DOCKER_HUB}/a/b:1")]
+        );
+        let rules = format!("[[registry]]\nprefix='{DOCKER_HUB}/library'\nblocked=true");
+        assert!(load_config(&[("main.conf", &rules)])
+            .candidates("db", None)
+            .is_err());
     }
 
     #[test]

@@ -135,9 +135,12 @@ pub fn choose<'m>(
     manifests: &[&'m OciDescriptor],
     platform: &OciPlatform,
 ) -> Result<&'m OciDescriptor, VaggaError> {
+    // Prefer the lowest x86-64 level, which every CPU can run.
+    let level = |p: &OciPlatform| p.variant.clone().filter(|_| p.architecture == "amd64");
     let exact = manifests
         .iter()
-        .find(|m| m.platform.as_ref().is_some_and(|p| platform.accepts(p)));
+        .filter(|m| m.platform.as_ref().is_some_and(|p| platform.accepts(p)))
+        .min_by_key(|m| m.platform.as_ref().and_then(level));
     let without_platform = || manifests.iter().find(|m| m.platform.is_none());
     exact.or_else(without_platform).copied().ok_or_else(|| {
         let offered: Vec<String> = manifests
@@ -426,6 +429,24 @@ mod tests {
     }
 
     #[test]
+    fn index_prefers_the_baseline_cpu() {
+        let index = index(
+            r#"{"manifests":[
+            {"digest":"v4","size":1,"platform":{"os":"linux","architecture":"amd64","variant":"v4"}},
+            {"digest":"v1","size":1,"platform":{"os":"linux","architecture":"amd64"}}]}"#,
+        );
+        for (platform, digest) in [("linux/amd64", "v1"), ("linux/amd64/v4", "v4")] {
+            assert_eq!(
+                index
+                    .choose(&OciPlatform::parse(platform).unwrap())
+                    .unwrap()
+                    .digest,
+                digest
+            );
+        }
+    }
+
+    #[test]
     fn rejects_documents_that_are_neither_manifest_nor_index() {
         for bad in [
             "",
@@ -440,7 +461,8 @@ mod tests {
 
     #[test]
     fn accepts_null_as_empty_list() {
-        let text = r#"{"config":{"Env":["A=1=2","B"],"Cmd":null},"rootfs":{"type":"layers","diff_ids":[]}}"#;
+        let text = r#"{"config":{"Env":["A=1=2","B"],"Cmd":null,"User":null},"rootfs":{"type":"layers","diff_ids":[]}}"#;
+        OciImageConfig::parse(br#"{"config":null}"#).unwrap();
         let c = OciImageConfig::parse(text.as_bytes()).unwrap();
         assert_eq!(c.environ(), BTreeMap::from([("A".into(), "1=2".into())]));
         let error = LocalOciImage::new(c, vec![("x".into(), None)]).unwrap_err();

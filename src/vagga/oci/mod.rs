@@ -23,7 +23,7 @@ pub use digest::OciDigest;
 pub use host_config::HostRegistryConfig;
 pub use image::{LocalOciImage, OciDescriptor, OciImageConfig, OciImageIndex, OciLayerFile, OciPlatform};
 pub use layout::OciLayoutDir;
-pub use reference::{has_registry_host, is_file, RegistryImageRef};
+pub use reference::{is_file, RegistryImageRef};
 pub use registry::OciRegistryClient;
 pub use rootfs::unpack;
 

@@ -8,12 +8,13 @@ const DEFAULT_TAG: &str = "latest";
 /// Maximum length of a repository name (OCI distribution specification).
 const MAX_REPOSITORY_LEN: usize = 255;
 
+/// The registry for image names without a host, unless the user or the host configures another one.
+pub const DOCKER_HUB: &str = "docker.io";
 /// Prefix that turns a registry's public host name into the host name of its API server. It is needed for
-/// registries such as Docker Hub, whose public host serves only a website. Docker and Podman hard-code this
-/// convention for their default registry, whereas vagga detects when it applies.
+/// registries such as Docker Hub, whose public host serves only a website.
 const API_HOST_PREFIX: &str = "registry-1.";
 /// Prefix of the host under which `docker login` stores the credentials for a registry such as Docker Hub.
-pub const LOGIN_HOST_PREFIX: &str = "index.";
+const LOGIN_HOST_PREFIX: &str = "index.";
 /// Repository prefix of official images, whose names have a single component.
 pub const OFFICIAL_IMAGE_PREFIX: &str = "library/";
 
@@ -61,8 +62,7 @@ impl RegistryImageRef {
                     Some(registry) => (registry, rest),
                     None => return Err(invalid("no registry specified").with_hint(
                         "start the image name with the registry's host, as in HOST/library/debian, or set a \
-                         default with `image-registry: HOST` in ~/.vagga.yaml; after `docker login`, the \
-                         default is Docker Hub",
+                         default with `image-registry: HOST` in ~/.vagga.yaml",
                     )),
                 },
             };
@@ -81,9 +81,16 @@ impl RegistryImageRef {
                  `.` or `-`",
             ));
         }
+        // All spellings of a Docker Hub image get the same name, which rules in `registries.conf` can match.
+        let is_docker_hub = matches!(
+            host.strip_suffix(DOCKER_HUB),
+            Some("" | API_HOST_PREFIX | LOGIN_HOST_PREFIX)
+        );
+        let is_official = is_docker_hub && !repository.contains('/');
+        let prefix = if is_official { OFFICIAL_IMAGE_PREFIX } else { "" };
         Ok(RegistryImageRef {
-            registry: host.to_owned(),
-            repository: repository.to_owned(),
+            registry: if is_docker_hub { DOCKER_HUB } else { host }.to_owned(),
+            repository: format!("{prefix}{repository}"),
             tag: tag.to_owned(),
             digest,
         })
@@ -105,8 +112,8 @@ impl RegistryImageRef {
         }
     }
 
-    /// Returns the reference to the same image on the host `registry-1.HOST`. This is the fallback if `HOST`
-    /// turns out to be a website and not a registry. Returns `None` if the registry's host cannot have such a
+    /// Returns the reference to the same image on the host `registry-1.HOST`. It applies to Docker Hub, and
+    /// to any other `HOST` that is only a website. Returns `None` if the registry's host cannot have such a
     /// subdomain.
     pub fn on_api_host(&self) -> Option<RegistryImageRef> {
         let is_eligible = !self.registry.contains(':') && !is_loopback(&self.registry);

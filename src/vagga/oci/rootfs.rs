@@ -41,7 +41,7 @@ pub fn unpack(
     let mut remaining = limit;
     for (n, layer) in image.layers.iter().enumerate() {
         if n > 0 {
-            let whiteouts = OciLayerWhiteouts::read(decompress(open(layer)?).map_err(read_failure)?)
+            let whiteouts = OciLayerWhiteouts::read(padded(decompress(open(layer)?).map_err(read_failure)?))
                 .map_err(|e| layer_failure(n, &e))?;
             whiteouts.apply(root).map_err(|e| layer_failure(n, &e))?;
         }
@@ -70,10 +70,16 @@ fn unpack_layer(
         inner: decompress_ahead(open(layer)?).map_err(read_failure)?,
         hash: Sha256::new(),
     };
-    let summary = unpack_tar(&mut plain, writer).map_err(|e| layer_failure(n, &e))?;
+    let summary = unpack_tar(padded(&mut plain), writer).map_err(|e| layer_failure(n, &e))?;
     let actual = OciDigest::from_hash(plain.hash);
     layer.diff_id.check(&actual, &format!("layer {}", n + 1))?;
     Ok(summary)
+}
+
+/// Appends two empty tar blocks, because some tools end a layer directly after the data of its last file. A
+/// truncated download is still detected by its digest.
+fn padded(stream: impl Read) -> impl Read {
+    stream.chain(io::repeat(0).take(1024))
 }
 
 fn open(layer: &OciLayerFile) -> Result<File, VaggaError> {
