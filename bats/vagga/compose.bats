@@ -246,7 +246,7 @@ YAML
 FROBNICATE x|Dockerfile:2: unknown Dockerfile instruction FROBNICATE
 RUN --frob x|Dockerfile:2: RUN: unsupported flag --frob=true
 COPY nosuch /x|Dockerfile:2: "nosuch" is not in the build context "."
-COPY ../x /x|points outside the build context
+COPY ../x /x|"../x" is not in the build context
 COPY leads-out /x|points outside the project
 COPY $HOME_OF_IMAGE/x /x|set HOME_OF_IMAGE with an earlier ARG or ENV
 RUN <<END\nx|Dockerfile:2: unterminated here-document

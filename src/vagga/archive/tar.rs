@@ -58,6 +58,12 @@ pub fn for_each_name(
     Ok(())
 }
 
+/// Returns whether an uncompressed stream starts with the header of a tar entry.
+pub fn is_tar(mut stream: impl Read) -> bool {
+    let mut block = [0; BLOCK_BYTES];
+    stream.read_exact(&mut block).is_ok() && block != [0; BLOCK_BYTES] && check_header(&block).is_ok()
+}
+
 /// Validates the first header and opens the archive with a limit on the size of extension headers.
 fn open<R: Read>(mut stream: R) -> Result<Archive<impl Read>, ArchiveError> {
     let mut first = Vec::with_capacity(BLOCK_BYTES);

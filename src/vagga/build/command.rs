@@ -27,6 +27,8 @@ pub struct InContainerBuildCommand {
     pub work_dir: PathBuf,
     /// Environment variables added to the builder's environment.
     pub environ: BTreeMap<String, String>,
+    /// Further environment variables, which never appear in messages.
+    pub secret_environ: BTreeMap<OsString, OsString>,
     /// UID inside the container.
     pub user_id: u32,
     /// GID inside the container.
@@ -59,6 +61,7 @@ impl InContainerBuildCommand {
             displayed_argv: None,
             work_dir: "/work".into(),
             environ: BTreeMap::new(),
+            secret_environ: BTreeMap::new(),
             user_id: 0,
             group_id: 0,
             supplementary_gids: Vec::new(),
@@ -175,7 +178,8 @@ impl ImageBuilder<'_> {
         if c.isolate_network && self.network.is_none() {
             self.network = Some(network::create_isolated_namespace()?);
         }
-        let mut environ = environ.into_iter().map(|(k, v)| (k.into(), v.into())).collect();
+        let environ = environ.into_iter().map(|(k, v)| (k.into(), v.into()));
+        let mut environ = environ.chain(c.secret_environ.clone()).collect();
         let mut plan = guest::plan(self.root.path());
         plan.ops.extend(host_integration::forward_ssh_agent_to_build(
             &self.project.settings,

@@ -75,7 +75,7 @@ pub struct UsedPackageManagers {
 /// image are in `AccumulatedBuildSettings::startup`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct DockerfileBuildTimeSettings {
-    /// Values of the `ARG` variables in the current stage.
+    /// Values of the `ARG` variables of the current stage and its base stages.
     pub arguments: BTreeMap<String, String>,
     /// Whether the current Dockerfile stage has its own `CMD`. An `ENTRYPOINT` instruction clears only a
     /// `CMD` that was inherited from the base image.

@@ -11,7 +11,8 @@ use super::steps::{BaseContainerStep, DockerfileInstructionStep, DockerfileStep,
 use super::{ProjectConfig, VaggaContainerConfig};
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::dockerfile::context::{self, DockerBuildContext};
-use crate::vagga::dockerfile::instruction::{DockerfileMountKind, DockerfileOperation};
+use crate::vagga::dockerfile::instruction::DockerfileOperation;
+use crate::vagga::dockerfile::mount::DockerfileMountKind;
 use crate::vagga::dockerfile::stage::{
     self, DockerfileBuildPlan, DockerfileBuildRequest, LocatedDockerInstruction,
 };
@@ -123,7 +124,7 @@ fn expand_dockerfile(
     })?;
     let dockerfile_dir = || path.parent().map(Path::to_path_buf).unwrap_or_default();
     let dir: PathBuf = step.context.clone().unwrap_or_else(dockerfile_dir);
-    let context = DockerBuildContext::open(&project, &dir, path)?;
+    let context = DockerBuildContext::open(&project, &dir, path, &step.secrets)?;
     let request = DockerfileBuildRequest {
         target: step.target.as_deref(),
         args: &step.args,
@@ -137,10 +138,14 @@ fn expand_dockerfile(
         .map_err(|error| format!("{}:{}: {}", path.display(), error.line, error.message))?;
     let container_name = |key: &str| format!("{prefix}{STAGE_SEPARATOR}{key}");
     let to_steps = |all: Vec<LocatedDockerInstruction>| {
-        let instruction = |planned: LocatedDockerInstruction| {
+        let instruction = |mut planned: LocatedDockerInstruction| {
+            for key in planned.op.containers_mut() {
+                *key = container_name(key);
+            }
+            remove_undefined_secrets(&mut planned.op, step);
             SetupStep::Instruction(DockerfileInstructionStep {
                 location: format!("{}:{}", path.display(), planned.line),
-                op: with_container_names(planned.op, &container_name),
+                op: planned.op,
                 title: planned.title,
                 context: context.clone(),
                 escape,
@@ -184,22 +189,12 @@ fn extra_dependency_steps(planned: &LocatedDockerInstruction) -> Vec<LocatedDock
     names.iter().skip(1).map(need).collect()
 }
 
-/// Replaces the stage keys in `op` with the names of the containers that build those stages.
-fn with_container_names(
-    mut op: DockerfileOperation,
-    container_name: &dyn Fn(&str) -> String,
-) -> DockerfileOperation {
-    match &mut op {
-        DockerfileOperation::Need(key) => *key = container_name(key),
-        DockerfileOperation::Copy(copy) => copy.from = copy.from.take().map(|key| container_name(&key)),
-        DockerfileOperation::Run(run) => {
-            for mount in &mut run.mounts {
-                if let DockerfileMountKind::Bind { from, .. } = &mut mount.kind {
-                    *from = from.take().map(|key| container_name(&key));
-                }
-            }
-        }
-        _ => {}
+/// Removes the optional secret mounts that `step` does not define, so that they do not affect the version.
+fn remove_undefined_secrets(op: &mut DockerfileOperation, step: &DockerfileStep) {
+    if let DockerfileOperation::Run(run) = op {
+        run.mounts.retain(|mount| match &mount.kind {
+            DockerfileMountKind::Secret(secret) => secret.required || step.secrets.contains_key(&secret.id),
+            _ => true,
+        });
     }
-    op
 }

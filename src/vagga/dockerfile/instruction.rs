@@ -3,7 +3,9 @@
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::flag_value::DockerfileFlagValue;
 use super::lexer::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
+use super::mount::{parse_mount, DockerfileRunMount};
 use super::words;
 use crate::config::duration;
 use crate::vagga::expansion::InputExpansionByteBudget;
@@ -62,8 +64,7 @@ pub enum DockerfileOperation {
     /// real Dockerfile instruction. vagga inserts it before a `RUN` instruction that mounts files from
     /// several stages or images, each of which is built as a separate container.
     Need(String),
-    /// Marks the start of a build stage that is based on another stage of the same Dockerfile. It clears the
-    /// `ARG` variables.
+    /// Marks the start of a build stage that is based on another stage of the same Dockerfile.
     Stage,
 }
 
@@ -75,6 +76,18 @@ impl DockerfileOperation {
             DockerfileOperation::Run(run) => run.mounts.iter().find_map(|mount| mount.container()),
             DockerfileOperation::Need(container) => Some(container),
             _ => None,
+        }
+    }
+
+    /// Returns all references to other stages and images, so that they can be renamed.
+    pub fn containers_mut(&mut self) -> Vec<&mut String> {
+        match self {
+            DockerfileOperation::Copy(copy) => copy.from.iter_mut().collect(),
+            DockerfileOperation::Run(run) => {
+                run.mounts.iter_mut().filter_map(|m| m.container_mut()).collect()
+            }
+            DockerfileOperation::Need(container) => vec![container],
+            _ => Vec::new(),
         }
     }
 }
@@ -97,54 +110,12 @@ pub struct DockerfileRunInstruction {
     pub mounts: Vec<DockerfileRunMount>,
     /// Whether `--network=none` was specified.
     pub isolated: bool,
+    /// A here-document that starts with `#!`. It is mounted at [`HEREDOC_SCRIPT_PATH`], which `program` runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub script: Option<String>,
 }
 
-/// A `--mount` flag of a Dockerfile `RUN` instruction.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DockerfileRunMount {
-    /// The type and source of the mount.
-    pub kind: DockerfileMountKind,
-    /// The mount point, with variables unexpanded.
-    pub target: String,
-}
-
-impl DockerfileRunMount {
-    /// For a bind mount with `from=`, returns the name of the vagga container that provides the source stage
-    /// or image. Returns `None` for other mounts.
-    pub fn container(&self) -> Option<&str> {
-        match &self.kind {
-            DockerfileMountKind::Bind { from, .. } => from.as_deref(),
-            _ => None,
-        }
-    }
-}
-
-/// The type of a `RUN --mount` flag, with its options.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DockerfileMountKind {
-    /// A directory that persists between builds.
-    Cache(DockerfileCacheMount),
-    /// A bind mount of files from the build context, a stage or an image.
-    Bind {
-        /// The source stage or image, or `None` for the build context.
-        from: Option<String>,
-        /// The path within the source stage, image or build context.
-        source: String,
-    },
-    /// An empty temporary directory.
-    Tmpfs,
-}
-
-/// The options of `RUN --mount=type=cache`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DockerfileCacheMount {
-    /// Name of the cache. Defaults to the mount point.
-    pub id: String,
-    /// UID of the cache directory's owner.
-    pub uid: u32,
-    /// GID of the cache directory.
-    pub gid: u32,
-}
+pub const HEREDOC_SCRIPT_PATH: &str = "/run/vagga-heredoc";
 
 /// A parsed Dockerfile `COPY` or `ADD` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,7 +131,7 @@ pub struct DockerfileCopyInstruction {
     /// The value of `--chown`.
     pub owner: Option<String>,
     /// The value of `--chmod`.
-    pub mode: Option<u32>,
+    pub mode: Option<DockerfileFlagValue>,
     /// The patterns of all `--exclude` flags.
     pub exclude: Vec<String>,
     /// Whether `--parents` was specified.
@@ -170,6 +141,9 @@ pub struct DockerfileCopyInstruction {
     pub is_add: bool,
     /// The SHA-256 digest from `--checksum`, for a URL source.
     pub sha256: Option<String>,
+    /// Whether `sources` is still unexpanded, because it needs the base image's variables.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_image_variables: bool,
 }
 
 /// A file whose content is given as a here-document in a `COPY` or `ADD` instruction.
@@ -185,11 +159,11 @@ pub struct DockerfileInlineFile {
 /// Instructions that are ignored because they affect neither files nor commands.
 const IGNORED_INSTRUCTIONS: [&str; 3] = ["EXPOSE", "LABEL", "MAINTAINER"];
 
-/// Parses one instruction. Returns `None` for an instruction that vagga ignores.
+/// Parses one instruction. An ignored instruction yields no operation, and `ARG` yields one per variable.
 pub fn parse(
     line: &DockerfileLogicalLine,
     escape: char,
-) -> Result<Option<DockerfileOperation>, DockerfileSyntaxError> {
+) -> Result<Vec<DockerfileOperation>, DockerfileSyntaxError> {
     let fail = |text: String| DockerfileSyntaxError::new(line.number, format!("{}: {text}", line.keyword));
     let rest = line.rest.trim();
     if rest.is_empty() && !matches!(line.keyword.as_str(), "CMD" | "ENTRYPOINT") {
@@ -199,7 +173,12 @@ pub fn parse(
     }
     let op = match line.keyword.as_str() {
         "FROM" => parse_from(rest),
-        "ARG" => parse_arg(rest, escape),
+        "ARG" => {
+            return words::split(rest)
+                .iter()
+                .map(|word| parse_arg(word, escape).map_err(fail))
+                .collect()
+        }
         "ENV" => parse_env(rest).map(DockerfileOperation::Env),
         "RUN" => parse_run(rest, &line.documents).map(DockerfileOperation::Run),
         "COPY" | "ADD" => {
@@ -220,7 +199,7 @@ pub fn parse(
         "ENTRYPOINT" => Ok(DockerfileOperation::Entrypoint(parse_command(rest))),
         "CMD" => Ok(DockerfileOperation::Cmd(parse_command(rest))),
         "ONBUILD" => return parse_on_build(line, escape),
-        keyword if IGNORED_INSTRUCTIONS.contains(&keyword) => return Ok(None),
+        keyword if IGNORED_INSTRUCTIONS.contains(&keyword) => return Ok(Vec::new()),
         _ => {
             let text = format!(
                 "unknown Dockerfile instruction {}; check its spelling, and that the previous line ends \
@@ -230,13 +209,13 @@ pub fn parse(
             return Err(DockerfileSyntaxError::new(line.number, text));
         }
     };
-    op.map(Some).map_err(fail)
+    op.map(|op| vec![op]).map_err(fail)
 }
 
 fn parse_on_build(
     line: &DockerfileLogicalLine,
     escape: char,
-) -> Result<Option<DockerfileOperation>, DockerfileSyntaxError> {
+) -> Result<Vec<DockerfileOperation>, DockerfileSyntaxError> {
     let (keyword, rest) = line
         .rest
         .split_once(char::is_whitespace)
@@ -253,7 +232,10 @@ fn parse_on_build(
         );
         return Err(DockerfileSyntaxError::new(line.number, text));
     }
-    Ok(parse(&inner, escape)?.map(|op| DockerfileOperation::OnBuild(Box::new(op))))
+    Ok(parse(&inner, escape)?
+        .into_iter()
+        .map(|op| DockerfileOperation::OnBuild(Box::new(op)))
+        .collect())
 }
 
 fn parse_from(rest: &str) -> Result<DockerfileOperation, String> {
@@ -289,14 +271,10 @@ fn parse_from(rest: &str) -> Result<DockerfileOperation, String> {
     })
 }
 
-fn parse_arg(rest: &str, escape: char) -> Result<DockerfileOperation, String> {
-    let words = words::split(rest);
-    let [word] = &words[..] else {
-        return Err("only one variable per ARG is supported; write a separate ARG for each".into());
-    };
+fn parse_arg(word: &str, escape: char) -> Result<DockerfileOperation, String> {
     let (name, default) = match word.split_once('=') {
         Some((name, default)) => (name, Some(default.to_string())),
-        None => (word.as_str(), None),
+        None => (word, None),
     };
     Ok(DockerfileOperation::Arg {
         name: words::expand(name, escape, &InputExpansionByteBudget::default(), &mut |_| None)?,
@@ -385,7 +363,13 @@ fn parse_run(rest: &str, documents: &[DockerfileHeredoc]) -> Result<DockerfileRu
         program: command_with_heredocs(rest, documents),
         mounts: Vec::new(),
         isolated: false,
+        script: None,
     };
+    if let DockerfileCommandForm::Text(text) = &mut run.program {
+        if !documents.is_empty() && text.starts_with("#!") {
+            run.script = Some(std::mem::replace(text, HEREDOC_SCRIPT_PATH.into()));
+        }
+    }
     for (name, value) in flags {
         match (name.as_str(), value.as_str()) {
             ("mount", value) => run.mounts.extend(parse_mount(value)?),
@@ -422,64 +406,6 @@ fn command_with_heredocs(rest: &str, documents: &[DockerfileHeredoc]) -> Dockerf
     }
 }
 
-/// Parses a `--mount` value such as `type=cache,target=/x`. Returns `None` for an optional secret or SSH
-/// mount, which Docker also omits if it is not provided.
-fn parse_mount(text: &str) -> Result<Option<DockerfileRunMount>, String> {
-    let (mut kind, mut target, mut id, mut source, mut from) = ("bind", None, None, None, None);
-    let mut required = false;
-    let (mut uid, mut gid) = (0, 0);
-    for part in text.split(',') {
-        let (name, value) = part.split_once('=').unwrap_or((part, "true"));
-        match name.trim() {
-            "type" => kind = value,
-            "target" | "dst" | "destination" => target = Some(value),
-            "id" => id = Some(value),
-            "source" | "src" => source = Some(value),
-            "from" => from = Some(value.to_string()),
-            "required" => required = value != "false",
-            "uid" => uid = value.parse().map_err(|_| "--mount: uid= must be a number")?,
-            "gid" => gid = value.parse().map_err(|_| "--mount: gid= must be a number")?,
-            "sharing" | "ro" | "readonly" | "mode" | "size" | "env" => {}
-            "rw" | "readwrite" => {}
-            name => return Err(format!("--mount: unsupported option {name}; remove it")),
-        }
-    }
-    if matches!(kind, "secret" | "ssh") {
-        return if required {
-            Err(format!(
-                "--mount=type={kind},required is not supported: vagga does not pass secrets or SSH agents \
-                 to builds; remove `required` if the command can run without the mount"
-            ))
-        } else {
-            Ok(None)
-        };
-    }
-    let target = target
-        .ok_or("--mount: target= is missing; add the mount point, such as target=/var/cache")?
-        .to_string();
-    let kind = match kind {
-        "cache" if from.is_some() => {
-            return Err("--mount: type=cache with from= is not supported; remove from=".into())
-        }
-        "cache" => DockerfileMountKind::Cache(DockerfileCacheMount {
-            id: id.unwrap_or(&target).into(),
-            uid,
-            gid,
-        }),
-        "tmpfs" => DockerfileMountKind::Tmpfs,
-        "bind" => DockerfileMountKind::Bind {
-            from,
-            source: source.unwrap_or("/").into(),
-        },
-        kind => {
-            return Err(format!(
-                "--mount: unsupported type={kind}; use bind, cache or tmpfs"
-            ))
-        }
-    };
-    Ok(Some(DockerfileRunMount { kind, target }))
-}
-
 fn parse_copy(
     rest: &str,
     documents: &[DockerfileHeredoc],
@@ -505,16 +431,13 @@ fn parse_copy(
         parents: false,
         is_add,
         sha256: None,
+        has_image_variables: false,
     };
     for (name, value) in flags {
         match name.as_str() {
             "from" if !is_add => copy.from = Some(value),
             "chown" => copy.owner = Some(value),
-            "chmod" => {
-                let mode = u32::from_str_radix(&value, 8).ok().filter(|mode| *mode <= 0o7777);
-                copy.mode =
-                    Some(mode.ok_or(format!("--chmod={value}: expected an octal mode, such as 755"))?);
-            }
+            "chmod" => copy.mode = Some(DockerfileFlagValue::parse(&value, 8)),
             "exclude" => copy.exclude.push(value),
             "parents" => copy.parents = value != "false",
             // Ignore `COPY --link`. It only affects how image layers are composed, which vagga decides

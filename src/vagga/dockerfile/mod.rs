@@ -4,7 +4,10 @@
 //! `build::dockerfile` executes them.
 
 pub mod context;
+pub mod flag_value;
 pub mod instruction;
 mod lexer;
+pub mod mount;
+pub mod sources;
 pub mod stage;
 pub mod words;

@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use super::instruction::{parse, DockerfileMountKind, DockerfileOperation};
+use super::instruction::{parse, DockerfileOperation};
 use super::lexer::{self, DockerfileSyntaxError};
+use super::mount::DockerfileMountKind;
 use super::words;
 use crate::vagga::expansion::InputExpansionByteBudget;
 
@@ -70,8 +71,10 @@ pub fn plan(
         budget: InputExpansionByteBudget::default(),
     };
     for line in &text.lines {
-        if let Some(op) = parse(line, text.escape)? {
+        for op in parse(line, text.escape)? {
             let title = format!("{} {}", line.keyword, line.rest);
+            // Each variable of an `ARG` instruction gets its own copy of the title.
+            file.spend(title.len(), line.number)?;
             file.add(LocatedDockerInstruction {
                 line: line.number,
                 op,
@@ -267,8 +270,7 @@ impl DockerfileStagePlanner<'_> {
     ) -> Result<Vec<LocatedDockerInstruction>, DockerfileSyntaxError> {
         let mut chain = vec![number];
         let mut variables = StaticDockerVariables {
-            args: BTreeMap::new(),
-            environ: BTreeMap::new(),
+            values: BTreeMap::new(),
             budget: &self.budget,
         };
         let mut steps = Vec::new();
@@ -287,7 +289,6 @@ impl DockerfileStagePlanner<'_> {
                     ..stage.from.clone()
                 },
             });
-            variables.args.clear();
             for located in std::mem::take(&mut triggers).iter().chain(&stage.ops) {
                 // Count the instruction towards the size limit of the expanded Dockerfile. Every stage that
                 // is based on this stage gets its own copy of the instruction, so each copy is counted.
@@ -329,8 +330,8 @@ impl DockerfileStagePlanner<'_> {
     }
 
     /// Resolves where the instruction `located` takes its files from. Stage and image names are replaced with
-    /// their keys in the `dependencies` map, and variables in source paths are expanded. The paths must be
-    /// known before the build, because the container's version hash covers the source files.
+    /// their keys in the `dependencies` map, and variables in source paths are expanded. Paths in the build
+    /// context must be known before the build, because the container's version hash covers their files.
     fn resolve_sources(
         &self,
         located: &mut LocatedDockerInstruction,
@@ -339,42 +340,12 @@ impl DockerfileStagePlanner<'_> {
         dependencies: &mut BTreeMap<String, Vec<LocatedDockerInstruction>>,
     ) -> Result<(), DockerfileSyntaxError> {
         let line = located.line;
-        let mut resolve_from = |from: &mut Option<String>| -> Result<(), DockerfileSyntaxError> {
-            if let Some(from) = from {
-                *from = self.add_dependency(from, number, line, dependencies)?;
-            }
-            Ok(())
-        };
-        match &mut located.op {
-            DockerfileOperation::Copy(copy) => {
-                resolve_from(&mut copy.from)?;
-                for word in copy.sources.iter_mut().chain(&mut copy.exclude) {
-                    *word = variables
-                        .value(word, self.escape)
-                        .map_err(|reason| DockerfileSyntaxError::new(line, reason))?;
-                }
-            }
-            DockerfileOperation::Run(run) => {
-                for mount in &mut run.mounts {
-                    match &mut mount.kind {
-                        DockerfileMountKind::Bind { from, source } => {
-                            resolve_from(from)?;
-                            *source = variables
-                                .value(source, self.escape)
-                                .map_err(|reason| DockerfileSyntaxError::new(line, reason))?;
-                        }
-                        DockerfileMountKind::Cache(cache) => {
-                            cache.id = variables
-                                .value(&cache.id, self.escape)
-                                .map_err(|reason| DockerfileSyntaxError::new(line, reason))?;
-                        }
-                        DockerfileMountKind::Tmpfs => {}
-                    }
-                }
-            }
-            _ => {}
+        for from in located.op.containers_mut() {
+            *from = self.add_dependency(from, number, line, dependencies)?;
         }
-        Ok(())
+        variables
+            .expand_sources(&mut located.op, self.escape)
+            .map_err(|reason| DockerfileSyntaxError::new(line, reason))
     }
 
     /// Adds the instructions that build the stage or image `name` to the `dependencies` map, and returns the
@@ -417,8 +388,8 @@ impl DockerfileStagePlanner<'_> {
 /// not known yet.
 #[derive(Debug)]
 struct StaticDockerVariables<'a> {
-    args: BTreeMap<String, Option<String>>,
-    environ: BTreeMap<String, Option<String>>,
+    /// The latest `ARG` or `ENV` value of each variable, or `None` if it depends on the base image.
+    values: BTreeMap<String, Option<String>>,
     budget: &'a InputExpansionByteBudget,
 }
 
@@ -433,16 +404,47 @@ impl StaticDockerVariables<'_> {
                 let value = match (given, default) {
                     (Some(supplied), _) => Some(supplied.clone()),
                     (None, Some(default)) => self.try_value(default, escape)?,
-                    (None, None) => Some(String::new()),
+                    (None, None) => self.values.get(name).cloned().unwrap_or(Some(String::new())),
                 };
-                self.args.insert(name.clone(), value);
+                self.values.insert(name.clone(), value);
             }
             DockerfileOperation::Env(pairs) => {
                 let values = pairs
                     .iter()
                     .map(|(name, value)| Ok((name.clone(), self.try_value(value, escape)?)));
                 let values: Vec<_> = values.collect::<Result<_, String>>()?;
-                self.environ.extend(values);
+                self.values.extend(values);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Expands the source paths and mount IDs of `op`. Values that need the base image's variables are left for
+    /// the build, unless they name files of the build context.
+    fn expand_sources(&self, op: &mut DockerfileOperation, escape: char) -> Result<(), String> {
+        match op {
+            DockerfileOperation::Copy(copy) => {
+                let is_unknown = |word: &String| self.try_value(word, escape) == Ok(None);
+                copy.has_image_variables = copy.from.is_some() && copy.sources.iter().any(is_unknown);
+                let sources = copy.sources.iter_mut().filter(|_| !copy.has_image_variables);
+                for word in sources.chain(&mut copy.exclude) {
+                    *word = self.value(word, escape)?;
+                }
+            }
+            DockerfileOperation::Run(run) => {
+                for mount in &mut run.mounts {
+                    let (word, can_wait) = match &mut mount.kind {
+                        DockerfileMountKind::Bind { from, source, .. } => (source, from.is_some()),
+                        DockerfileMountKind::Cache(cache) => (&mut cache.id, true),
+                        DockerfileMountKind::Secret(secret) => (&mut secret.id, false),
+                        DockerfileMountKind::Tmpfs => continue,
+                    };
+                    mount.has_image_variables = can_wait && self.try_value(word, escape)?.is_none();
+                    if !mount.has_image_variables {
+                        *word = self.value(word, escape)?;
+                    }
+                }
             }
             _ => {}
         }
@@ -468,7 +470,7 @@ impl StaticDockerVariables<'_> {
     }
 
     fn expand(&self, text: &str, escape: char, unknown: &mut Option<String>) -> Result<String, String> {
-        let mut lookup = |name: &str| match self.environ.get(name).or_else(|| self.args.get(name)) {
+        let mut lookup = |name: &str| match self.values.get(name) {
             Some(Some(value)) => Some(value.clone()),
             _ => {
                 unknown.get_or_insert(name.to_string());
@@ -548,21 +550,34 @@ mod tests {
         assert_eq!(copy(text, &[("DIR", "other")]).unwrap(), ["other/x/arm64"]);
     }
 
+    /// Container versions include this JSON, which is the form that vagga 0.10 hashed.
+    #[test]
+    fn serialized_instructions_are_stable() {
+        let text =
+            "FROM a\nCOPY --chmod=7 a b\nRUN --mount=type=cache,target=/c,uid=1 --mount=target=/b,rw x";
+        let steps = planned(text, None, &[]).unwrap().steps;
+        assert_eq!(
+            serde_json::to_string(&[&steps[1].op, &steps[2].op]).unwrap(),
+            concat!(
+                r#"[{"Copy":{"sources":["a"],"documents":[],"target":"b","from":null,"owner":null,"mode":7,"#,
+                r#""exclude":[],"parents":false,"adds":false,"sha256":null}},{"Run":{"program":{"Text":"x"},"#,
+                r#""mounts":[{"kind":{"Cache":{"id":"/c","uid":1,"gid":0}},"target":"/c"},"#,
+                r#"{"kind":{"Bind":{"from":null,"source":"/"}},"target":"/b"}],"isolated":false}}]"#,
+            )
+        );
+    }
+
     #[test]
     fn errors_report_line_number() {
         for (text, line, part) in [
             ("", 1, "no FROM"),
             ("RUN x\nFROM a", 1, "only ARG"),
             ("FROM $NO", 1, "image name is empty"),
-            ("FROM a\n\nARG A B", 3, "a separate ARG for each"),
+            ("FROM a\n\nHEALTHCHECK --interval=5 CMD x", 3, "a duration"),
             ("FROM a\nENV =1", 2, "NAME=VALUE"),
             ("FROM a b", 1, "FROM IMAGE AS NAME"),
             ("FROM a\nCOPY x", 2, "sources and a destination"),
-            (
-                "FROM a\nRUN --mount=type=secret,id=x,required=true y",
-                2,
-                "does not pass secrets",
-            ),
+            ("FROM a\nRUN --mount=type=secret,required=true y", 2, "needs id="),
             ("FROM a\nONBUILD FROM b", 2, "not allowed after ONBUILD"),
             ("FROM a AS x/../../y", 1, "invalid stage name"),
             ("FROM a\nSHELL sh", 2, "JSON"),

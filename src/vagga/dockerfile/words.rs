@@ -192,11 +192,15 @@ impl DockerWordExpander<'_, '_> {
         Ok(value)
     }
 
+    /// Reads a variable name. As in a shell, a number or a special character such as `@` is also a name.
     fn read_name(&mut self) -> String {
+        if self.peek().is_some_and(|c| "@*#?-$!".contains(c)) {
+            return self.next().into_iter().collect();
+        }
+        let is_number = self.peek().is_some_and(|c| c.is_ascii_digit());
         let mut name = String::new();
         while let Some(c) = self.peek() {
-            let is_name_char =
-                c == '_' || c.is_ascii_alphabetic() || (!name.is_empty() && c.is_ascii_digit());
+            let is_name_char = c.is_ascii_digit() || (!is_number && (c == '_' || c.is_ascii_alphabetic()));
             if !is_name_char {
                 break;
             }
@@ -324,7 +328,7 @@ mod tests {
             ("${A/./-}", "one-two.three"),
             ("${A//./-}", "one-two-three"),
             ("5$", "5$"),
-            ("$1", "$1"),
+            ("$12a$@b$$c${1:-d}", "abcd"),
         ] {
             assert_eq!(
                 expand(text, '\\', &InputExpansionByteBudget::default(), &mut lookup).as_deref(),

@@ -21,12 +21,14 @@ type DockerignoreRule = (bool, Regex);
 #[derive(Debug, Clone, Default)]
 pub struct DockerignoreFile {
     text: Arc<str>,
+    /// Whether version control directories and `.vagga` are excluded too.
+    has_defaults: bool,
     rules: Arc<OnceLock<Result<Arc<[DockerignoreRule]>, String>>>,
 }
 
 impl PartialEq for DockerignoreFile {
     fn eq(&self, other: &DockerignoreFile) -> bool {
-        self.text == other.text
+        self.text == other.text && self.has_defaults == other.has_defaults
     }
 }
 
@@ -37,13 +39,23 @@ impl DockerignoreFile {
     /// first used.
     pub fn new(text: &str) -> DockerignoreFile {
         DockerignoreFile {
+            has_defaults: true,
+            ..DockerignoreFile::without_defaults(text)
+        }
+    }
+
+    /// Wraps other rules in the same syntax, such as the patterns of `COPY --exclude`.
+    pub fn without_defaults(text: &str) -> DockerignoreFile {
+        DockerignoreFile {
             text: text.into(),
+            has_defaults: false,
             rules: Arc::default(),
         }
     }
 
     fn rules(&self) -> Result<Arc<[DockerignoreRule]>, String> {
-        let compile_all = || compile(DEFAULT_EXCLUDES.into_iter().chain(self.text.lines())).map(Arc::from);
+        let defaults = DEFAULT_EXCLUDES.into_iter().filter(|_| self.has_defaults);
+        let compile_all = || compile(defaults.chain(self.text.lines())).map(Arc::from);
         self.rules.get_or_init(compile_all).clone()
     }
 }
@@ -71,30 +83,20 @@ fn compile<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<DockerignoreR
 #[derive(Debug)]
 pub(super) struct DockerignoreMatcher {
     file_rules: Arc<[DockerignoreRule]>,
-    extra_rules: Vec<DockerignoreRule>,
+    has_defaults: bool,
     has_exceptions: bool,
-    /// The source directory, relative to the build context. The paths passed to `decide` are relative to this
+    /// The source directory, relative to the base of the rules. The paths passed to `decide` are relative to this
     /// directory.
     source_dir: String,
 }
 
 impl DockerignoreMatcher {
-    /// Combines the rules of `file` with `extra`, which holds further `.dockerignore` lines to append.
-    /// `source_dir` is the directory to copy, relative to the Docker build context.
-    pub(super) fn new(
-        file: &DockerignoreFile,
-        extra: &[String],
-        source_dir: &str,
-    ) -> Result<DockerignoreMatcher, String> {
+    pub(super) fn new(file: &DockerignoreFile, source_dir: &str) -> Result<DockerignoreMatcher, String> {
         let file_rules = file.rules()?;
-        let extra_rules = compile(extra.iter().map(String::as_str))?;
         Ok(DockerignoreMatcher {
-            has_exceptions: file_rules
-                .iter()
-                .chain(&extra_rules)
-                .any(|(excludes, _)| !excludes),
+            has_exceptions: file_rules.iter().any(|(excludes, _)| !excludes),
             file_rules,
-            extra_rules,
+            has_defaults: file.has_defaults,
             source_dir: source_dir.trim_matches('/').into(),
         })
     }
@@ -113,11 +115,11 @@ impl DockerignoreMatcher {
         let last = self
             .file_rules
             .iter()
-            .chain(&self.extra_rules)
             .rev()
             .find(|(_, rule)| candidates.iter().any(|path| rule.is_match(path)));
-        let is_vagga_dir = full_path == VAGGA_DIR || full_path.starts_with(".vagga/");
-        let select = !is_vagga_dir && !last.is_some_and(|(excludes, _)| *excludes);
+        let is_vagga_dir = self.has_defaults && full_path.split('/').next() == Some(VAGGA_DIR);
+        let is_excluded = is_vagga_dir || last.is_some_and(|(excludes, _)| *excludes);
+        let select = full_path.is_empty() || !is_excluded;
         FileFilterDecision {
             select,
             descend: is_dir && !is_vagga_dir && (select || self.has_exceptions),
@@ -138,7 +140,7 @@ mod tests {
     #[test]
     fn later_lines_win_and_rules_apply_to_descendants() {
         let text = "# note\nnode_modules\n**/*.log\n/docs/\n!docs/README.md\na{b}\n!.vagga\n";
-        let ignored = DockerignoreMatcher::new(&DockerignoreFile::new(text), &[], "").unwrap();
+        let ignored = DockerignoreMatcher::new(&DockerignoreFile::new(text), "").unwrap();
         let is_selected = |path| ignored.decide(path, false).select;
         for path in ["src/x", "docs/README.md", "sub/node_modules/x", "a", "ab"] {
             assert!(is_selected(path), "{path}");
@@ -158,18 +160,17 @@ mod tests {
         // An excluded directory is still traversed, because a `!` exception may include a file in it.
         assert!(ignored.decide("docs", true).descend);
         assert!(!ignored.decide(".vagga", true).descend);
-        let in_docs = DockerignoreMatcher::new(&DockerignoreFile::new("docs\n!.git"), &[], "docs/").unwrap();
+        let in_docs = DockerignoreMatcher::new(&DockerignoreFile::new("docs\n!.git"), "docs/").unwrap();
         assert!(!in_docs.decide("x", false).select);
-        let git = DockerignoreMatcher::new(&DockerignoreFile::new("!.git"), &[], "").unwrap();
+        let git = DockerignoreMatcher::new(&DockerignoreFile::new("!.git"), "").unwrap();
         assert!(git.decide(".git/config", false).select);
     }
 
     #[test]
-    fn sources_share_the_compiled_file_and_keep_their_own_exclusions() {
+    fn sources_share_the_compiled_file() {
         let file = DockerignoreFile::new("*.log\n!keep.log");
-        let first = DockerignoreMatcher::new(&file.clone(), &["keep.log".into()], "").unwrap();
-        let second = DockerignoreMatcher::new(&file, &[], "").unwrap();
+        let first = DockerignoreMatcher::new(&file.clone(), "").unwrap();
+        let second = DockerignoreMatcher::new(&file, "").unwrap();
         assert!(Arc::ptr_eq(&first.file_rules, &second.file_rules));
-        assert!(!first.decide("keep.log", false).select && second.decide("keep.log", false).select);
     }
 }

@@ -9,7 +9,7 @@ mod filter;
 mod glob;
 mod walk;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use regex::Regex;
 
@@ -74,7 +74,7 @@ enum FileFilterMode {
     Everything,
     Regex { ignore: Regex, include: Option<Regex> },
     Rules(GlobRuleList),
-    Ignored(DockerignoreMatcher),
+    Ignored(Vec<DockerignoreMatcher>),
 }
 
 impl CompiledFileFilter {
@@ -131,27 +131,28 @@ impl CompiledFileFilter {
         Ok(CompiledFileFilter(FileFilterMode::Rules(rules)))
     }
 
-    /// Creates a filter that selects everything that is not excluded by the `.dockerignore` rules in `file`
-    /// and `extra`. `source_dir` is the directory to copy, relative to the Docker build context.
-    pub fn unless_ignored(
-        file: &DockerignoreFile,
-        extra: &[String],
-        source_dir: &str,
+    /// Creates a filter that selects everything that none of `files` excludes. Each file is paired with the
+    /// path by which its rules refer to the top of the filtered tree.
+    pub fn unless_ignored<'a>(
+        files: impl IntoIterator<Item = (&'a DockerignoreFile, &'a PathBuf)>,
     ) -> Result<CompiledFileFilter, String> {
-        DockerignoreMatcher::new(file, extra, source_dir)
-            .map(|ignored| CompiledFileFilter(FileFilterMode::Ignored(ignored)))
+        let matchers = files
+            .into_iter()
+            .map(|(file, top)| DockerignoreMatcher::new(file, &top.to_string_lossy()));
+        Ok(CompiledFileFilter(FileFilterMode::Ignored(
+            matchers.collect::<Result<_, _>>()?,
+        )))
     }
 
-    /// Returns `true` if the filter selects the top directory of the filtered tree itself.
-    pub fn selects_source(&self) -> bool {
-        match &self.0 {
-            FileFilterMode::Ignored(ignored) => ignored.decide("", false).select,
-            _ => true,
-        }
+    /// Returns `true` if a filter from `unless_ignored` selects the top of the filtered tree. With
+    /// `or_contents`, it is enough that a file below the top may be selected.
+    pub fn may_select_source(&self, or_contents: bool) -> bool {
+        let decision = self.decide("", or_contents);
+        decision.select || decision.descend
     }
 
-    /// Decides whether to select a file or directory. `path` is relative to the top of the filtered tree, is
-    /// not empty and has no leading slash.
+    /// Decides whether to select a file or directory. `path` is relative to the top of the filtered tree and
+    /// has no leading slash.
     pub fn decide(&self, path: &str, is_dir: bool) -> FileFilterDecision {
         match &self.0 {
             FileFilterMode::Everything => FileFilterDecision {
@@ -167,7 +168,14 @@ impl CompiledFileFilter {
                 descend: is_dir,
             },
             FileFilterMode::Rules(rules) => rules.decide(path, is_dir),
-            FileFilterMode::Ignored(ignored) => ignored.decide(path, is_dir),
+            FileFilterMode::Ignored(matchers) => {
+                let (mut select, mut descend) = (true, is_dir);
+                for decision in matchers.iter().map(|matcher| matcher.decide(path, is_dir)) {
+                    select &= decision.select;
+                    descend &= decision.descend;
+                }
+                FileFilterDecision { select, descend }
+            }
         }
     }
 

@@ -1,32 +1,33 @@
 //! Implements the Dockerfile instructions `COPY`, `ADD` and `WORKDIR`.
 
-use std::ffi::OsString;
 use std::io::Write;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
+use super::DockerVariableExpander;
 use crate::sys::fs::{
-    copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind, FileStatMetadata,
+    copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
+    FileStatMetadata,
 };
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::account::ImageUserAccount;
-use crate::vagga::archive::ArchiveUnpackOptions;
+use crate::vagga::archive::{decompress, is_tar, ArchiveUnpackOptions, UnpackedFileOwnership};
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::step::archives::unpack;
 use crate::vagga::build::step::files::copy::{warn_about_skipped, FIXED_TIME};
-use crate::vagga::dockerfile::context::{find_in_image, DockerBuildContext, ResolvedDockerCopySource};
+use crate::vagga::dockerfile::context::DockerBuildContext;
+use crate::vagga::dockerfile::flag_value::{apply_chmod, DockerfileFlagValue};
 use crate::vagga::dockerfile::instruction::DockerfileCopyInstruction;
+use crate::vagga::dockerfile::sources::{
+    follow_symlinks, has_wildcards, normalize, DockerSourceFinder, ResolvedDockerCopySource,
+};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::selection::{is_transient, walk, CompiledFileFilter, FilteredDirWalkError};
+use crate::vagga::selection::{is_transient, walk, FilteredDirWalkError};
 use crate::vagga::version::tree::{FileAttributesToHash, FileTreeToHash};
 use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
 /// Permission bits (write access for group and others) that are cleared on files copied from the project.
 /// Otherwise the image would depend on the umask of the user who checked out the project.
 const UMASK: u32 = 0o022;
-/// File extensions of the archives that `ADD` unpacks.
-const ARCHIVE_EXTENSIONS: [&str; 8] = [
-    ".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst",
-];
 
 /// Adds the names, contents and executable bits of the files that the instruction `copy` reads to the
 /// container's version hash, which determines when the image is rebuilt.
@@ -38,8 +39,9 @@ pub fn hash(
     if let Some(container) = &copy.from {
         return e.container_steps(container);
     }
+    let project = e.project_root()?;
     for source in copy.sources.iter().filter(|source| !is_url(source)) {
-        hash_source(e, source, context, &copy.exclude)?;
+        hash_source(e, source, &source_finder(copy, &project, Some(context)))?;
     }
     Ok(())
 }
@@ -49,19 +51,11 @@ pub fn hash(
 pub fn hash_source(
     e: &mut VersionHashInputEncoder,
     pattern: &str,
-    context: &DockerBuildContext,
-    exclude: &[String],
+    finder: &DockerSourceFinder,
 ) -> Result<(), VersionHashError> {
-    let project = e.project_root()?;
-    for source in context
-        .find(&project, pattern)
-        .map_err(VersionHashError::failed)?
-    {
-        let selection = context
-            .selection(&source, exclude)
-            .map_err(VersionHashError::failed)?;
+    for source in finder.find(pattern).map_err(VersionHashError::failed)? {
         let tree = FileTreeToHash {
-            root: &project,
+            root: finder.root,
             source: &source.resolved_path,
             hashed_path: source.name.clone(),
             attributes: FileAttributesToHash::ModeAndOwner {
@@ -70,9 +64,22 @@ pub fn hash_source(
                 gid: Some(0),
             },
         };
-        tree.hash(e, &selection)?;
+        tree.hash(e, &source.selection)?;
     }
     Ok(())
+}
+
+fn source_finder<'a>(
+    copy: &'a DockerfileCopyInstruction,
+    root: &'a ConfinedRootDir,
+    context: Option<&'a DockerBuildContext>,
+) -> DockerSourceFinder<'a> {
+    DockerSourceFinder {
+        root,
+        context,
+        exclude: &copy.exclude,
+        parents: copy.parents,
+    }
 }
 
 fn is_url(source: &str) -> bool {
@@ -81,7 +88,7 @@ fn is_url(source: &str) -> bool {
         .any(|scheme| source.starts_with(scheme))
 }
 
-/// The destination path and owner of a `COPY` or `ADD` instruction.
+/// The destination path, owner and permissions of a `COPY` or `ADD` instruction.
 struct DockerfileCopyDestination {
     path: PathBuf,
     /// Whether the instruction requires the destination `path` to be a directory, regardless of what
@@ -89,20 +96,32 @@ struct DockerfileCopyDestination {
     is_dir: bool,
     uid: u32,
     gid: u32,
+    /// The expanded and validated value of `--chmod`.
+    chmod: Option<String>,
 }
 
 impl DockerfileCopyDestination {
-    /// Returns the destination path for a source file called `name`.
-    fn path_for(&self, root: &ConfinedRootDir, name: &OsString) -> PathBuf {
+    /// Returns the destination path for a source file called `name`. A destination that is a symlink is
+    /// followed.
+    fn path_for(&self, root: &ConfinedRootDir, name: impl AsRef<Path>) -> Result<PathBuf, VaggaError> {
         let is_dir = || {
             root.stat(&self.path)
                 .is_ok_and(|stat| stat.kind() == FileKind::Dir)
         };
         if self.is_dir || is_dir() {
-            self.path.join(name)
+            Ok(self.path.join(name))
         } else {
-            self.path.clone()
+            follow_symlinks(root, &self.path).with_path("resolve", &self.path)
         }
+    }
+
+    /// Applies `--chmod` to the permission bits `original`.
+    fn mode(&self, original: u32, is_dir: bool) -> u32 {
+        let changed = self
+            .chmod
+            .as_ref()
+            .and_then(|change| apply_chmod(change, original, is_dir));
+        changed.unwrap_or(original)
     }
 
     /// Creates `dir` and its missing parents, owned by the owner of the copied files.
@@ -130,8 +149,10 @@ pub fn make_dir(root: &ConfinedRootDir, dir: &Path, uid: u32, gid: u32) -> Resul
 /// Implements `WORKDIR`, which sets the working directory of later instructions and of the image's command.
 pub fn set_work_dir(b: &mut ImageBuilder, dir: &str) -> Result<(), VaggaError> {
     let path = absolute_path(&b.state.startup.work_dir, dir)?;
-    let account = ImageUserAccount::find(&b.root, &b.state.startup.user).map_err(VaggaError::new)?;
-    make_dir(&b.root, &path, account.uid, account.gid)?;
+    // The user may be created later. Until then, new directories belong to root.
+    let account = ImageUserAccount::find(&b.root, &b.state.startup.user);
+    let (uid, gid) = account.map_or((0, 0), |account| (account.uid, account.gid));
+    make_dir(&b.root, &path, uid, gid)?;
     b.state.startup.work_dir = path.to_string_lossy().into_owned();
     Ok(())
 }
@@ -139,14 +160,7 @@ pub fn set_work_dir(b: &mut ImageBuilder, dir: &str) -> Result<(), VaggaError> {
 /// Resolves the Dockerfile path `text` against `dir` to a normalized absolute path. Fails for paths under
 /// `/work`, where vagga mounts the project.
 pub fn absolute_path(dir: &str, text: &str) -> Result<PathBuf, VaggaError> {
-    let mut path = PathBuf::from("/");
-    for component in Path::new("/").join(dir).join(text).components() {
-        match component {
-            Component::Normal(name) => path.push(name),
-            Component::ParentDir => drop(path.pop()),
-            _ => {}
-        }
-    }
+    let path = Path::new("/").join(normalize(Path::new(dir).join(text)));
     if path.starts_with("/work") {
         return Err(
             VaggaError::new("/work is reserved: vagga mounts the project there")
@@ -162,15 +176,33 @@ pub fn copy(
     b: &mut ImageBuilder,
     copy: &DockerfileCopyInstruction,
     context: &DockerBuildContext,
-    expand_word: &dyn Fn(&ImageBuilder, &str) -> Result<String, VaggaError>,
-    expand_heredoc: &dyn Fn(&ImageBuilder, &str) -> Result<String, VaggaError>,
+    expand_word: DockerVariableExpander,
+    expand_heredoc: DockerVariableExpander,
 ) -> Result<(), VaggaError> {
     let text = expand_word(b, &copy.target)?;
     let owner = match &copy.owner {
         Some(owner) => resolve_owner(&b.root, &expand_word(b, owner)?)?,
         None => (0, 0),
     };
-    let has_multiple_sources = copy.sources.len() + copy.documents.len() > 1;
+    let chmod = match &copy.mode {
+        Some(DockerfileFlagValue::Number(mode)) => Some(format!("{mode:o}")),
+        Some(DockerfileFlagValue::Text(text)) => Some(expand_word(b, text)?),
+        None => None,
+    };
+    if let Some(text) = chmod
+        .as_ref()
+        .filter(|text| apply_chmod(text, 0, false).is_none())
+    {
+        return Err(VaggaError::new(format!(
+            "--chmod={text}: expected a mode such as 755 or u+x"
+        )));
+    }
+    // `COPY default.conf local.conf* /app.conf` names an optional replacement for a single file.
+    let required_sources = copy
+        .sources
+        .iter()
+        .filter(|source| is_url(source) || !has_wildcards(source));
+    let has_multiple_sources = required_sources.count() + copy.documents.len() > 1;
     let target = DockerfileCopyDestination {
         path: absolute_path(&b.state.startup.work_dir, &text)?,
         is_dir: has_multiple_sources
@@ -179,17 +211,23 @@ pub fn copy(
             || text.ends_with("/."),
         uid: owner.0,
         gid: owner.1,
+        chmod,
     };
     for inline in &copy.documents {
-        let path = target.path_for(&b.root, &inline.name.clone().into());
+        let path = target.path_for(&b.root, &inline.name)?;
         let content = if inline.expands {
             expand_heredoc(b, &inline.content)?
         } else {
             inline.content.clone()
         };
-        write(b, &target, &path, content.as_bytes(), copy.mode.unwrap_or(0o644))?;
+        write(b, &target, &path, content.as_bytes(), 0o644)?;
     }
     for source in &copy.sources {
+        let source = &if copy.has_image_variables {
+            expand_word(b, source)?
+        } else {
+            source.clone()
+        };
         match (is_url(source), &copy.from) {
             (true, _) => fetch(b, copy, source, &target)?,
             (false, Some(container)) => from_container(b, copy, container, source, &target)?,
@@ -225,7 +263,7 @@ fn write(
         .and_then(|mut file| file.write_all(content));
     written
         .and_then(|()| b.root.chown(path, target.uid, target.gid))
-        .and_then(|()| b.root.chmod(path, mode))
+        .and_then(|()| b.root.chmod(path, target.mode(mode, false)))
         .with_path("write", path)
 }
 
@@ -248,8 +286,8 @@ fn fetch(
     };
     let file = b.fetch(&[url.to_string()], copy.sha256.as_deref())?;
     let content = std::fs::read(&file).with_path("read", &file)?;
-    let path = target.path_for(&b.root, &name.into());
-    write(b, target, &path, &content, copy.mode.unwrap_or(0o600))
+    let path = target.path_for(&b.root, name)?;
+    write(b, target, &path, &content, 0o600)
 }
 
 fn from_container(
@@ -262,16 +300,18 @@ fn from_container(
     let image = b.image(container)?;
     let _image_guard = b.storage.use_image(&image);
     let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
-    let sources = find_in_image(&root, pattern).map_err(VaggaError::new)?;
+    let sources = source_finder(copy, &root, None)
+        .find(pattern)
+        .map_err(VaggaError::new)?;
     let options = DirTreeCopyOptions {
-        uid: Some(target.uid),
-        gid: Some(target.gid),
+        uid: copy.owner.is_some().then_some(target.uid),
+        gid: copy.owner.is_some().then_some(target.gid),
         ignore_chown_errors: true,
+        overwrite_dir_attributes: true,
         ..DirTreeCopyOptions::default()
     };
-    let selection = CompiledFileFilter::from_rules(&[]).map_err(VaggaError::new)?;
     for source in sources {
-        copy_source(b, copy, (&root, &source, &selection), target, &options)?;
+        copy_source(b, copy, &root, &source, target, &options)?;
     }
     Ok(())
 }
@@ -289,27 +329,32 @@ fn from_context(
         uid: Some(target.uid),
         gid: Some(target.gid),
         ignore_chown_errors: true,
+        overwrite_dir_attributes: true,
         times: Some(FIXED_TIME),
         skip_xattrs: true,
         reject_special_files: true,
         ..DirTreeCopyOptions::default()
     };
-    for source in context.find(&project, pattern).map_err(VaggaError::new)? {
-        let name = source.name.to_string_lossy().into_owned();
-        if copy.is_add
-            && ARCHIVE_EXTENSIONS
-                .iter()
-                .any(|extension| name.ends_with(extension))
-        {
+    let sources = source_finder(copy, &project, Some(context)).find(pattern);
+    for source in sources.map_err(VaggaError::new)? {
+        let is_archive = || {
+            project
+                .open_read(&source.resolved_path)
+                .and_then(decompress)
+                .is_ok_and(is_tar)
+        };
+        if copy.is_add && is_archive() {
             target.make_dir(&b.root, &target.path)?;
             let file = b.project.resolve_path(&source.resolved_path)?;
-            unpack::tar(b, &file, &target.path, &ArchiveUnpackOptions::default())?;
-            continue;
+            let options = ArchiveUnpackOptions {
+                owners: UnpackedFileOwnership::KeepWherePossible,
+                is_layer: true,
+                ..ArchiveUnpackOptions::default()
+            };
+            unpack::tar(b, &file, &target.path, &options)?;
+        } else {
+            copy_source(b, copy, &project, &source, target, &options)?;
         }
-        let selection = context
-            .selection(&source, &copy.exclude)
-            .map_err(VaggaError::new)?;
-        copy_source(b, copy, (&project, &source, &selection), target, &options)?;
     }
     Ok(())
 }
@@ -318,63 +363,68 @@ fn from_context(
 fn copy_source(
     b: &mut ImageBuilder,
     copy: &DockerfileCopyInstruction,
-    (from, source, selection): (&ConfinedRootDir, &ResolvedDockerCopySource, &CompiledFileFilter),
+    from: &ConfinedRootDir,
+    source: &ResolvedDockerCopySource,
     target: &DockerfileCopyDestination,
     options: &DirTreeCopyOptions,
 ) -> Result<(), VaggaError> {
-    let stat = from
-        .lstat(&source.resolved_path)
-        .with_path("read", &source.name)?;
-    let is_dir = stat.kind() == FileKind::Dir;
-    let path = match (copy.parents, is_dir) {
-        (true, _) => target.path.join(&source.name),
-        (false, true) => target.path.clone(),
-        (false, false) => target.path_for(&b.root, &source.name.file_name().unwrap_or_default().into()),
-    };
-    if is_dir {
-        target.make_dir(&b.root, &path)?
+    if source.copied_name.as_os_str().is_empty() {
+        let is_new = b.root.stat(&target.path).is_err();
+        target.make_dir(&b.root, &target.path)?;
+        let path = follow_symlinks(&b.root, &target.path).with_path("resolve", &target.path)?;
+        let before = b.root.stat(&path).with_path("read", &path)?;
+        copy_files(b, from, source, &path, target, options)?;
+        // Subdirectories get the attributes of their sources, but the destination itself keeps its own.
+        let mode = if is_new {
+            target.mode(before.permissions(), true)
+        } else {
+            before.permissions()
+        };
+        let restored = b
+            .root
+            .chown(&path, before.uid, before.gid)
+            .and_then(|()| b.root.chmod(&path, mode));
+        return restored.with_path("restore the attributes of", &path);
+    }
+    let path = if copy.parents {
+        target.path.join(&source.copied_name)
     } else {
-        target.make_dir(&b.root, path.parent().unwrap_or(Path::new("/")))?
-    }
-    let mut select = |path: &Path, stat: &FileStatMetadata| {
-        if options.reject_special_files && is_transient(path, stat) {
-            return Ok(CopyFilterDecision::NONE);
-        }
-        let decision = selection.decide(&path.to_string_lossy(), stat.kind() == FileKind::Dir);
-        Ok(CopyFilterDecision {
-            select: decision.select,
-            descend: decision.descend,
-        })
+        target.path_for(&b.root, &source.copied_name)?
     };
-    let stats = copy_selected(from, &source.resolved_path, &b.root, &path, options, &mut select)
-        .map_err(|e| VaggaError::io(&format!("copy {:?} to", source.name), &path, &e))?;
-    warn_about_skipped(b, &stats);
-    match copy.mode {
-        Some(mode) => set_mode(b, (from, source, selection), &path, mode),
-        None => Ok(()),
-    }
+    target.make_dir(&b.root, path.parent().unwrap_or(Path::new("/")))?;
+    copy_files(b, from, source, &path, target, options)
 }
 
-fn set_mode(
-    b: &ImageBuilder,
-    (from, source, selection): (&ConfinedRootDir, &ResolvedDockerCopySource, &CompiledFileFilter),
+/// Copies the selected files of `source` to `path`, and applies `--chmod` to them.
+fn copy_files(
+    b: &mut ImageBuilder,
+    from: &ConfinedRootDir,
+    source: &ResolvedDockerCopySource,
     path: &Path,
-    mode: u32,
+    target: &DockerfileCopyDestination,
+    options: &DirTreeCopyOptions,
 ) -> Result<(), VaggaError> {
-    walk(from, &source.resolved_path, selection, &mut |relative, stat| {
-        let copied = if relative.as_os_str().is_empty() {
-            path.to_path_buf()
-        } else {
-            path.join(relative)
-        };
-        match stat.kind() {
-            FileKind::Symlink => Ok(()),
-            _ => b
-                .root
-                .chmod(&copied, mode)
-                .map_err(|error| FilteredDirWalkError { path: copied, error }),
-        }
-    })
+    let stats = copy_selection(from, source, &b.root, path, options)?;
+    warn_about_skipped(b, &stats);
+    if target.chmod.is_none() {
+        return Ok(());
+    }
+    walk(
+        from,
+        &source.resolved_path,
+        &source.selection,
+        &mut |relative, stat| {
+            let copied: PathBuf = path.iter().chain(relative).collect();
+            let mode = target.mode(options.mode.apply(stat), stat.kind() == FileKind::Dir);
+            match stat.kind() {
+                FileKind::Symlink => Ok(()),
+                _ => b
+                    .root
+                    .chmod(&copied, mode)
+                    .map_err(|error| FilteredDirWalkError { path: copied, error }),
+            }
+        },
+    )
     .map_err(|e: FilteredDirWalkError| {
         VaggaError::new(format!(
             "cannot set permissions of {:?} in the image: {}; remove `--chmod` to keep \
@@ -382,4 +432,28 @@ fn set_mode(
             e.path, e.error
         ))
     })
+}
+
+/// Copies the selected files of `source` to `path` inside `to`.
+pub fn copy_selection(
+    from: &ConfinedRootDir,
+    source: &ResolvedDockerCopySource,
+    to: &ConfinedRootDir,
+    path: &Path,
+    options: &DirTreeCopyOptions,
+) -> Result<DirTreeCopyStats, VaggaError> {
+    let mut select = |path: &Path, stat: &FileStatMetadata| {
+        if options.reject_special_files && is_transient(path, stat) {
+            return Ok(CopyFilterDecision::NONE);
+        }
+        let decision = source
+            .selection
+            .decide(&path.to_string_lossy(), stat.kind() == FileKind::Dir);
+        Ok(CopyFilterDecision {
+            select: decision.select,
+            descend: decision.descend,
+        })
+    };
+    copy_selected(from, &source.resolved_path, to, path, options, &mut select)
+        .map_err(|e| VaggaError::io(&format!("copy {:?} to", source.name), path, &e))
 }

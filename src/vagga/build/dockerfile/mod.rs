@@ -6,8 +6,15 @@
 
 mod copy;
 mod run;
+mod secret;
 mod unmounted;
 
 pub use copy::{copy, hash as hash_copy, set_work_dir};
 pub use run::{hash as hash_mounts, run};
 pub use unmounted::without_project_mounts;
+
+use super::builder::ImageBuilder;
+use crate::vagga::failure::VaggaError;
+
+/// Substitutes the current values of the variables in an instruction's argument.
+type DockerVariableExpander<'a> = &'a dyn Fn(&ImageBuilder, &str) -> Result<String, VaggaError>;

@@ -1,31 +1,39 @@
 //! Implements the Dockerfile `RUN` instruction. The command sees only the image and the mounts from its
 //! `--mount` flags.
 
+use std::ffi::OsString;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{
-    copy_selected, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileStatMetadata, LockedTempDir,
-};
+use crate::sys::fs::{DirTreeCopyOptions, FileKind, LockedTempDir};
 use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::account::ImageUserAccount;
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::command::InContainerBuildCommand;
 use crate::vagga::build::{mounts, source_mtimes};
-use crate::vagga::dockerfile::context::{find_in_image, DockerBuildContext, ResolvedDockerCopySource};
-use crate::vagga::dockerfile::instruction::{
-    DockerfileMountKind, DockerfileRunInstruction, DockerfileRunMount,
+use crate::vagga::dockerfile::context::DockerBuildContext;
+use crate::vagga::dockerfile::flag_value::DockerfileFlagValue;
+use crate::vagga::dockerfile::instruction::{DockerfileRunInstruction, HEREDOC_SCRIPT_PATH};
+use crate::vagga::dockerfile::mount::{
+    DockerfileCacheMount, DockerfileMountAccess, DockerfileMountKind, DockerfileRunMount,
 };
+use crate::vagga::dockerfile::sources::{DockerSourceFinder, ResolvedDockerCopySource};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
 
-use super::copy::{absolute_path, hash_source};
+use super::copy::{absolute_path, copy_selection, hash_source};
+use super::{secret, DockerVariableExpander};
 
 /// The subdirectory of vagga's cache that holds the directories for `RUN --mount=type=cache`.
 const MOUNT_CACHE_DIR: &str = "dockerfile";
+const DEFAULT_CACHE_MODE: u32 = 0o755;
+const DEFAULT_SECRET_MODE: u32 = 0o400;
+/// Path of the mounted file or directory inside a temporary directory.
+const SCRATCH_ENTRY: &str = "/source";
 
 /// Adds the files that a `RUN` instruction bind-mounts to the container's version hash, which determines when
 /// the image is rebuilt.
@@ -35,27 +43,24 @@ pub fn hash(
     context: &DockerBuildContext,
 ) -> Result<(), VersionHashError> {
     for mount in &run.mounts {
-        match &mount.kind {
-            DockerfileMountKind::Bind {
-                from: Some(container),
-                ..
-            } => e.container_steps(container)?,
-            DockerfileMountKind::Bind { from: None, source } => hash_source(e, source, context, &[])?,
-            _ => {}
+        if let Some(container) = mount.container() {
+            e.container_steps(container)?;
+        } else if let DockerfileMountKind::Bind { source, .. } = &mount.kind {
+            let project = e.project_root()?;
+            hash_source(e, source, &DockerSourceFinder::new(&project, Some(context)))?;
         }
     }
     Ok(())
 }
 
 /// Runs the command `argv` of a `RUN` instruction, with the working directory and user that `WORKDIR` and
-/// `USER` have set. `build_args` holds the values of the `ARG` variables.
+/// `USER` have set.
 pub fn run(
     b: &mut ImageBuilder,
     run: &DockerfileRunInstruction,
     argv: Vec<String>,
     context: &DockerBuildContext,
-    build_args: Vec<(String, String)>,
-    expand_word: &dyn Fn(&ImageBuilder, &str) -> Result<String, VaggaError>,
+    expand_word: DockerVariableExpander,
 ) -> Result<(), VaggaError> {
     let user = b.state.startup.user.clone();
     let account = ImageUserAccount::find(&b.root, &user).map_err(VaggaError::new)?;
@@ -72,7 +77,6 @@ pub fn run(
         command.external_user_id = (account.uid != 0).then_some(0);
         (command.group_id, command.supplementary_gids) = (0, Vec::new());
     }
-    command.environ.extend(build_args);
     command
         .environ
         .extend(mounts::certificate_environ_without_run(&b.environ));
@@ -80,14 +84,24 @@ pub fn run(
         let home = account.home.unwrap_or_else(|| "/".into());
         command.environ.insert("HOME".into(), home);
     }
+    command
+        .environ
+        .extend(b.state.docker.iter().flat_map(|docker| docker.arguments.clone()));
     let mut mounted = ActiveDockerfileRunMounts::default();
-    let mount_result = run.mounts.iter().try_for_each(|mount| {
-        let target = expand_word(b, &mount.target)?;
-        let target = absolute_path(&b.state.startup.work_dir, &target)?;
-        mounted.add(b, mount, context, &target)
-    });
+    let mount_result = run
+        .mounts
+        .iter()
+        .try_for_each(|mount| mounted.add(b, mount, context, expand_word, &mut command));
     let is_cache = |mount: &DockerfileRunMount| matches!(mount.kind, DockerfileMountKind::Cache(_));
     let run_result = mount_result.and_then(|()| {
+        if let Some(script) = &run.script {
+            let access = ResolvedMountAccess {
+                uid: 0,
+                gid: 0,
+                mode: 0o755,
+            };
+            mounted.bind_from_memory(b, script.as_bytes(), access, Path::new(HEREDOC_SCRIPT_PATH))?;
+        }
         if run.mounts.iter().any(is_cache) {
             source_mtimes::with_fresh_source_mtimes(b, |b| b.run(&command))
         } else {
@@ -103,7 +117,7 @@ struct ActiveDockerfileRunMounts {
     targets: Vec<PathBuf>,
     /// Mount points that had to be created, with parents before their children.
     created_mount_points: Vec<PathBuf>,
-    /// Temporary copies of the bind-mounted parts of the build context.
+    /// Temporary copies of the sources of writable bind mounts.
     copies: Vec<LockedTempDir>,
 }
 
@@ -113,46 +127,95 @@ impl ActiveDockerfileRunMounts {
         b: &mut ImageBuilder,
         mount: &DockerfileRunMount,
         context: &DockerBuildContext,
-        target: &Path,
+        expand_word: DockerVariableExpander,
+        command: &mut InContainerBuildCommand,
     ) -> Result<(), VaggaError> {
+        let target = &absolute_path(&b.state.startup.work_dir, &expand_word(b, &mount.target)?)?;
+        let finish_expansion = |text: &str| {
+            if mount.has_image_variables {
+                expand_word(b, text)
+            } else {
+                Ok(text.to_string())
+            }
+        };
         match &mount.kind {
             DockerfileMountKind::Tmpfs => {
                 self.make_dir(b, target)?;
-                mounts::hide(&b.root, target)?;
+                mount::tmpfs(&b.root, target, None, 0o1777, None, None)
+                    .with_path("mount a tmpfs at", target)?;
+                self.targets.push(target.clone());
             }
             DockerfileMountKind::Cache(cache) => {
-                let dir = b.cache_dir(&Path::new(MOUNT_CACHE_DIR).join(cache_dir_name(&cache.id)))?;
-                let cache_root = ConfinedRootDir::open(&dir).with_path("open", &dir)?;
-                // Set the owner of the cache directory on every mount, because commands may use the same
-                // cache as different users.
-                cache_root
-                    .chown("/", cache.uid, cache.gid)
-                    .with_path("change the owner of", &dir)?;
-                self.make_dir(b, target)?;
-                mounts::bind(&b.root, &dir, target, false)?;
+                let dir = open_cache(b, cache, &finish_expansion(&cache.id)?, expand_word)?;
+                self.bind(b, &dir, Path::new("/"), target, true)?;
             }
             DockerfileMountKind::Bind {
-                from: Some(container),
+                from,
                 source,
+                writable,
             } => {
-                let image = b.image_root(container)?;
-                let root = ConfinedRootDir::open(&image).with_path("open", &image)?;
-                for found in find_in_image(&root, source).map_err(VaggaError::new)? {
-                    self.bind(b, &root, &found.resolved_path, target, false)?;
+                let root = open_source_root(b, from.as_deref())?;
+                let source = find_source(
+                    &root,
+                    from.is_none().then_some(context),
+                    &finish_expansion(source)?,
+                )?;
+                if from.is_some() && !writable {
+                    return self.bind(b, &root, &source.resolved_path, target, false);
                 }
+                // With a copy, the command cannot modify the original or see files that `.dockerignore` excludes.
+                let (scratch, copy) = create_scratch_dir(b)?;
+                self.copies.push(scratch);
+                let owner = from.is_none().then_some(0);
+                let options = DirTreeCopyOptions {
+                    uid: owner,
+                    gid: owner,
+                    ignore_chown_errors: true,
+                    skip_xattrs: from.is_none(),
+                    ..DirTreeCopyOptions::default()
+                };
+                copy_selection(&root, &source, &copy, Path::new(SCRATCH_ENTRY), &options)?;
+                self.bind(b, &copy, Path::new(SCRATCH_ENTRY), target, true)?;
             }
-            DockerfileMountKind::Bind { from: None, source } => {
-                let project = ConfinedRootDir::open(&b.project.root).with_path("open", &b.project.root)?;
-                for found in context.find(&project, source).map_err(VaggaError::new)? {
-                    let copy = copy_context_source(b, &project, context, &found)?;
-                    let root = ConfinedRootDir::open(copy.path()).with_path("open", copy.path())?;
-                    self.copies.push(copy);
-                    self.bind(b, &root, Path::new("/it"), target, true)?;
+            DockerfileMountKind::Secret(secret) => {
+                let Some(value) = secret::read(b, secret, context)? else {
+                    return Ok(());
+                };
+                if !mount.target.is_empty() {
+                    let access =
+                        ResolvedMountAccess::new(b, &secret.access, DEFAULT_SECRET_MODE, expand_word)?;
+                    self.bind_from_memory(b, &value, access, target)?;
+                }
+                if let Some(name) = &secret.env {
+                    command
+                        .secret_environ
+                        .insert(expand_word(b, name)?.into(), OsString::from_vec(value));
                 }
             }
         }
-        self.targets.push(target.to_path_buf());
         Ok(())
+    }
+
+    /// Mounts a read-only file at `target`. The file is on a tmpfs, so even a killed build leaves no copy on disk.
+    fn bind_from_memory(
+        &mut self,
+        b: &ImageBuilder,
+        content: &[u8],
+        access: ResolvedMountAccess,
+        target: &Path,
+    ) -> Result<(), VaggaError> {
+        let (_scratch, dir) = create_scratch_dir(b)?;
+        dir.mkdir(SCRATCH_ENTRY, 0o700)
+            .and_then(|()| mount::tmpfs(&dir, SCRATCH_ENTRY, None, 0o700, None, None))
+            .with_path("mount a tmpfs for", target)?;
+        let path = Path::new(SCRATCH_ENTRY).join("file");
+        let result = dir
+            .create_new(&path, 0o600)
+            .and_then(|mut file| file.write_all(content))
+            .and_then(|()| access.apply(b, &dir, &path))
+            .with_path("create", target)
+            .and_then(|()| self.bind(b, &dir, &path, target, false));
+        result.and(mount::umount(&dir, SCRATCH_ENTRY).with_path("unmount the tmpfs for", target))
     }
 
     /// Bind-mounts the file or directory `source` from the tree `from` at `target`.
@@ -185,7 +248,9 @@ impl ActiveDockerfileRunMounts {
         } else {
             MountFlags::READ_ONLY
         };
-        mount::bind(source.as_fd(), &b.root, target, true, flags).with_path("mount", target)
+        mount::bind(source.as_fd(), &b.root, target, true, flags).with_path("mount", target)?;
+        self.targets.push(target.to_path_buf());
+        Ok(())
     }
 
     fn make_dir(&mut self, b: &ImageBuilder, dir: &Path) -> Result<(), VaggaError> {
@@ -214,36 +279,106 @@ impl ActiveDockerfileRunMounts {
     }
 }
 
-/// Copies `source` from the build context into a temporary directory, where the copy has the fixed file name
-/// `it`. A `RUN` instruction mounts this copy instead of the original, so that the command cannot modify the
-/// project or see files that `.dockerignore` excludes.
-fn copy_context_source(
+/// The `uid`, `gid` and `mode` options of a mount, with variables expanded.
+#[derive(Clone, Copy)]
+struct ResolvedMountAccess {
+    uid: u32,
+    gid: u32,
+    mode: u32,
+}
+
+impl ResolvedMountAccess {
+    fn new(
+        b: &ImageBuilder,
+        access: &DockerfileMountAccess,
+        default_mode: u32,
+        expand_word: DockerVariableExpander,
+    ) -> Result<Self, VaggaError> {
+        let number = |name: &str, value: &DockerfileFlagValue, radix| match value {
+            DockerfileFlagValue::Number(number) => Ok(*number),
+            DockerfileFlagValue::Text(text) => u32::from_str_radix(&expand_word(b, text)?, radix)
+                .map_err(|_| VaggaError::new(format!("--mount: {name}={text} must be a number"))),
+        };
+        Ok(ResolvedMountAccess {
+            uid: number("uid", &access.uid, 10)?,
+            gid: number("gid", &access.gid, 10)?,
+            mode: access
+                .mode
+                .as_ref()
+                .map_or(Ok(default_mode), |mode| number("mode", mode, 8))?,
+        })
+    }
+
+    fn apply(self, b: &ImageBuilder, root: &ConfinedRootDir, path: &Path) -> io::Result<()> {
+        // With a single mapped ID, every user of the container already owns the file.
+        if !b.ids.is_single_id() {
+            root.chown(path, self.uid, self.gid)?;
+        }
+        root.chmod(path, self.mode)
+    }
+}
+
+/// Opens the directory of a cache mount. As in Docker, mounts share it only if their owner, mode and initial
+/// source are the same.
+fn open_cache(
     b: &ImageBuilder,
-    project: &ConfinedRootDir,
-    context: &DockerBuildContext,
-    source: &ResolvedDockerCopySource,
-) -> Result<LockedTempDir, VaggaError> {
+    cache: &DockerfileCacheMount,
+    id: &str,
+    expand_word: DockerVariableExpander,
+) -> Result<ConfinedRootDir, VaggaError> {
+    let access = ResolvedMountAccess::new(b, &cache.access, DEFAULT_CACHE_MODE, expand_word)?;
+    let name = match (&cache.from, access.uid, access.gid, access.mode) {
+        (None, 0, 0, DEFAULT_CACHE_MODE) => id.to_string(),
+        (None, uid, gid, mode) => format!("{id}@{uid}-{gid}-{mode:o}"),
+        (Some(from), ..) => format!("{id}@{from}"),
+    };
+    let path = b.cache_dir(&Path::new(MOUNT_CACHE_DIR).join(cache_dir_name(&name)))?;
+    let (dir, top) = (
+        ConfinedRootDir::open(&path).with_path("open", &path)?,
+        Path::new("/"),
+    );
+    if cache.from.is_none() {
+        access
+            .apply(b, &dir, top)
+            .with_path("change the owner and mode of", &path)?;
+    } else if dir.read_dir(top).with_path("read", &path)?.is_empty() {
+        let root = open_source_root(b, cache.from.as_deref())?;
+        let source = find_source(
+            &root,
+            None,
+            &expand_word(b, cache.source.as_deref().unwrap_or("/"))?,
+        )?;
+        let options = DirTreeCopyOptions {
+            ignore_chown_errors: true,
+            overwrite_dir_attributes: true,
+            ..DirTreeCopyOptions::default()
+        };
+        copy_selection(&root, &source, &dir, top, &options)?;
+    }
+    Ok(dir)
+}
+
+/// Opens the image of `container`, or the project if there is no container.
+fn open_source_root(b: &ImageBuilder, container: Option<&str>) -> Result<ConfinedRootDir, VaggaError> {
+    let path = container.map_or(Ok(b.project.root.clone()), |name| b.image_root(name))?;
+    ConfinedRootDir::open(&path).with_path("open", &path)
+}
+
+fn find_source(
+    root: &ConfinedRootDir,
+    context: Option<&DockerBuildContext>,
+    path: &str,
+) -> Result<ResolvedDockerCopySource, VaggaError> {
+    let finder = DockerSourceFinder::new(root, context);
+    let found = finder.find(path).map_err(VaggaError::new)?.pop();
+    found.ok_or_else(|| VaggaError::new(finder.not_found_message(path)))
+}
+
+fn create_scratch_dir(b: &ImageBuilder) -> Result<(LockedTempDir, ConfinedRootDir), VaggaError> {
     let dir = &b.image_dir;
     let scratch = LockedTempDir::new(dir, "context").with_path("create a temporary directory in", dir)?;
-    let to = ConfinedRootDir::open(scratch.path()).with_path("open", scratch.path())?;
-    let selection = context.selection(source, &[]).map_err(VaggaError::new)?;
-    let mut select = |path: &Path, stat: &FileStatMetadata| {
-        let decision = selection.decide(&path.to_string_lossy(), stat.kind() == FileKind::Dir);
-        Ok(CopyFilterDecision {
-            select: decision.select,
-            descend: decision.descend,
-        })
-    };
-    let options = DirTreeCopyOptions {
-        uid: Some(0),
-        gid: Some(0),
-        ignore_chown_errors: true,
-        skip_xattrs: true,
-        ..DirTreeCopyOptions::default()
-    };
-    copy_selected(project, &source.resolved_path, &to, "/it", &options, &mut select)
-        .map_err(|e| VaggaError::io("copy", &source.name, &e))?;
-    Ok(scratch)
+    let root = ConfinedRootDir::open(scratch.path()).with_path("open", scratch.path())?;
+    Ok((scratch, root))
 }
 
 /// Converts the `id` of a `RUN --mount=type=cache` flag to a safe directory name.

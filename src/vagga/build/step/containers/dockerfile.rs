@@ -13,7 +13,7 @@ use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 use crate::vagga::config::dockerfile_expansion;
-use crate::vagga::dockerfile::context::DockerBuildContext;
+use crate::vagga::dockerfile::context::{BuildSecretSource, DockerBuildContext};
 use crate::vagga::dockerfile::instruction::{DockerfileCommandForm, DockerfileOperation};
 use crate::vagga::dockerfile::words;
 use crate::vagga::expansion::InputExpansionByteBudget;
@@ -32,6 +32,9 @@ keys! {
         args: BTreeMap<String, String>,
         /// Maps image names in `FROM` or `--from` to containers that replace them.
         images: BTreeMap<String, String>,
+        /// Build secrets for `RUN --mount=type=secret`, by ID: `!File PATH` or `!Env VARIABLE`.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        secrets: BTreeMap<String, BuildSecretSource>,
     }
 }
 
@@ -118,14 +121,10 @@ impl BuildStep for DockerfileInstructionStep {
         result.map_err(|e| e.with_context(&self.location))
     }
 
-    /// Returns the implementation revision, which is part of the layer cache key. The revision of `FROM`
-    /// invalidates all layers of a Dockerfile. Earlier revisions lost parts of the base image's configuration.
+    /// Returns the implementation revision, which is part of the layer cache key. Earlier revisions lost parts
+    /// of the base image's configuration, inherited `ARG` values and the owners of copied files.
     fn revision(&self) -> u32 {
-        match self.op {
-            DockerfileOperation::From { .. } => 2,
-            DockerfileOperation::Shell(_) => 1,
-            _ => 0,
-        }
+        2
     }
 
     fn title(&self) -> String {
@@ -159,11 +158,7 @@ impl DockerfileInstructionStep {
                 }
                 b.state.docker = Some(DockerfileBuildTimeSettings::default());
             }
-            DockerfileOperation::Stage => {
-                let docker = b.state.docker.get_or_insert_default();
-                docker.arguments.clear();
-                docker.has_command = false;
-            }
+            DockerfileOperation::Stage => b.state.docker.get_or_insert_default().has_command = false,
             DockerfileOperation::Arg {
                 name,
                 default,
@@ -182,6 +177,10 @@ impl DockerfileInstructionStep {
                     .iter()
                     .map(|(name, value)| Ok((name.clone(), self.expand_word(b, value)?)));
                 let values: Vec<_> = values.collect::<Result<_, VaggaError>>()?;
+                let arguments = &mut b.state.docker.get_or_insert_default().arguments;
+                for (name, _) in &values {
+                    arguments.remove(name);
+                }
                 b.environ.extend(values.clone());
                 b.state.image_environ.extend(values);
             }
@@ -213,10 +212,7 @@ impl DockerfileInstructionStep {
             }
             DockerfileOperation::Run(run) => {
                 let argv = self.argv(b, &run.program);
-                let arguments = b.state.docker.iter().flat_map(|docker| docker.arguments.clone());
-                let build_args = arguments.filter(|(name, _)| !b.state.image_environ.contains_key(name));
-                let build_args = build_args.collect();
-                dockerfile::run(b, run, argv, &self.context, build_args, &expand_word)?;
+                dockerfile::run(b, run, argv, &self.context, &expand_word)?;
             }
             DockerfileOperation::Copy(copy) => {
                 let expand_heredoc = |b: &ImageBuilder, text: &str| self.expand_heredoc(b, text);
@@ -267,13 +263,13 @@ impl DockerfileInstructionStep {
     }
 }
 
-/// Returns the value of a Dockerfile variable. The image's environment variables take precedence over `ARG`
-/// values.
+/// Returns the value of a Dockerfile variable. The latest `ARG` or `ENV` wins, because `ENV` removes the
+/// argument of the same name.
 fn lookup_variable(b: &ImageBuilder, name: &str) -> Option<String> {
     let arguments = b.state.docker.as_ref().map(|docker| &docker.arguments);
-    let image_value = b.state.image_environ.get(name);
-    image_value
-        .or_else(|| arguments?.get(name))
+    arguments
+        .and_then(|arguments| arguments.get(name))
+        .or_else(|| b.state.image_environ.get(name))
         .or_else(|| b.environ.get(name).filter(|_| name == "PATH"))
         .cloned()
 }

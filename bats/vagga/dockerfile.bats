@@ -1,0 +1,143 @@
+#!/usr/bin/env bats
+# The semantics of Dockerfile instructions, build secrets and image metadata.
+# bats file_tags=ranges
+load project
+
+teardown() {
+    clean_project
+}
+
+# Writes a project with the container `c`, whose Dockerfile is read from stdin. $1 has the keys of !Dockerfile.
+# The image ./img sets GOPATH and SHELL, and its top layer lacks the final tar padding.
+dockerfile_project() {
+    write_project <<< "containers: { c: { setup: [ !Dockerfile { ${1:-path: Dockerfile} } ] } }"
+    cat > Dockerfile
+    PYTHONPATH=$VAGGA_BATS/fixtures PYTHONDONTWRITEBYTECODE=1 python3 - <<'PY'
+from oci import *
+layers = [layer([], base="busybox.tar"), layer([entry("unpadded", b"x")]).rstrip(b"\0")]
+Layout("img").image(layers, env=["PATH=/bin", "GOPATH=/go"], tag="one", run={
+    "Shell": ["/bin/env", "FROM_SHELL=yes", "sh", "-c"], "StopSignal": "SIGQUIT", "User": None})
+PY
+}
+
+# Prints the files below a directory of the image on one line.
+files_in() {
+    find ".vagga/c/$1" -type f -printf '%P\n' | LC_ALL=C sort | xargs
+}
+
+@test "a stage inherits ARG and SHELL, and a here-document selects its interpreter" {
+    dockerfile_project <<'END'
+FROM ./img AS base
+ENV A=env
+ARG A=arg B=arg VERSION=1.2
+ENV B=env
+FROM base
+RUN echo $A $B $VERSION $FROM_SHELL > /out
+RUN <<EOF
+#!/bin/awk -f
+BEGIN { print "awk" >> "/out" }
+EOF
+USER later
+WORKDIR /app
+END
+    vagga _build c
+    [ "$(cat .vagga/c/out)" = $'arg env 1.2 yes\nawk' ]
+    [ -z "$(files_in run)" ]
+}
+
+@test "image metadata survives an OCI export and import" {
+    dockerfile_project <<'END'
+FROM ./img
+HEALTHCHECK --interval=1m30s --retries=2 CMD test -e /ready
+VOLUME /data
+CMD ["serve"]
+END
+    vagga _export_oci c
+    exported=$(cat .vagga/c/../startup.json)
+    contains "$exported" '"Test":["CMD-SHELL","test -e /ready"],"Interval":90000000000'
+    contains "$exported" '"stop_signal":"SIGQUIT"'
+    printf 'FROM ./c.oci\nSTOPSIGNAL SIGINT\n' > Dockerfile
+    vagga _build c
+    [ "$(cat .vagga/c/../startup.json)" = "${exported/SIGQUIT/SIGINT}" ]
+}
+
+@test "COPY and ADD select files and set owners as BuildKit does" {
+    dockerfile_project <<'END'
+FROM ./img AS build
+RUN mkdir -p /go/a/b && touch /go/a/b/x /go/a/b/x.log && chown -R 5:6 /go
+FROM ./img
+RUN mkdir -p /owned/a /unpacked/file/old && ln -s real /link
+COPY --from=build --exclude=**/*.log $GOPATH /owned
+COPY --from=build --parents /go/./**/x /parents/
+COPY ../file missing* **/*.txt ignored /optional/
+ARG MODE=u+x
+COPY --chmod=$MODE file /link
+ADD archive text.tar /unpacked/
+END
+    mkdir -p src/deep ignored
+    touch file src/one.txt src/deep/two.txt ignored/{kept,dropped}
+    printf 'ignored\n!ignored/kept\n' > .dockerignore
+    tar --owner=3 --group=4 -czf archive file
+    echo text > text.tar
+    [ "$(vagga _run c stat -c %u:%g /owned /owned/a /owned/a/b/x /unpacked/file | xargs)" = '0:0 5:6 5:6 3:4' ]
+    [ "$(files_in owned)" = a/b/x ]
+    [ "$(files_in parents)" = a/b/x ]
+    [ "$(files_in optional)" = 'file kept one.txt' ]
+    [ "$(files_in unpacked)" = 'file text.tar' ]
+    [ "$(stat -c %a .vagga/c/real)" = 744 ]
+    before=$(vagga _version_hash c)
+    touch missing-no-more
+    [ "$(vagga _version_hash c)" != "$before" ]
+}
+
+@test "RUN mounts take variables, owners and writable stages" {
+    dockerfile_project <<'END'
+FROM ./img AS build
+RUN mkdir /go && touch /go/seed
+FROM ./img
+ARG UID=7
+RUN --mount=type=cache,target=$GOPATH,uid=$UID,mode=0750 stat -c '%u %a' /go > /out && touch /go/private
+RUN --mount=type=cache,target=$GOPATH --mount=type=cache,target=/seeded,from=build,source=/go \
+    --mount=from=build,source=$GOPATH,target=/rw,rw find /go /seeded -type f >> /out && rm /rw/seed
+COPY --from=build /go/seed /
+END
+    vagga _build c
+    [ "$(cat .vagga/c/out)" = $'7 750\n/seeded/seed' ]
+}
+
+# bats test_tags=single
+@test "a build secret reaches RUN, but not the image, version, logs or configuration" {
+    dockerfile_project 'secrets: { key: !File "key[1]", token: !Env TOKEN }' <<'END'
+FROM ./img
+COPY . /app
+USER 7
+RUN --mount=type=secret,id=key,uid=7 --mount=type=secret,target=/etc/token,mode=0444 \
+    --mount=type=secret,id=token,env=VALUE,required --mount=type=secret,id=undefined \
+    echo $(cat /run/secrets/* /etc/token) $VALUE $(stat -c %a /run/secrets/key) | tr a-z A-Z > /tmp/out
+END
+    echo hidden-file > 'key[1]'
+    echo .env > .dockerignore
+    run vagga _build c
+    [ "$status" -eq 121 ]
+    contains "$output" 'build secret "token" has no value; set TOKEN'
+    echo TOKEN=hidden-variable > .env
+    log=$BATS_TEST_TMPDIR/log
+    vagga _build c &> "$log"
+    [ "$(cat .vagga/c/tmp/out)" = 'HIDDEN-FILE HIDDEN-VARIABLE HIDDEN-VARIABLE 400' ]
+    [ ! -e .vagga/c/run/secrets ]
+    [ ! -e .vagga/c/etc/token ]
+    before=$(vagga _version_hash c)
+    echo hidden-file-2 > 'key[1]'
+    echo TOKEN=hidden-variable-2 > .env
+    [ "$(vagga _version_hash c)" = "$before" ]
+    vagga _dump_config >> "$log"
+
+    rm .dockerignore
+    printf 'FROM ./img\nRUN --mount=type=secret,id=token,env=VALUE --mount=type=secret,id=key false\n' > Dockerfile
+    VAGGA_DEBUG_CMDENV=1 run vagga _build c
+    contains "$output" 'its environment was'
+    contains "$output" 'add .env to .dockerignore'
+    echo "$output" >> "$log"
+    run grep -rlsE 'hidden-(file|variable)' .vagga "$log"
+    [ -z "$output" ]
+}
