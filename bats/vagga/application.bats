@@ -370,6 +370,26 @@ YAML
     contains "$output" 'Did you mean "FROM_IMAGE"?'
 }
 
+@test "an imported Compose project keeps its start order, health checks and stop signals" {
+    write_project < /dev/null
+    rm vagga.yaml
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'HEALTHCHECK CMD test -e /of-image' 'STOPSIGNAL SIGQUIT' 'CMD ["httpd", "-f"]' > Dockerfile
+    cat > compose.yaml <<'YAML'
+services:
+  queue: { build: . }
+  worker: { build: ., depends_on: { queue: { condition: service_healthy } }, stop_signal: SIGUSR1, stop_grace_period: 2m }
+  web: { build: ., depends_on: [worker], ports: ["8080:80"], healthcheck: { test: test -e /own, start_period: 5m } }
+YAML
+    vagga _import
+    commit
+    deploy
+    released '[p["web"]["after"], p["worker"]["after"], p["worker"]["kind"]]' '[["worker"], ["queue"], "service"]'
+    for pair in queue:/of-image queue:SIGQUIT worker:SIGUSR1 'worker:kill-timeout: 120' web:/own 'web:timeout: 480'; do
+        contains "$(recorded "queue/${pair%%:*}.yaml")" "${pair#*:}"
+    done
+    lacks "$(recorded queue/worker.yaml)" /of-image
+}
+
 @test "an imported Compose project is deployed without the developer's variables" {
     write_project < /dev/null
     rm vagga.yaml

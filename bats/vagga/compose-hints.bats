@@ -34,12 +34,12 @@ commands:
   serve: !Supervise { children: { web: !Command { container: app, run: [httpd] } } }
 YAML
     local pair
-    for pair in up:serve down:_stop logs:_logs exec:_exec ps:_ps; do
+    for pair in up:serve down:_down stop:_stop restart:_restart logs:_logs exec:_exec ps:_ps; do
         run -121 vagga "${pair%:*}"
         contains "$output" "\`vagga ${pair#*:}"
     done
     run -121 vagga up -d
     contains "$output" '`vagga serve`'
     run -122 vagga serve -d
-    contains "$output" 'no detached mode'
+    contains "$output" 'set `mode: keep-running`'
 }

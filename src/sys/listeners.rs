@@ -88,8 +88,11 @@ pub fn addresses_of_processes(proc: &ProcfsReader, pids: &[u32]) -> io::Result<V
         }
     }
     let held = |inode: u64| {
-        pids.iter()
-            .any(|pid| has_socket_open(proc, *pid, &[inode]).unwrap_or(false))
+        pids.iter().any(|pid| {
+            has_socket_open(proc, *pid, &[inode])
+                .or_else(|_| has_inode_open(proc, *pid, inode))
+                .unwrap_or(false)
+        })
     };
     listeners.retain(|(_, inode)| held(*inode));
     Ok(listeners.into_iter().map(|(address, _)| address).collect())
@@ -218,6 +221,17 @@ pub fn has_socket_open(proc: &ProcfsReader, pid: u32, sockets: &[u64]) -> io::Re
         }
     }
     Ok(false)
+}
+
+/// Like `has_socket_open`, for a process of a subordinate user ID. The owner of its user namespace cannot list
+/// `fd`, but can read `fdinfo` since Linux 5.14.
+fn has_inode_open(proc: &ProcfsReader, pid: u32, inode: u64) -> io::Result<bool> {
+    let fds = at::list(proc.open_file(&format!("{pid}/fdinfo"))?.as_fd())?;
+    Ok(fds.iter().any(|fd| {
+        let file = proc.open_file(&format!("{pid}/fdinfo/{}", fd.name.to_string_lossy()));
+        file.and_then(|file| io::read_to_string(File::from(file)))
+            .is_ok_and(|text| text.contains(&format!("\nino:\t{inode}\n")))
+    }))
 }
 
 /// Returns whether process `pid` could own a socket. Returns `false` in two cases:

@@ -173,7 +173,8 @@ impl<'a> ReleasePlanner<'a, '_> {
                     let mut process = PlannedReleaseProcess::new(child, name, kind, info);
                     process.child = Some((child, group));
                     let own = self.add_prerequisites(&info.common.prerequisites)?;
-                    process.release.after = [after.clone(), own, info.after.clone()].concat();
+                    process.release.after =
+                        [after.clone(), own, info.dependencies().cloned().collect()].concat();
                     self.add(process)?;
                 }
             }

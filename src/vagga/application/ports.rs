@@ -120,7 +120,16 @@ pub fn assign(processes: &mut [PlannedReleaseProcess], config: &ApplicationDeplo
     for service in services {
         service.release.is_web = best.is_some() && rank(service) == best;
         // Without a check, an instance would get requests before it listens.
-        let needs_check = service.release.is_web || servers::default_port(&service.info.run).is_some();
+        let needs_check = match service
+            .info
+            .healthcheck
+            .as_ref()
+            .filter(|check| !check.disable && check.command.is_some())
+        {
+            // The temporary server of a database's first start passes the usual check commands, but has no port.
+            Some(_) => servers::is_data_store(service),
+            None => service.release.is_web || servers::default_port(&service.info.run).is_some(),
+        };
         if needs_check && service.info.ready.is_none() && service.info.common.pass_tcp_socket.is_none() {
             service.info.ready = Some(Box::new(ServiceReadinessCheck {
                 tcp: service.release.port.map(|port| port.to_string()),

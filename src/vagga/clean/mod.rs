@@ -167,6 +167,27 @@ pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<
     Ok(())
 }
 
+/// Removes the persistent volumes with the selected names. Fails with exit code 3 if one is in use.
+pub fn remove_volumes(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool) -> Result<(), VaggaError> {
+    let Some(storage) = find_storage(project)? else {
+        return Ok(());
+    };
+    let dir = storage.base.join(".volumes");
+    let selected = || list_entries(&dir).map(|all| select::volumes(&all, &|name| !is_selected(name)));
+    StorageCleaner {
+        dry_run: false,
+        quiet: false,
+    }
+    .remove(&storage, selected()?)?;
+    if selected()?.is_empty() {
+        return Ok(());
+    }
+    Err(
+        VaggaError::new("cannot remove volumes that are in use; `vagga _ps` lists the running commands")
+            .with_exit(EXIT_REMOVAL_FAILED),
+    )
+}
+
 /// Opens the project's storage without creating it. Returns `None` if the project has no storage of its own
 /// yet.
 fn find_storage(project: &VaggaProject) -> Result<Option<ProjectStorage>, VaggaError> {

@@ -1,13 +1,22 @@
 //! Parses the arguments of project-defined commands and generates their help.
 
 use super::parser::{VaggaCliParseResult, VaggaCommandLineGrammar};
-use super::table::{VaggaCliOptionSpec, EXCLUDE, ONLY, SUPERVISE};
+use super::table::{VaggaCliOptionSpec, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, WAIT};
 use super::{compose_hints, globals};
-use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig};
+use crate::cli::{PositionalArg, PositionalArgArity};
+use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceGroupConfig};
 use crate::vagga::docopt::{DocoptSpec, DocoptValuesOrHelp};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::options::ContainerRebuildPolicy;
+use crate::vagga::run::supervision::supervise::select_services;
 use crate::vagga::run::UserCommandArguments;
+
+const SERVICES: &[PositionalArg] = &[PositionalArg {
+    name: "service",
+    arity: PositionalArgArity::Rest,
+    help: "Services to start with their dependencies (default: all)",
+    completion: RUNNING,
+}];
 
 /// The action that the arguments of a project command request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,22 +49,64 @@ pub fn parse_arguments(
             };
             Ok(ProjectCommandCliAction::Run(arguments, None))
         } else {
-            parse_with_flags(name, command, &[], args)
+            parse_with_flags(name, command, &[], &[], args)
         }
     };
     match command {
         ProjectCommandConfig::Command(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
-        ProjectCommandConfig::Supervise(_) => {
-            parse_with_flags(name, command, SUPERVISE, args).map_err(|failure| {
-                if args.iter().any(|arg| arg == "-d" || arg == "--detach") {
-                    failure.with_hint(compose_hints::DETACH)
+        ProjectCommandConfig::Supervise(group) if group.keeps_running() => {
+            let mut action = parse_with_flags(name, command, KEEP_RUNNING, SERVICES, args)?;
+            if let ProjectCommandCliAction::Run(arguments, _) = &mut action {
+                select_with_dependencies(name, group, arguments)?;
+            }
+            Ok(action)
+        }
+        ProjectCommandConfig::Supervise(group) => parse_with_flags(name, command, SUPERVISE, &[], args)
+            .map_err(|failure| {
+                if args
+                    .iter()
+                    .any(|arg| ["-d", "--detach", "--wait"].contains(&arg.as_str()))
+                    || args.first().is_some_and(|arg| group.children.contains_key(arg))
+                {
+                    failure.with_hint(compose_hints::NEEDS_KEEP_RUNNING)
                 } else {
                     failure
                 }
-            })
+            }),
+    }
+}
+
+/// Moves the services in the positional arguments to `only`, and adds their dependencies unless excluded.
+fn select_with_dependencies(
+    name: &str,
+    group: &ServiceGroupConfig,
+    arguments: &mut UserCommandArguments,
+) -> Result<(), VaggaError> {
+    let allowed = select_services(&group.children, &[], &arguments.exclude);
+    let mut pending = std::mem::take(&mut arguments.positional);
+    while let Some(word) = pending.pop() {
+        let services = select_services(&group.children, std::slice::from_ref(&word), &[]);
+        if services.is_empty() {
+            let known: Vec<&str> = group.children.keys().map(String::as_str).collect();
+            return Err(usage_error(format!(
+                "vagga {name}: unknown service {word:?}; choose from: {}",
+                known.join(", ")
+            )));
+        }
+        if !arguments.only.contains(&word) {
+            let dependencies = services
+                .iter()
+                .flat_map(|(_, service)| service.info().dependencies());
+            pending.extend(
+                dependencies
+                    .filter(|other| allowed.iter().any(|(child, _)| child == other))
+                    .cloned(),
+            );
+            arguments.only.push(word);
         }
     }
+    Ok(())
 }
 
 /// Returns the help text that `vagga _help NAME` prints.
@@ -79,10 +130,10 @@ fn parse_with_docopt(
         Ok(DocoptValuesOrHelp::Help(text)) => Ok(ProjectCommandCliAction::Help(text)),
         Ok(DocoptValuesOrHelp::Values(values)) => {
             let arguments = UserCommandArguments {
-                positional: Vec::new(),
                 variables: values.variables,
                 only: values.only,
                 exclude: values.exclude,
+                ..UserCommandArguments::default()
             };
             Ok(ProjectCommandCliAction::Run(arguments, None))
         }
@@ -93,12 +144,13 @@ fn parse_with_docopt(
     }
 }
 
-/// Parses the arguments of a command that takes no positional arguments. With empty `flags`, only `--help` is
+/// Parses the arguments of a command that does not pass them on. With empty `flags`, only `--help` is
 /// accepted.
 fn parse_with_flags(
     name: &str,
     command: &ProjectCommandConfig,
     flags: &[VaggaCliOptionSpec],
+    positionals: &[PositionalArg],
     args: &[String],
 ) -> Result<ProjectCommandCliAction, VaggaError> {
     let program = format!("vagga {name}");
@@ -106,7 +158,7 @@ fn parse_with_flags(
         program: &program,
         about: command.common().description.as_deref().unwrap_or_default(),
         flags,
-        positionals: &[],
+        positionals,
         stop_at_first_positional: false,
         keep_double_dash: false,
     };
@@ -117,6 +169,9 @@ fn parse_with_flags(
             let arguments = UserCommandArguments {
                 only: parsed.values(ONLY.key),
                 exclude: parsed.values(EXCLUDE.key),
+                positional: parsed.positionals.clone(),
+                detach: parsed.has(DETACH.key) || parsed.has(WAIT.key),
+                wait: parsed.has(WAIT.key),
                 ..UserCommandArguments::default()
             };
             Ok(ProjectCommandCliAction::Run(

@@ -2,17 +2,20 @@
 
 use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
 
-/// The hint shown when `-d` follows the name of a service group.
-pub const DETACH: &str =
-    "vagga has no detached mode; append `> vagga.log 2>&1 &` to run the group in the background, \
-                          then use `vagga _ps`, `vagga _logs` and `vagga _stop`";
+/// The hint shown when `-d` or a service follows the name of a service group that supports neither.
+pub const NEEDS_KEEP_RUNNING: &str =
+    "to start services in the background or by name, set `mode: keep-running` on the group in vagga.yaml";
 
 /// Returns a hint that names vagga's equivalent of the Docker Compose command `command_name`. Used when the
 /// project defines no command with that name.
 pub fn for_command(command_name: &str, config: &ProjectConfig) -> Option<String> {
     let hint = match command_name {
         "up" | "start" => return Some(for_up(config)),
-        "down" | "stop" => "to stop the running services, run `vagga _stop`",
+        "down" => {
+            "to stop the services, run `vagga _stop`; `vagga _down` also removes their anonymous volumes"
+        }
+        "restart" => "to restart a service, run `vagga _restart SERVICE`",
+        "stop" => "to stop the running services, run `vagga _stop`",
         "logs" => "to show the output of the running services, run `vagga _logs`",
         "exec" => "to run a program in a running service, run `vagga _exec SERVICE PROGRAM`",
         "ps" => "to list the running services, run `vagga _ps`",

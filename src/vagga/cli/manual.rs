@@ -2,7 +2,7 @@
 //! with `vagga _man | man -l -`.
 
 use super::commands;
-use super::table::{SUPERVISE, TOOL};
+use super::table::{KEEP_RUNNING, TOOL};
 use crate::cli::manual::{self, flag};
 use crate::cli::ManPageContent;
 
@@ -71,7 +71,7 @@ const ENVIRONMENT: &[(&str, &str)] = &[
 pub fn page() -> String {
     let mut text = manual::page(&TOOL);
     text.push_str(".SH OPTIONS OF SUPERVISED GROUPS\n");
-    SUPERVISE.iter().for_each(|f| flag(&mut text, f));
+    KEEP_RUNNING.iter().for_each(|f| flag(&mut text, f));
     text.push_str(".SH EXAMPLES\n.nf\n");
     let builtins = commands::HELP_SECTIONS.iter().flat_map(|(_, builtins)| *builtins);
     for example in builtins.flat_map(|builtin| builtin.examples) {
@@ -108,7 +108,7 @@ mod tests {
         let builtin_flags = commands::ALL.iter().flat_map(|b| b.flags);
         for name in GLOBAL
             .iter()
-            .chain(SUPERVISE)
+            .chain(KEEP_RUNNING)
             .chain(builtin_flags)
             .flat_map(|f| f.names)
         {

@@ -219,7 +219,7 @@ pub fn in_container(
 }
 
 /// Builds or downloads the image of each of `containers` that is out of date, in order.
-fn ensure_containers(
+pub fn ensure_containers(
     project: &VaggaProject,
     storage: &ProjectStorage,
     containers: &[String],

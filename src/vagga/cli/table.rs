@@ -50,6 +50,25 @@ pub const EXCLUDE: VaggaCliOptionSpec =
 /// `options` key.
 pub const SUPERVISE: &[VaggaCliOptionSpec] = &[ONLY, EXCLUDE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK];
 
+pub const DETACH: VaggaCliOptionSpec = flag(
+    &["-d", "--detach"],
+    "Start the services of a keep-running group in the background",
+);
+pub const WAIT: VaggaCliOptionSpec = flag(
+    &["--wait"],
+    "Like --detach, but wait until the services are ready or healthy",
+);
+/// Replaces `SUPERVISE` for a group with `mode: keep-running`.
+pub const KEEP_RUNNING: &[VaggaCliOptionSpec] = &[
+    DETACH,
+    WAIT,
+    ONLY,
+    EXCLUDE,
+    NO_IMAGE_DOWNLOAD,
+    NO_BUILD,
+    NO_VERSION_CHECK,
+];
+
 pub const VERSION: VaggaCliOptionSpec = flag(&["-V", "--version"], "Show the version and exit");
 pub const ENV: VaggaCliOptionSpec = flag(
     &["-E", "--env", "--environ"],

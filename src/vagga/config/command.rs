@@ -430,7 +430,21 @@ keys! {
     }
 }
 
+/// The default `stop-timeout`, which is the same as in Docker.
+const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
 impl ServiceGroupConfig {
+    /// Returns the time between the stop signal and SIGKILL for one of the group's services.
+    pub fn stop_timeout(&self, service: &ContainerCommandConfig) -> Duration {
+        let group_timeout = Duration::from_secs(self.kill_unresponsive_after.into());
+        if !self.keeps_running() {
+            return group_timeout;
+        }
+        service
+            .stop_timeout
+            .unwrap_or(group_timeout.max(DEFAULT_STOP_TIMEOUT))
+    }
+
     pub fn keeps_running(&self) -> bool {
         self.mode == ServiceGroupStopMode::keep_running
     }

@@ -15,7 +15,7 @@ use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChil
 use crate::sys::{connect, descriptors, listen, namespace, stream};
 
 use super::namespaces::JoinableNetworkNamespaces;
-use super::topology::ServiceNetworkTopology;
+use super::topology::{NetworkedService, ServiceNetworkTopology};
 
 /// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 500;
@@ -41,17 +41,17 @@ impl PublishedPorts {
     /// Listens on the published ports of all services in a service group. A port that cannot be bound is
     /// logged and skipped, because the other ports are still useful.
     pub fn open(topology: &ServiceNetworkTopology) -> PublishedPorts {
-        let mut listeners = Vec::new();
-        for node in &topology.nodes {
-            for (host_port, service_port) in &node.ports {
-                let address = SocketAddr::from((Ipv4Addr::LOCALHOST, *host_port));
-                match listen::tcp(address, &LISTEN_OPTIONS) {
-                    Ok(fd) => listeners.push((fd.into(), SocketAddr::from((node.ip, *service_port)))),
-                    Err(e) => log::warn!("{}", bind_error_message(&node.name, address, *service_port, &e)),
-                }
-            }
-        }
-        PublishedPorts(listeners)
+        let listeners = topology.nodes.iter().flat_map(listen_for);
+        PublishedPorts(
+            listeners
+                .filter_map(|result| result.inspect_err(|message| log::warn!("{message}")).ok())
+                .collect(),
+        )
+    }
+
+    /// Listens on the published ports of one service. Fails if a port cannot be bound.
+    pub fn for_service(service: &NetworkedService) -> Result<PublishedPorts, String> {
+        listen_for(service).collect::<Result<_, _>>().map(PublishedPorts)
     }
 
     /// Starts the forwarding process. Returns `None` if no ports are published.
@@ -80,6 +80,17 @@ impl Drop for PortForwarder {
         let _ = self.0.signal(libc::SIGKILL);
         let _ = process::wait(Some(self.0.pid), ChildWaitOptions::default());
     }
+}
+
+fn listen_for(
+    service: &NetworkedService,
+) -> impl Iterator<Item = Result<(TcpListener, SocketAddr), String>> + '_ {
+    service.ports.iter().map(|(host_port, service_port)| {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, *host_port));
+        let fd = listen::tcp(address, &LISTEN_OPTIONS)
+            .map_err(|e| bind_error_message(&service.name, address, *service_port, &e))?;
+        Ok((fd.into(), SocketAddr::from((service.ip, *service_port))))
+    })
 }
 
 fn bind_error_message(service: &str, address: SocketAddr, service_port: u16, e: &io::Error) -> String {

@@ -7,6 +7,8 @@
 //! * [`supervision`] monitors the processes until all have exited. It handles signals, the terminal, service
 //!   groups and readiness checks.
 
+mod detach;
+mod keep_running;
 pub mod planning;
 pub mod running_groups;
 pub mod session;
@@ -48,6 +50,10 @@ pub struct UserCommandArguments {
     pub only: Vec<String>,
     /// The values of `--exclude` for a `!Supervise` command.
     pub exclude: Vec<String>,
+    /// Whether a `keep-running` group runs in the background.
+    pub detach: bool,
+    /// Whether vagga waits until the services of a detached group are ready.
+    pub wait: bool,
 }
 
 /// Runs a top-level command (`!Command` or `!Supervise`) and then prints the text of its `epilog` key. The
@@ -61,7 +67,12 @@ pub fn run_command(
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
 ) -> Result<u8, VaggaError> {
-    run_with_control_socket(project, globals, name, args, prerequisites, None)
+    match project.config.commands.get(name) {
+        Some(ProjectCommandConfig::Supervise(info)) if info.keeps_running() => {
+            keep_running::run(project, globals, (name, info), args, prerequisites)
+        }
+        _ => run_with_control_socket(project, globals, name, args, prerequisites, None),
+    }
 }
 
 /// Starts a service group as a prerequisite of another command, or reuses the group if it is already running.
@@ -134,6 +145,8 @@ fn run_with_control_socket(
         ProjectCommandConfig::Supervise(info) => {
             let control_socket = match control_socket {
                 Some(control_socket) => Some(control_socket),
+                // The registration of a `keep-running` group has already been attempted.
+                None if info.keeps_running() => None,
                 None => sharing::register_group(
                     project,
                     sharing::group_record(project, &storage, globals, (name, info), args, prerequisites)?,

@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::Duration;
 
+use super::planning::conflicts::ServiceGroupRecord;
 use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use super::supervision::control::{
     self, ServiceGroupControlRequest, ServiceGroupControlResponse, ServiceStatusResponse,
@@ -48,6 +49,13 @@ impl RunningServiceGroups {
 
     pub fn iter(&self) -> impl Iterator<Item = &RegisteredServiceGroup> {
         self.0.iter()
+    }
+
+    /// Returns the running instance of the `keep-running` group `requested`.
+    pub fn into_instance_of(self, requested: &ServiceGroupRecord) -> Option<RegisteredServiceGroup> {
+        self.0
+            .into_iter()
+            .find(|group| group.record.accepts_services_of(requested))
     }
 
     /// Returns whether at least one service group is running. Single commands do not count.

@@ -105,6 +105,9 @@ pub fn join_or_claim(
             }
             ServiceGroupLookupResult::AlreadyRunning(found) => found,
         };
+        if found.record.keeps_running {
+            super::keep_running::start_services(&found, requested.children.keys().cloned().collect(), true)?;
+        }
         match background::join(&requested.command, &found) {
             Ok(Some(outcome)) => return Ok(JoinOrStartGroup::Joined(outcome)),
             Ok(None) => {}

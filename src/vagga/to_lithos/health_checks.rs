@@ -1,11 +1,51 @@
-//! Translates the readiness check (`ready`) and the liveness check (`health`) of a service.
+//! Translates the readiness check (`ready`) and the liveness check (`health`) of a service. A
+//! `healthcheck` becomes a readiness check.
 
 use std::time::Duration;
 
-use super::translate::{escape_variable_syntax, parse_address, ProcessExportedToLithos};
+use super::processes::LithosExportableCommand;
+use super::translate::{escape_variable_syntax, parse_address, ExportedProcessKind, ProcessExportedToLithos};
+use crate::vagga::config::command::{ContainerCommandConfig, ServiceReadinessCheck};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::run::planning::service_defaults;
+use crate::vagga::run::supervision::healthcheck::HealthcheckSchedule;
+use crate::vagga::storage::ContainerImage;
 use crate::vagga::yaml::GeneratedYamlValue;
 
 type LithosCheckKey = (&'static str, GeneratedYamlValue);
+
+const MIN_READY_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_READY_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Returns the settings of `command` with the image's stop signal, and with `ready` instead of `healthcheck`.
+pub fn with_service_defaults(
+    command: &LithosExportableCommand,
+    image: &ContainerImage,
+) -> Result<ContainerCommandConfig, VaggaError> {
+    let is_daemon = command.kind == ExportedProcessKind::Daemon;
+    let Some(group) = command.group.filter(|group| group.keeps_running() && is_daemon) else {
+        return Ok(command.info.clone());
+    };
+    let mut info = service_defaults::apply(command.info, image)?;
+    // A worker that shares the image of a web server never passes the image's check. That is harmless in
+    // development, so it must not fail a rollout.
+    let mut awaited = group.children.values().flat_map(|other| &other.info().after);
+    let is_intended =
+        command.info.healthcheck.is_some() || awaited.any(|name| Some(name.as_str()) == command.service);
+    if let Some(check) = info.healthcheck.take().filter(|_| is_intended) {
+        info.ready = Some(Box::new(ServiceReadinessCheck {
+            timeout: HealthcheckSchedule::new(&check)
+                .max_startup_time()
+                .clamp(MIN_READY_TIMEOUT, MAX_READY_TIMEOUT),
+            command: check.command,
+            tcp: None,
+            http: None,
+            file: None,
+            interval: Duration::ZERO,
+        }));
+    }
+    Ok(info)
+}
 
 /// Returns the keys `ready` and `health` of the container file.
 pub fn translate(process: &ProcessExportedToLithos, note: &mut impl FnMut(&str)) -> Vec<LithosCheckKey> {
@@ -58,7 +98,7 @@ fn port(address: &Option<String>) -> Option<u16> {
     Some(parse_address(address.as_deref()?)?.1)
 }
 
-fn seconds(duration: Duration) -> GeneratedYamlValue {
+pub fn seconds(duration: Duration) -> GeneratedYamlValue {
     GeneratedYamlValue::number(crate::sys::time::millis(duration).div_ceil(1000))
 }
 

@@ -118,8 +118,9 @@ pub fn export(
     let root = ConfinedRootDir::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;
     let environ = base_environ(&image, container.environ_file.as_deref())?;
     let resolved = commands.iter().map(|command| {
-        let (mut info, _) = image_command::resolve(command.info, &image, &ids, &[])
-            .map_err(|e| e.with_context(&command.name))?;
+        let info = health_checks::with_service_defaults(command, &image)?;
+        let (mut info, _) =
+            image_command::resolve(&info, &image, &ids, &[]).map_err(|e| e.with_context(&command.name))?;
         let warnings = image_volumes::add_volumes(command, &mut info, container, &image, &ids)?;
         notes.extend(warnings.iter().map(|text| format!("{}: {text}", command.name)));
         if let Some(ready) = &mut info.ready {

@@ -121,8 +121,9 @@ impl ReleaseImageExport<'_> {
             command, is_optional, ..
         } in &self.processes
         {
-            let (mut info, _) = image_command::resolve(command.info, image, &ids, &[])
-                .map_err(|e| e.with_context(&command.name))?;
+            let info = super::health_checks::with_service_defaults(command, image)?;
+            let (mut info, _) =
+                image_command::resolve(&info, image, &ids, &[]).map_err(|e| e.with_context(&command.name))?;
             let warnings = image_volumes::add_volumes(command, &mut info, &container, image, &ids)?;
             let warnings = warnings.iter().filter(|_| !is_optional);
             notes.extend(warnings.map(|text| format!("{}: {text}", command.name)));

@@ -93,6 +93,11 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!Command.job", Reported, "#child", "job: true"),
     ("!Command.restart", Reported, "#child", "restart: on-failure"),
     ("!Command.after", Reported, "#child", "after: [db]"),
+    ("!Command.after_start", Reported, "#child", "after-start: [db]"),
+    ("!Command.stop_signal", Translated, "#child", "stop-signal: SIGINT"),
+    ("!Command.stop_timeout", Translated, "#child", "stop-timeout: 1m"),
+    ("!Command.tty", Reported, "#child", "tty: true"),
+    ("!Command.stdin_open", Reported, "#child", "stdin-open: true"),
     ("!Command.network", Reported, "#child", "network: { ip: 172.23.0.1 }"),
     ("!Command.write_mode", Reported, "#child", "write-mode: transient-hard-link-copy"),
     ("!Command.supplementary_gids", Reported, "#child", "supplementary-gids: [5]"),
@@ -105,6 +110,7 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!Supervise.children", Translated, "web: !Command", "other: !Command"),
     ("!Supervise.kill_unresponsive_after", Translated, "#group", "kill-unresponsive-after: 60"),
     ("!Supervise.mode", Reported, "#group", "mode: wait-all-successful"),
+    ("!Supervise.mode", Reported, "#group", "mode: keep-running"),
     ("!Supervise.prerequisites", Reported, "#group", "prerequisites: [tool]"),
     ("!Supervise.isolate_network", Reported, "#group", "isolate-network: true"),
     ("!Supervise.pass_tcp_socket", Reported, "#group", "pass-tcp-socket: '8000'"),
@@ -144,7 +150,8 @@ const PRESENTATION_KEYS: [(&str, &str); 9] = [
 
 /// Keys of `vagga.yaml` whose export cannot be tested without a built image. The shell tests cover these
 /// keys.
-const KEYS_NEEDING_IMAGE: [&str; 7] = [
+const KEYS_NEEDING_IMAGE: [&str; 8] = [
+    "!Command.healthcheck",
     "container.setup",
     "container.data_dirs",
     "container.environ_file",

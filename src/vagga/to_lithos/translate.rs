@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::{health_checks, tmpfs, volume_init};
 use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
@@ -29,8 +30,8 @@ const MIN_TMPFS_BYTES: u64 = 1;
 /// terminal. If a command uses the default, the timeout is not exported, and lithos applies its own, longer
 /// default.
 const DEFAULT_STOP_TIMEOUT_SECS: u32 = 2;
-/// Stop timeout of an application's processes, unless their group sets `kill-unresponsive-after`.
-const RELEASE_STOP_TIMEOUT_SECS: u32 = 30;
+/// Stop timeout of an application's processes, unless `vagga.yaml` sets one.
+const RELEASE_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The lithos `kind` of an exported process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,16 +199,12 @@ fn container_file(
     if process.kind == ExportedProcessKind::Command {
         keys.push(("interactive", GeneratedYamlValue::boolean(true)));
     }
-    let stop_timeout = process.group.map(|group| group.kill_unresponsive_after);
-    let stop_timeout = stop_timeout.filter(|seconds| *seconds != DEFAULT_STOP_TIMEOUT_SECS);
-    if let Some(seconds) = stop_timeout.or(input.is_release.then_some(RELEASE_STOP_TIMEOUT_SECS)) {
-        keys.push(("kill-timeout", GeneratedYamlValue::number(seconds.into())));
+    if let Some(timeout) = kill_timeout(process, input.is_release) {
+        keys.push(("kill-timeout", health_checks::seconds(timeout)));
     }
-    keys.extend(
-        process
-            .stop_signal
-            .map(|signal| ("stop-signal", GeneratedYamlValue::plain(signal))),
-    );
+    let stop_signal = info.stop_signal.as_deref().map(GeneratedYamlValue::text);
+    let stop_signal = stop_signal.or(process.stop_signal.map(GeneratedYamlValue::plain));
+    keys.extend(stop_signal.map(|signal| ("stop-signal", signal)));
     if input.is_release && info.write_mode != RootfsWriteMode::read_only {
         keys.push(("writable-root", GeneratedYamlValue::boolean(true)));
     }
@@ -232,6 +229,20 @@ fn container_file(
     render_compact_document(&keys)
 }
 
+/// Returns the time between the stop signal and SIGKILL, or `None` for lithos' default.
+fn kill_timeout(process: &ProcessExportedToLithos, is_release: bool) -> Option<Duration> {
+    let applies = |group: &&ServiceGroupConfig| {
+        process.info.stop_timeout.is_some()
+            || group.kill_unresponsive_after != DEFAULT_STOP_TIMEOUT_SECS
+            || (group.keeps_running() && !is_release)
+    };
+    let timeout = process
+        .group
+        .filter(applies)
+        .map(|group| group.stop_timeout(process.info));
+    timeout.or(is_release.then_some(RELEASE_STOP_TIMEOUT))
+}
+
 /// Returns warnings about the keys of `process` that lithos does not support.
 fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<Item = &'static str> {
     let info = process.info;
@@ -243,6 +254,10 @@ fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<
         (
             info.pid1mode == Pid1Mode::wait_all_children,
             "pid1mode wait-all-children is ignored: the container exits when its main process exits",
+        ),
+        (
+            info.tty || info.stdin_open,
+            "tty and stdin-open are ignored: the process has no input, and may buffer its output",
         ),
         (
             info.pid1mode == Pid1Mode::exec,
@@ -284,7 +299,7 @@ fn release_only_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator
              that clients use",
         ),
         (
-            !info.after.is_empty(),
+            info.dependencies().next().is_some(),
             "after is ignored: lithos starts all processes at once, so the process must retry until its \
              dependencies are up",
         ),
@@ -306,7 +321,7 @@ fn group_warnings(process: &ProcessExportedToLithos) -> Vec<&'static str> {
     let Some(group) = process.group else {
         return Vec::new();
     };
-    let may_finish = group.mode == ServiceGroupStopMode::wait_all_successful
+    let may_finish = group.mode != ServiceGroupStopMode::stop_on_failure
         && process.info.restart == ServiceRestartPolicy::never;
     let keys = [
         (

@@ -30,6 +30,7 @@ mod create_netns;
 mod deploy;
 mod destroy_netns;
 mod doctor;
+mod down;
 mod dump_config;
 mod exec;
 mod export_oci;
@@ -80,6 +81,7 @@ pub const ALL: &[BuiltinCommand] = &[
     exec::COMMAND,
     restart::COMMAND,
     stop::COMMAND,
+    down::COMMAND,
     help::COMMAND,
     doctor::COMMAND,
     dump_config::COMMAND,
@@ -127,6 +129,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             exec::COMMAND,
             restart::COMMAND,
             stop::COMMAND,
+            down::COMMAND,
         ],
     ),
     (

@@ -13,6 +13,7 @@ use crate::sys::proc::{ProcPidStatFields, ProcfsReader};
 use crate::sys::time::UnixTime;
 use crate::sys::{clock, listeners};
 use crate::vagga::run::running_groups::RunningServiceGroups;
+use crate::vagga::run::setup::registry::RegisteredServiceGroup;
 use crate::vagga::run::supervision::control::ServiceStatusResponse;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
@@ -43,7 +44,7 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, _: &ParsedVaggaArgs) -> R
             if group.record.single {
                 child.name = "-".into();
             }
-            row(group.name(), child)
+            row(group, child)
         }));
     }
     if rows.len() == 1 {
@@ -54,19 +55,33 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, _: &ParsedVaggaArgs) -> R
     first_failure.map_or(Ok(status), Err)
 }
 
-fn row(command: &str, child: ServiceStatusResponse) -> [String; 6] {
+fn row(group: &RegisteredServiceGroup, child: ServiceStatusResponse) -> [String; 6] {
     let since = |time: UnixTime| clock::time_of_day(UNIX_EPOCH + Duration::from_secs(time.as_secs()));
     let state = match child.restarts {
         0 => child.state,
         n => format!("{}, restarts {n}", child.state),
     };
+    let published = group
+        .record
+        .children
+        .get(&child.name)
+        .and_then(|service| service.published.as_ref());
+    let ports = |pid| match published {
+        Some(ports) => Vec::from_iter(
+            ports
+                .iter()
+                .map(|(host, inner)| format!("127.0.0.1:{host}->{inner}")),
+        )
+        .join(" "),
+        None => listening_ports(pid),
+    };
     [
-        command.to_string(),
+        group.name().to_string(),
         child.name,
         child.pid.map_or("-".into(), |pid| pid.to_string()),
         child.since.map_or("-".into(), since),
         state,
-        child.pid.map(listening_ports).unwrap_or_default(),
+        child.pid.map(ports).unwrap_or_default(),
     ]
 }
 

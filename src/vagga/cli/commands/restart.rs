@@ -4,9 +4,15 @@ use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::cli::{PositionalArg, PositionalArgArity};
+use crate::vagga::cli::prerequisites::{self, ProjectCommandInvocation};
+use crate::vagga::cli::run::ensure_containers;
 use crate::vagga::cli::table::RUNNING;
+use crate::vagga::config::ProjectCommandConfig;
 use crate::vagga::run::running_groups::RunningServiceGroups;
+use crate::vagga::run::setup::registry::RegisteredServiceGroup;
 use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
+use crate::vagga::run::UserCommandArguments;
+use crate::vagga::storage::ProjectStorage;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_restart",
@@ -24,17 +30,28 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .overridable();
 
 /// Restarts the named services and waits until they are ready.
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
     let groups = RunningServiceGroups::for_project(project)?;
     for target in groups.targets(&parsed.positionals)? {
-        let all = || target.group.record.children.keys().map(String::as_str).collect();
+        let statuses = target.group.service_statuses()?;
         let children: Vec<&str> = match target.child {
             Some(child) => vec![child],
             // A command that is not a service group cannot be restarted. Send the request anyway, so that the
             // command's supervisor reports the error.
             None if target.group.record.single => vec![target.group.name()],
-            None => all(),
+            None => statuses
+                .iter()
+                .filter(|status| !status.is_unselected)
+                .map(|status| status.name.as_str())
+                .collect(),
         };
+        if target.group.record.keeps_running {
+            rebuild(project, globals, target.group, &children)?;
+        }
         for child in children {
             let response = target
                 .group
@@ -52,4 +69,34 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
         }
     }
     Ok(0)
+}
+
+/// Builds the outdated containers of `services`, which keep running if a build fails.
+fn rebuild(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    group: &RegisteredServiceGroup,
+    services: &[&str],
+) -> Result<(), VaggaError> {
+    let name = group.name().to_string();
+    let Some(ProjectCommandConfig::Supervise(config)) = project.config.commands.get(&name) else {
+        return Ok(());
+    };
+    let arguments = UserCommandArguments {
+        only: services.iter().map(ToString::to_string).collect(),
+        ..UserCommandArguments::default()
+    };
+    for (service, info) in prerequisites::selected_services(config, &arguments) {
+        if !group.record.has_settings(&project.config, service, info) {
+            log::warn!("{service} restarts with its previous settings; run `vagga {name}` again to apply the changes");
+        }
+    }
+    let containers =
+        prerequisites::containers(&project.config, &ProjectCommandInvocation { name, arguments })?;
+    ensure_containers(
+        project,
+        &ProjectStorage::open(project)?,
+        &containers,
+        globals.build_mode,
+    )
 }

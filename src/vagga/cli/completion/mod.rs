@@ -7,7 +7,8 @@ use super::builtin::BuiltinCommand;
 use super::commands::{self, application::WITH_ON};
 use super::names;
 use super::table::{
-    VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, GLOBAL, ON, RUNNABLE, RUNNING, SUPERVISE,
+    VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, GLOBAL, KEEP_RUNNING, ON, RUNNABLE, RUNNING,
+    SUPERVISE,
 };
 use crate::cli::{OptionValueKind, PositionalArg, ShellCompletionKind};
 use crate::vagga::application::deploy_file::application_names;
@@ -76,7 +77,7 @@ fn description(config: &ProjectConfig, words: &[String], name: &str) -> String {
     let builtin = words.iter().find_map(|word| BuiltinCommand::find(word));
     let builtin_flags = builtin.map_or(&[][..], |b| b.flags);
     let flag = |flags: &[VaggaCliOptionSpec]| flags.iter().find(|f| f.names.contains(&name)).map(|f| f.help);
-    if let Some(help) = [builtin_flags, SUPERVISE, GLOBAL].into_iter().find_map(flag) {
+    if let Some(help) = [builtin_flags, KEEP_RUNNING, GLOBAL].into_iter().find_map(flag) {
         return help.to_string();
     }
     if let Some(builtin) = BuiltinCommand::find(name) {
@@ -330,11 +331,13 @@ impl<'a> CommandLineCompleter<'a> {
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
         let mut scan = CompletionOptionScanner::new();
+        let takes_services = group.keeps_running() && docopt_options.is_none();
+        let flags = if takes_services { KEEP_RUNNING } else { SUPERVISE };
         words.for_each(|word| {
-            scan.consume(SUPERVISE, word);
+            scan.consume(flags, word);
         });
         let mut matches = Vec::new();
-        if scan.open_flag.is_some() {
+        if scan.open_flag.is_some() || takes_services {
             for (name, child) in &group.children {
                 let tags = child.info().common.tags.iter();
                 let unused = [name]
@@ -350,7 +353,7 @@ impl<'a> CommandLineCompleter<'a> {
         match docopt_options {
             Some(options) => matches.extend(options),
             None => {
-                let unused_flags = SUPERVISE
+                let unused_flags = flags
                     .iter()
                     .filter(|f| !scan.seen_flags.contains(&f.key))
                     .copied();

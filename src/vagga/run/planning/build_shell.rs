@@ -117,6 +117,7 @@ fn shell_process_spec(
         probe: None,
         pid1: Pid1Mode::wait,
         grace: DEFAULT_GRACE_PERIOD,
+        service: Default::default(),
         forbid_mounts: is_host_root,
         user_namespace: None,
         mount_fds: Vec::new(),

@@ -79,6 +79,7 @@ impl InvocationWideSettings<'_> {
             probe: None,
             pid1: Pid1Mode::wait,
             grace: DEFAULT_GRACE_PERIOD,
+            service: Default::default(),
             forbid_mounts: true,
             user_namespace: None,
             mount_fds: Vec::new(),

@@ -47,6 +47,13 @@ pub struct ServiceGroupRecord {
     /// volumes and ports ignore single commands.
     #[serde(default)]
     pub single: bool,
+    /// Whether the group runs with `mode: keep-running`. `children` then lists all of its services, and the
+    /// group accepts requests to start them.
+    #[serde(default)]
+    pub keeps_running: bool,
+    /// Whether the group was started with `--detach`.
+    #[serde(default)]
+    pub is_detached: bool,
     /// PIDs of the vagga processes that supervise this service group's prerequisites. Sharing volumes with a
     /// prerequisite is intended and is not a conflict.
     #[serde(skip)]
@@ -65,6 +72,12 @@ pub struct ClaimedPortAndVolumes {
     /// Hash of the service's configuration.
     #[serde(default)]
     pub definition: String,
+    /// Like `definition`, with the dependencies and without the container's build steps.
+    #[serde(default)]
+    pub runtime_settings: String,
+    /// The service's ports by host port, or `None` if the service has no network of its own.
+    #[serde(default)]
+    pub published: Option<BTreeMap<u16, u16>>,
 }
 
 impl ClaimedPortAndVolumes {
@@ -99,6 +112,8 @@ impl ServiceGroupRecord {
                 volumes: volumes::persistent_volume_names(&project.config, info),
                 port: port.filter(|_| uses_host_network),
                 definition: definition_hash(&project.config, info),
+                runtime_settings: runtime_settings_hash(&project.config, info),
+                published: info.network.as_ref().map(|network| network.ports.clone()),
             };
             (child.to_string(), resources)
         };
@@ -109,6 +124,20 @@ impl ServiceGroupRecord {
             children: children.iter().map(to_entry).collect(),
             ..ServiceGroupRecord::default()
         }
+    }
+
+    /// Returns whether this is the running instance of the `keep-running` group `requested`.
+    pub fn accepts_services_of(&self, requested: &ServiceGroupRecord) -> bool {
+        self.keeps_running
+            && (&self.command, &self.project, self.isolated)
+                == (&requested.command, &requested.project, requested.isolated)
+    }
+
+    /// Returns whether this group would run `service` with the settings in `info`.
+    pub fn has_settings(&self, config: &ProjectConfig, service: &str, info: &ContainerCommandConfig) -> bool {
+        self.children
+            .get(service)
+            .is_some_and(|own| own.runtime_settings == runtime_settings_hash(config, info))
     }
 
     /// Returns whether any service uses a persistent volume or a host port.
@@ -196,6 +225,9 @@ pub fn decide(
             .filter(|group| !requested.prerequisite_pids.contains(&group.process))
     };
     for group in others() {
+        if requested.keeps_running && group.accepts_services_of(requested) {
+            return ServiceGroupStartDecision::Refuse(already_running_error(group, "it cannot run twice"));
+        }
         let volume = |own: &ClaimedPortAndVolumes, other: &ClaimedPortAndVolumes| {
             own.volumes.intersection(&other.volumes).next().cloned()
         };
@@ -279,14 +311,28 @@ fn unusable_prerequisite_error(group: &ServiceGroupRecord, requested: &ServiceGr
 /// Hashes the configuration of a service. Identically defined services have the same hash, whichever service
 /// group they belong to.
 fn definition_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
-    let mut hasher = DefaultHasher::new();
     // Exclude the service's dependencies (`after`) and its name from the hash, because they do not affect
     // whether two services count as the same.
     let normalized = ContainerCommandConfig {
         after: Vec::new(),
+        after_start: Vec::new(),
         ..info.clone()
     };
-    format!("{normalized:?} {:?}", config.containers.get(&info.container)).hash(&mut hasher);
+    hash_text(&format!(
+        "{normalized:?} {:?}",
+        config.containers.get(&info.container)
+    ))
+}
+
+fn runtime_settings_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
+    let mut container = config.containers.get(&info.container).cloned();
+    container.iter_mut().for_each(|container| container.setup.clear());
+    hash_text(&format!("{info:?} {container:?}"))
+}
+
+fn hash_text(text: &str) -> String {
+    let mut hasher = DefaultHasher::new();
+    text.hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 

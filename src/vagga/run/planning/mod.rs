@@ -10,6 +10,7 @@ pub mod home;
 pub mod image_command;
 pub mod image_volumes;
 pub mod inotify;
+pub mod service_defaults;
 pub mod spec;
 pub mod terminal_name;
 pub mod volumes;

@@ -70,6 +70,17 @@ pub struct GeneratedDnsFileContents {
     pub resolv_conf: Option<Vec<u8>>,
 }
 
+/// The settings that only the services of a group have.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ServiceProcessOptions {
+    /// The signal that the command receives instead of SIGTERM.
+    pub stop_signal: Option<i32>,
+    /// Whether the init process reports that the program is running.
+    pub reports_exec: bool,
+    /// Whether the container leaves vagga's session, so that it cannot take over the terminal.
+    pub has_own_session: bool,
+}
+
 /// Everything needed to start a process in a container.
 #[derive(Debug)]
 pub struct VaggaProcessSpec {
@@ -103,6 +114,7 @@ pub struct VaggaProcessSpec {
     /// Time that the container's remaining processes get to exit after the command has exited, before they
     /// are killed.
     pub grace: Duration,
+    pub service: ServiceProcessOptions,
     /// Whether to prevent the command from mounting file systems, so that it cannot undo read-only or hiding
     /// mounts in `plan`.
     pub forbid_mounts: bool,
@@ -225,6 +237,7 @@ impl InvocationWideSettings<'_> {
             probe: ServiceProbes::new(info, &container.default_shell)?,
             pid1: info.pid1mode,
             grace: DEFAULT_GRACE_PERIOD,
+            service: Default::default(),
             forbid_mounts: is_host_root || has_nested_vagga,
             user_namespace: None,
             mount_fds: Vec::new(),
@@ -291,7 +304,7 @@ impl InvocationWideSettings<'_> {
         Ok(container)
     }
 
-    fn find_container(&self, name: &str) -> Result<&VaggaContainerConfig, VaggaError> {
+    pub fn find_container(&self, name: &str) -> Result<&VaggaContainerConfig, VaggaError> {
         self.project.config.containers.get(name).ok_or_else(|| {
             VaggaError::new(format!(
                 "container {name:?} not found; check the name against `containers` in vagga.yaml"
@@ -300,7 +313,7 @@ impl InvocationWideSettings<'_> {
     }
 
     /// Returns the current image of the container `name`. Fails if the container is not built.
-    fn image(&self, name: &str) -> Result<ContainerImage, VaggaError> {
+    pub fn image(&self, name: &str) -> Result<ContainerImage, VaggaError> {
         self.find_container(name)?;
         self.storage.current_image(name).ok_or_else(|| {
             VaggaError::new(format!("container {name:?} is not built"))

@@ -10,6 +10,7 @@ use crate::container::plan::FileOwnerOverride;
 use crate::container::{BindMountSource, MountOperation};
 use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig};
 use crate::vagga::failure::VaggaError;
+use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::network::forward::PublishedPorts;
 use crate::vagga::network::gateway::{GatewayNamespaces, NetworkGateway};
 use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
@@ -126,41 +127,44 @@ impl ServiceGroupNetwork {
         PublishedPorts::open(&self.topology)
     }
 
-    /// Creates the network and gives `!BridgeCommand` services the access that they need to manage it.
-    ///
-    /// Returns the namespaces of each service (`None` for the host's network) and a handle that keeps the
-    /// network alive. Fails with exit code 121.
-    pub fn create_namespaces(
-        &self,
-        processes: &mut [VaggaProcessSpec],
-    ) -> Result<(Vec<Option<JoinableNetworkNamespaces>>, ServiceGroupNamespaces), VaggaError> {
+    /// Like `open_ports`, for the service at `index` only. Fails if a port cannot be bound.
+    pub fn open_service_ports(&self, index: usize) -> Result<PublishedPorts, VaggaError> {
+        let node = match self.roles.get(index) {
+            Some(ServiceNetworkAttachment::Node(node)) => self.topology.nodes.get(*node),
+            _ => None,
+        };
+        node.map_or(Ok(PublishedPorts::default()), PublishedPorts::for_service)
+            .map_err(VaggaError::new)
+    }
+
+    /// Creates the network, given the ID maps of all services. The result keeps the network alive. Fails with
+    /// exit code 121.
+    pub fn create_namespaces(&self, maps: &[ContainerIdMaps]) -> Result<ServiceGroupNamespaces, VaggaError> {
         let maps: Vec<_> = self
             .roles
             .iter()
-            .zip(processes.iter())
+            .zip(maps)
             .filter(|(role, _)| matches!(role, ServiceNetworkAttachment::Node(_)))
-            .map(|(_, process)| &process.maps)
+            .map(|(_, maps)| maps)
             .collect();
         let namespaces = ServiceGroupNamespaces::create(&self.topology, &maps, self.gateway.as_ref())?;
-        let mut service_namespaces = Vec::new();
-        for (role, process) in self.roles.iter().zip(processes) {
-            service_namespaces.push(self.namespaces_for(*role, process, &namespaces).map_err(|e| {
-                VaggaError::new(format!(
-                    "cannot join the network of the services: {e}; check the open file limit \
-                     (`ulimit -n`)"
-                ))
-            })?);
-        }
-        Ok((service_namespaces, namespaces))
+        Ok(namespaces)
     }
 
-    fn namespaces_for(
+    /// Returns the namespaces of the service at `index`, or `None` for the host's network. Gives a
+    /// `!BridgeCommand` service the access that it needs to manage the network.
+    pub fn attach(
         &self,
-        role: ServiceNetworkAttachment,
+        index: usize,
         process: &mut VaggaProcessSpec,
         namespaces: &ServiceGroupNamespaces,
     ) -> io::Result<Option<JoinableNetworkNamespaces>> {
-        match role {
+        match self
+            .roles
+            .get(index)
+            .copied()
+            .unwrap_or(ServiceNetworkAttachment::Host)
+        {
             ServiceNetworkAttachment::Host => Ok(None),
             ServiceNetworkAttachment::Node(index) => namespaces.service_namespaces(index),
             ServiceNetworkAttachment::Bridge => {

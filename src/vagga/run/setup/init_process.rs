@@ -30,6 +30,7 @@ use crate::vagga::repository::GitRepositoryMounts;
 use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
 
 use super::console;
+use super::exec_report;
 use super::oversized_variables;
 use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
 use crate::vagga::run::planning::environ_file;
@@ -143,7 +144,10 @@ fn try_run(
             terminal,
         }
         .supervise(&signals, process),
-        None => Err(exec_command(process, program, &environ, terminal)),
+        None => {
+            exec_report::send(process, &channel, None);
+            Err(exec_command(process, program, &environ, terminal))
+        }
     }
 }
 
@@ -155,7 +159,11 @@ fn detach_from_launcher(
     terminal: &ControllingTerminal,
 ) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
-    process::set_process_group(0, 0)?;
+    if process.service.has_own_session {
+        nix::unistd::setsid()?;
+    } else {
+        process::set_process_group(0, 0)?;
+    }
     close_unneeded_fds(process, channel, terminal)
 }
 
@@ -414,8 +422,10 @@ struct RunningContainerInit<'a> {
 
 impl RunningContainerInit<'_> {
     fn supervise(&self, signals: &SignalReceiver, process: &VaggaProcessSpec) -> Result<u8, VaggaError> {
-        let mut state = ContainerInitStateMachine::new(process.pid1 == Pid1Mode::wait_all_children);
+        let mut state = ContainerInitStateMachine::new(process.pid1 == Pid1Mode::wait_all_children)
+            .with_stop_signal(process.service.stop_signal);
         let mut deadline = None;
+        exec_report::send(process, &self.channel, Some(self.command));
         loop {
             let mut events = Vec::new();
             let ready = poll::wait(&[signals.fd(), self.channel.fd()], deadline).map_err(|e| {

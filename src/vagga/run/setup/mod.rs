@@ -2,6 +2,7 @@
 //! and executes the command.
 
 mod console;
+mod exec_report;
 pub mod group_network;
 pub mod home_cache;
 pub mod init_process;

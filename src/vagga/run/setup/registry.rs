@@ -140,20 +140,11 @@ impl ServiceGroupRegistry {
             socket,
             listener,
             _lock: lock,
-            _volume_locks: self.lock_volumes(record),
+            _volume_locks: lock_volumes(
+                &self.dir.with_file_name(".volumes"),
+                record.children.values().flat_map(|child| &child.volumes),
+            ),
         })
-    }
-
-    /// Locks the volumes of a service group, so that `vagga _clean` treats them as in use.
-    fn lock_volumes(&self, record: &ServiceGroupRecord) -> Vec<FileLock> {
-        let names = record.children.values().flat_map(|child| &child.volumes);
-        let names: BTreeSet<&String> = names.filter(|name| !name.contains('/')).collect();
-        let volumes = self.dir.with_file_name(".volumes");
-        let locks = names.into_iter().map(|name| {
-            let path = volumes.join(format!("{name}.lock"));
-            lock(&path, false, false).ok().flatten()
-        });
-        locks.flatten().collect()
     }
 
     /// Creates the registry file `PID.json` for a service group. Adds a counter to the name if a process in
@@ -177,6 +168,16 @@ impl ServiceGroupRegistry {
             }
         }
     }
+}
+
+/// Locks volumes in the directory `volumes`, so that `vagga _clean` treats them as in use.
+pub fn lock_volumes<'a>(volumes: &Path, names: impl Iterator<Item = &'a String>) -> Vec<FileLock> {
+    let names: BTreeSet<&String> = names.filter(|name| !name.contains('/')).collect();
+    let locks = names.into_iter().map(|name| {
+        let path = volumes.join(format!("{name}.lock"));
+        lock(&path, false, false).ok().flatten()
+    });
+    locks.flatten().collect()
 }
 
 /// Exposes the file descriptor of the registry's lock. A forked process must keep it open until that process

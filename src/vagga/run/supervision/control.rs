@@ -14,7 +14,7 @@ use serde_derive::{Deserialize, Serialize};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::time::UnixTime;
 
-use super::group::{ServiceControlRequest, ServiceGroupStateMachine};
+use super::group::{ServiceControlRequest, ServiceGroupStateMachine, ServiceStartProgress};
 use super::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
 
 /// Maximum time to wait for a client that does not read its response.
@@ -32,6 +32,12 @@ pub enum ServiceGroupControlRequest {
     Stop(String),
     /// Restarts the named service. The response is sent once the service is ready or has exited.
     Restart(String),
+    /// Starts services of a `keep-running` group, unless they already run their current image. The response is
+    /// sent once each has failed or started or, with `until_ready`, is ready.
+    Start {
+        services: Vec<String>,
+        until_ready: bool,
+    },
     /// Stops the whole service group. There is no response. The connection closes when the group exits.
     End,
 }
@@ -47,6 +53,8 @@ pub struct ServiceGroupControlResponse {
     pub children: Vec<ServiceStatusResponse>,
     /// Output lines of the services.
     pub lines: Vec<ServiceLogLine>,
+    /// The services whose failure prevented a start request from succeeding.
+    pub failed: Vec<String>,
 }
 
 /// The status of one service in a control response.
@@ -65,6 +73,8 @@ pub struct ServiceStatusResponse {
     pub since: Option<UnixTime>,
     /// Number of times the service has been restarted.
     pub restarts: u32,
+    /// Whether the service belongs to a `keep-running` group and has never been requested.
+    pub is_unselected: bool,
 }
 
 /// Represents an optional time as whole seconds since the Unix epoch, which is the unit of the control
@@ -101,6 +111,8 @@ pub enum ControlRequestAction {
     Respond(ServiceGroupControlResponse),
     /// Stop or restart the service with this index.
     ControlService(usize, ServiceControlRequest),
+    /// Start the services with these indices.
+    StartServices(Vec<usize>),
     /// Stop the whole service group.
     StopGroup,
 }
@@ -147,6 +159,12 @@ impl PendingControlRequest {
             Ok(child) if group.is_settled(child) => ControlRequestAction::Respond(status_response(group)),
             Ok(_) => ControlRequestAction::Wait,
         };
+        let have_exited = |names: &[String]| {
+            names
+                .iter()
+                .filter_map(|name| group.find_by_name(name))
+                .all(|child| group.has_exited(child))
+        };
         match &self.request {
             None => ControlRequestAction::Respond(error_response(
                 "the group was started by a different version of vagga; stop it in its terminal and \
@@ -160,7 +178,13 @@ impl PendingControlRequest {
                 None => ControlRequestAction::Respond(error_response(
                     "logs are kept only for service groups; this command prints to its own terminal".into(),
                 )),
-                Some(lines) if lines.is_empty() && query.wait => ControlRequestAction::Wait,
+                Some(lines)
+                    if lines.is_empty()
+                        && query.wait
+                        && !(query.until_exit && have_exited(&query.children)) =>
+                {
+                    ControlRequestAction::Wait
+                }
                 Some(lines) => ControlRequestAction::Respond(ServiceGroupControlResponse {
                     lines,
                     ..ServiceGroupControlResponse::default()
@@ -177,6 +201,14 @@ impl PendingControlRequest {
             Some(ServiceGroupControlRequest::Restart(name)) => {
                 control_service(name, ServiceControlRequest::Restart)
             }
+            Some(ServiceGroupControlRequest::Start {
+                services,
+                until_ready,
+            }) => match services.iter().map(|name| find_service(name)).collect() {
+                Err(response) => ControlRequestAction::Respond(response),
+                Ok(services) if !triggered => ControlRequestAction::StartServices(services),
+                Ok(services) => start_outcome(group, &services, *until_ready),
+            },
             Some(ServiceGroupControlRequest::End) if triggered => ControlRequestAction::Wait,
             Some(ServiceGroupControlRequest::End) => ControlRequestAction::StopGroup,
         }
@@ -193,6 +225,25 @@ impl PendingControlRequest {
     }
 }
 
+fn start_outcome(
+    group: &ServiceGroupStateMachine,
+    services: &[usize],
+    until_ready: bool,
+) -> ControlRequestAction {
+    let mut failed = Vec::new();
+    for child in services {
+        match group.start_progress(*child, until_ready) {
+            ServiceStartProgress::Pending => return ControlRequestAction::Wait,
+            ServiceStartProgress::Failed(cause) => failed.push(group.name(cause).to_string()),
+            ServiceStartProgress::Done => {}
+        }
+    }
+    ControlRequestAction::Respond(ServiceGroupControlResponse {
+        failed,
+        ..status_response(group)
+    })
+}
+
 fn error_response(error: String) -> ServiceGroupControlResponse {
     ServiceGroupControlResponse {
         error: Some(error),
@@ -203,14 +254,19 @@ fn error_response(error: String) -> ServiceGroupControlResponse {
 fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlResponse {
     let (instant, wall) = (Instant::now(), UnixTime::now());
     let to_wall_clock = |at: Instant| wall - instant.saturating_duration_since(at);
-    let children = group.statuses().into_iter().map(|status| ServiceStatusResponse {
-        name: status.name.to_string(),
-        state: status.state,
-        pid: status.pid,
-        is_down: status.is_down,
-        since: status.since.map(to_wall_clock),
-        restarts: status.restarts,
-    });
+    let children = group
+        .statuses()
+        .into_iter()
+        .enumerate()
+        .map(|(index, status)| ServiceStatusResponse {
+            name: status.name.to_string(),
+            state: status.state,
+            pid: status.pid,
+            is_down: status.is_down,
+            since: status.since.map(to_wall_clock),
+            restarts: status.restarts,
+            is_unselected: !group.is_selected(index),
+        });
     ServiceGroupControlResponse {
         children: children.collect(),
         ..ServiceGroupControlResponse::default()

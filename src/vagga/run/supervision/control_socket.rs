@@ -90,6 +90,13 @@ impl ServiceGroupControlSocket {
         !self.standalone
     }
 
+    /// Returns whether other vagga commands can connect.
+    pub fn is_listening(&self) -> bool {
+        self.registration
+            .as_ref()
+            .is_some_and(|entry| entry.listener.is_some())
+    }
+
     /// Sets the network that commands must join if they depend on this service group.
     pub fn set_network(&mut self, namespaces: &JoinableNetworkNamespaces) -> io::Result<()> {
         if let Some(user) = &namespaces.user {

@@ -24,8 +24,12 @@ pub enum LauncherToInitMessage {
 /// A message from a container's init process to the launcher (the supervising vagga process).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InitToLauncherMessage {
-    /// The command passed its readiness check.
+    /// The container has been set up, and the command's program is running.
+    Executed,
+    /// The command passed its readiness check, or became healthy.
     Ready,
+    /// The command's `healthcheck` failed too often in a row.
+    Unhealthy,
     /// Another program on the host is listening on the port of the readiness check.
     PortInUse,
     /// The command was suspended by this signal.
@@ -65,6 +69,8 @@ impl InitProcessChannel {
     /// Sends a message from the container's init process to the launcher (the supervising vagga process).
     pub fn send_to_launcher(&self, send_to_launcher: InitToLauncherMessage) -> io::Result<()> {
         self.send(match send_to_launcher {
+            InitToLauncherMessage::Executed => [b'x', 0],
+            InitToLauncherMessage::Unhealthy => [b'u', 0],
             InitToLauncherMessage::Ready => [b'r', 0],
             InitToLauncherMessage::PortInUse => [b'o', 0],
             InitToLauncherMessage::Stopped(signal) => [b's', signal as u8],
@@ -89,6 +95,8 @@ impl InitProcessChannel {
     pub fn receive_from_init(&self) -> io::Result<Option<InitToLauncherMessage>> {
         match self.receive()? {
             None => Ok(None),
+            Some([b'x', _]) => Ok(Some(InitToLauncherMessage::Executed)),
+            Some([b'u', _]) => Ok(Some(InitToLauncherMessage::Unhealthy)),
             Some([b'r', _]) => Ok(Some(InitToLauncherMessage::Ready)),
             Some([b'o', _]) => Ok(Some(InitToLauncherMessage::PortInUse)),
             Some([b's', signal]) => Ok(Some(InitToLauncherMessage::Stopped(signal.into()))),

@@ -41,6 +41,8 @@ pub type ServiceStartCallback<'a> =
 pub struct ServiceProcessTable<'a> {
     starter: &'a mut ServiceStartCallback<'a>,
     running: Vec<ContainerProcessHandle>,
+    /// Returns whether a service's container has been rebuilt since the service started.
+    pub is_outdated: &'a dyn Fn(usize) -> bool,
 }
 
 impl<'a> ServiceProcessTable<'a> {
@@ -48,6 +50,7 @@ impl<'a> ServiceProcessTable<'a> {
     pub fn new(count: usize, starter: &'a mut ServiceStartCallback<'a>) -> ServiceProcessTable<'a> {
         ServiceProcessTable {
             starter,
+            is_outdated: &|_| false,
             running: (0..count)
                 .map(|_| ContainerProcessHandle::not_started())
                 .collect(),
@@ -191,6 +194,7 @@ impl RunningCommandEventLoop {
             .borrow()
             .iter()
             .flat_map(|(_, numbers)| numbers.clone())
+            .filter(|number| *number != libc::STDIN_FILENO)
             .collect();
         let code = catch_unwind(AssertUnwindSafe(|| {
             init_process::run(process, channel, &self.terminal, &captured)
@@ -222,13 +226,16 @@ impl RunningCommandEventLoop {
             self.execute(group, processes, vec![ServiceGroupAction::GiveTerminal(0)]);
         }
         loop {
+            if group.exit_code().is_none() {
+                // A request can end a group that has no running service, so check the exit code afterwards.
+                self.serve_control_socket(group, processes);
+            }
             self.refresh_status_block(group);
             if let Some(result) = group.exit_code() {
                 self.hide_status_block();
                 self.terminal.reclaim();
                 return Ok(result);
             }
-            self.serve_control_socket(group, processes);
             self.wait(group, &processes.running).map_err(fail)?;
             self.forward_output(group);
             self.report_exited_prerequisites();
@@ -339,6 +346,10 @@ impl RunningCommandEventLoop {
                         processes,
                         ServiceGroupEvent::Requested(child, service_request),
                     ),
+                    ControlRequestAction::StartServices(services) => {
+                        let actions = group.start_services(&services, processes.is_outdated, Instant::now());
+                        self.execute(group, processes, actions);
+                    }
                     ControlRequestAction::StopGroup => {
                         self.dispatch(group, processes, ServiceGroupEvent::Signal(libc::SIGTERM))
                     }
@@ -391,6 +402,12 @@ impl RunningCommandEventLoop {
                     InitToLauncherMessage::Ready => {
                         self.dispatch(group, processes, ServiceGroupEvent::Ready(index))
                     }
+                    InitToLauncherMessage::Executed => {
+                        self.dispatch(group, processes, ServiceGroupEvent::Executed(index))
+                    }
+                    InitToLauncherMessage::Unhealthy => {
+                        self.dispatch(group, processes, ServiceGroupEvent::Unhealthy(index))
+                    }
                     InitToLauncherMessage::PortInUse => {
                         self.dispatch(group, processes, ServiceGroupEvent::PortInUse(index))
                     }
@@ -439,6 +456,7 @@ impl RunningCommandEventLoop {
                     self.handle_reports(group, processes);
                     let command_status = processes.running.get_mut(index).and_then(|r| {
                         r.channel = None;
+                        r.port_forwarder = None;
                         r.status
                     });
                     self.dispatch(
@@ -555,6 +573,10 @@ impl RunningCommandEventLoop {
         // Close vagga's copies of the write ends of the service's output streams, so that reading returns EOF
         // when the service exits.
         self.streams.borrow_mut().clear();
+        group.begin_start(
+            index,
+            started.as_ref().is_ok_and(|running| running.has_healthcheck),
+        );
         let event = match started {
             Ok(running) => {
                 let pid = running.pid();
@@ -565,6 +587,13 @@ impl RunningCommandEventLoop {
             }
             Err(e) => {
                 crate::report!("vagga: {}", e.report());
+                if let Some(output) = self.output.borrow_mut().as_mut() {
+                    output.log.add(
+                        index,
+                        libc::STDERR_FILENO,
+                        format!("vagga: {}\n", e.report()).as_bytes(),
+                    );
+                }
                 ServiceGroupEvent::StartFailed(index)
             }
         };

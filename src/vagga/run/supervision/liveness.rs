@@ -64,7 +64,7 @@ fn passes(
     })
 }
 
-fn succeeds_before(pid: i32, deadline: Instant) -> io::Result<bool> {
+pub fn succeeds_before(pid: i32, deadline: Instant) -> io::Result<bool> {
     let nonblocking = ChildWaitOptions {
         nohang: true,
         ..ChildWaitOptions::default()

@@ -26,6 +26,8 @@ pub struct ServiceLogQuery {
     pub last: Option<usize>,
     /// Whether to wait for a new line if no lines match.
     pub wait: bool,
+    /// Whether the wait also ends once the named services have exited.
+    pub until_exit: bool,
 }
 
 /// One line of a service's output.

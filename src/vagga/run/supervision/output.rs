@@ -6,16 +6,17 @@
 //! blocks the service, as it would without vagga. The output of the service that owns the terminal is not
 //! prefixed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-use crate::sys::{poll, tty};
+use crate::sys::{poll, process, tty};
 
 use super::line_prefix::ServiceLinePrefixer;
 use super::log::ServiceGroupLog;
-use super::relay::{create_streams, ForwardedOutputStream, ReplacementOutputStreams};
+use super::relay::{create_streams, create_tty_streams, ForwardedOutputStream, ReplacementOutputStreams};
 
 /// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF`).
 const CHUNK_BYTES: usize = 4096;
@@ -24,6 +25,18 @@ const CHUNK_BYTES: usize = 4096;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const STDOUT_FD: i32 = 1;
 
+/// The source of a service's stdin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceStdinSource {
+    /// vagga's own stdin.
+    Inherited,
+    Null,
+    /// A pipe that stays open and empty.
+    OpenPipe,
+    /// A pseudo-terminal without input, which is also the service's stdout and stderr.
+    Tty,
+}
+
 /// Forwards and buffers the output of all services in a service group.
 #[derive(Debug)]
 pub struct ServiceOutputForwarder {
@@ -31,6 +44,9 @@ pub struct ServiceOutputForwarder {
     /// Indices of the services that have changed the settings of their pseudo-terminal.
     changed_termios: BTreeSet<usize>,
     prefixer: ServiceLinePrefixer,
+    stdin_sources: Vec<ServiceStdinSource>,
+    /// The write ends of the stdin pipes, by service index.
+    open_stdins: BTreeMap<usize, OwnedFd>,
     /// Whether a service has left an unfinished line on stdout. Only tracked if stdout is not a terminal.
     stdout_mid_line: bool,
     /// The recent output lines of the services.
@@ -39,9 +55,11 @@ pub struct ServiceOutputForwarder {
 
 impl ServiceOutputForwarder {
     /// Creates a forwarder for the services with the given names.
-    pub fn new(children: &[&str]) -> ServiceOutputForwarder {
+    pub fn new(children: &[&str], stdin_sources: Vec<ServiceStdinSource>) -> ServiceOutputForwarder {
         ServiceOutputForwarder {
             sources: Vec::new(),
+            stdin_sources,
+            open_stdins: BTreeMap::new(),
             changed_termios: BTreeSet::new(),
             prefixer: ServiceLinePrefixer::new(children, true),
             stdout_mid_line: false,
@@ -49,11 +67,24 @@ impl ServiceOutputForwarder {
         }
     }
 
-    /// Creates the stdout and stderr streams for a service that is about to start.
+    /// Creates the standard streams for a service that is about to start.
     pub fn open(&mut self, child: usize) -> io::Result<ReplacementOutputStreams> {
         self.finish(child, None);
         self.changed_termios.remove(&child);
-        let (streams, sources) = create_streams(true)?;
+        let stdin = self.stdin_sources.get(child);
+        let (mut streams, sources) = match stdin {
+            Some(ServiceStdinSource::Tty) => create_tty_streams()?,
+            _ => create_streams(true)?,
+        };
+        match stdin {
+            Some(ServiceStdinSource::Null) => streams.push((File::open("/dev/null")?.into(), vec![0])),
+            Some(ServiceStdinSource::OpenPipe) => {
+                let (reader, writer) = process::pipe()?;
+                streams.push((reader, vec![0]));
+                self.open_stdins.insert(child, writer);
+            }
+            _ => {}
+        }
         for source in sources.iter().filter(|source| source.is_terminal) {
             tty::watch_settings(source.from.as_fd())?;
         }

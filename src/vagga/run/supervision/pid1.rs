@@ -71,6 +71,8 @@ pub struct ContainerInitStateMachine {
     exit_status: Option<ChildWaitStatus>,
     /// Whether the supervising vagga process requested that the command be suspended.
     suspend_requested: bool,
+    /// The signal that is forwarded instead of SIGTERM.
+    stop_signal: Option<i32>,
 }
 
 impl ContainerInitStateMachine {
@@ -80,7 +82,12 @@ impl ContainerInitStateMachine {
             wait_for_all,
             exit_status: None,
             suspend_requested: false,
+            stop_signal: None,
         }
+    }
+
+    pub fn with_stop_signal(self, stop_signal: Option<i32>) -> ContainerInitStateMachine {
+        ContainerInitStateMachine { stop_signal, ..self }
     }
 
     /// Handles `event` and returns the actions to perform.
@@ -118,12 +125,14 @@ impl ContainerInitStateMachine {
 
     fn on_signal(&mut self, on_signal: i32) -> Option<InitProcessAction> {
         let to_all = self.wait_for_all || self.exit_status.is_some();
+        let stop_signal = self.stop_signal.unwrap_or(libc::SIGTERM);
         match on_signal {
-            libc::SIGINT | libc::SIGQUIT | libc::SIGTERM | libc::SIGHUP if to_all => {
+            libc::SIGTERM if to_all => Some(InitProcessAction::SignalAll(stop_signal)),
+            libc::SIGINT | libc::SIGQUIT | libc::SIGHUP if to_all => {
                 Some(InitProcessAction::SignalAll(on_signal))
             }
             libc::SIGINT | libc::SIGQUIT | libc::SIGHUP => Some(InitProcessAction::SignalGroup(on_signal)),
-            libc::SIGTERM => Some(InitProcessAction::SignalCommand(on_signal)),
+            libc::SIGTERM => Some(InitProcessAction::SignalCommand(stop_signal)),
             libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => {
                 self.suspend_requested = true;
                 Some(InitProcessAction::SignalGroup(libc::SIGTSTP))

@@ -29,6 +29,7 @@ use crate::vagga::config::command::ContainerCommandConfig;
 use crate::vagga::failure::VaggaError;
 
 use super::file_wait;
+use super::healthcheck::HealthcheckSchedule;
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
 use super::liveness::{self, LivenessProbeSpec};
 use crate::vagga::program::ProgramInvocation;
@@ -68,6 +69,7 @@ pub struct ReadinessProbe {
 pub struct ServiceProbes {
     readiness: Option<ReadinessProbe>,
     liveness: Option<LivenessProbeSpec>,
+    pub healthcheck: Option<(ProgramInvocation, HealthcheckSchedule)>,
 }
 
 impl ServiceProbes {
@@ -98,6 +100,10 @@ impl ServiceProbes {
         let mut probes = ServiceProbes {
             readiness: None,
             liveness: None,
+            healthcheck: info.healthcheck.as_ref().and_then(|check| {
+                let program = ProgramInvocation::new(check.command.as_ref()?, shell, &[]);
+                Some((program, HealthcheckSchedule::new(check)))
+            }),
         };
         if let Some(ready) = &info.ready {
             let file = ready.file.clone().map(HealthProbeCondition::File);
@@ -116,7 +122,10 @@ impl ServiceProbes {
                 failures: health.failures,
             });
         }
-        Ok((probes.readiness.is_some() || probes.liveness.is_some()).then_some(probes))
+        Ok(
+            (probes.readiness.is_some() || probes.liveness.is_some() || probes.healthcheck.is_some())
+                .then_some(probes),
+        )
     }
 }
 
@@ -146,6 +155,10 @@ pub fn start(
                 .and_then(|()| crate::sys::descriptors::set_non_dumpable())
                 .and_then(|()| match &probes.readiness {
                     Some(probe) => probe_until_ready(probe, stale_socket, channel, start),
+                    None => Ok(()),
+                })
+                .and_then(|()| match &probes.healthcheck {
+                    Some((program, schedule)) => schedule.monitor(channel, &|| start(program)),
                     None => Ok(()),
                 })
                 .and_then(|()| match &probes.liveness {

@@ -8,6 +8,7 @@ use std::time::Instant;
 use crate::sys::poll;
 use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 use crate::vagga::config::command::Pid1Mode;
+use crate::vagga::network::forward::PortForwarder;
 use crate::vagga::run::planning::spec::VaggaProcessSpec;
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
@@ -26,6 +27,11 @@ pub struct ContainerProcessHandle {
     /// Whether the next SIGKILL targets the whole container instead of only the command. This is set once the
     /// command's descendants have also been asked to exit with SIGTERM.
     escalated: Cell<bool>,
+    /// The signal that replaces SIGTERM if there is no init process to replace it.
+    stop_signal: Option<i32>,
+    pub(super) has_healthcheck: bool,
+    /// The process that publishes the ports of this service only.
+    pub(super) port_forwarder: Option<PortForwarder>,
 }
 
 impl ContainerProcessHandle {
@@ -43,6 +49,15 @@ impl ContainerProcessHandle {
             // With `pid1mode: wait-all-children`, the first SIGTERM already reaches all processes, so the
             // first SIGKILL can target the whole container.
             escalated: Cell::new(process.pid1 == Pid1Mode::wait_all_children),
+            stop_signal: process
+                .service
+                .stop_signal
+                .filter(|_| process.pid1 == Pid1Mode::exec),
+            has_healthcheck: process
+                .probe
+                .as_ref()
+                .is_some_and(|probe| probe.healthcheck.is_some()),
+            port_forwarder: None,
         }
     }
 
@@ -63,6 +78,9 @@ impl ContainerProcessHandle {
             status: None,
             is_command: false,
             escalated: Cell::new(true),
+            stop_signal: None,
+            has_healthcheck: false,
+            port_forwarder: None,
         }
     }
 
@@ -94,7 +112,11 @@ impl ContainerProcessHandle {
         let _ = if to_group {
             process::kill_group(self.child.pid, signal)
         } else {
-            self.child.signal(signal)
+            self.child.signal(
+                self.stop_signal
+                    .filter(|_| signal == libc::SIGTERM)
+                    .unwrap_or(signal),
+            )
         };
     }
 

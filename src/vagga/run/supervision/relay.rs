@@ -111,6 +111,25 @@ pub fn create_streams(
     Ok((streams, sources))
 }
 
+/// Like `create_streams`, but connects all three standard streams to one pseudo-terminal, even if vagga's stdout
+/// is not a terminal.
+pub fn create_tty_streams() -> io::Result<(ReplacementOutputStreams, Vec<ForwardedOutputStream>)> {
+    let to = io::stdout().as_fd().try_clone_to_owned()?;
+    let (from, into) = open_matching_pty(to.as_fd()).or_else(|_| {
+        // A new pseudo-terminal provides the default settings.
+        let template = openpty(None, None)?;
+        tty::set_size(template.slave.as_fd(), (80, 24))?;
+        open_matching_pty(template.slave.as_fd())
+    })?;
+    let source = ForwardedOutputStream {
+        from,
+        to: to.into(),
+        fd_number: 1,
+        is_terminal: true,
+    };
+    Ok((vec![(into, vec![0, 1, 2])], vec![source]))
+}
+
 /// Returns the read and write ends of a pipe or pseudo-terminal that services write to instead of the stream
 /// `fd`. Returns `None` if services can write to `fd` directly.
 fn create_replacement(

@@ -13,10 +13,14 @@
 //! | stop request | exited | TERM, then KILL; exited | as for running | exited |
 //! | restart request | start | TERM, then KILL; start | as for running | start |
 //! | group stops | exited | TERM, then KILL | TERM, then KILL | exited |
+//!
+//! The `keep_running` module describes the differences of `mode: keep-running`.
 
 use std::time::Instant;
 
-use super::member::{ServiceGroupMember, ServiceLifecyclePhase, ServiceSupervisionRules};
+use super::member::{
+    ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules,
+};
 use super::shutdown::{ShutdownEscalationTimer, KILL_MARGIN};
 use super::{signal_name, LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine};
 use crate::cli::units::duration;
@@ -50,15 +54,19 @@ impl ServiceGroupStateMachine {
         self.exit_code.is_some()
     }
 
-    /// Returns whether every service is ready or has finished successfully.
+    /// Returns whether every service is ready or has finished successfully. The clients of a `keep-running`
+    /// group wait for the services that they need with a start request instead.
     pub fn is_ready(&self) -> bool {
-        !self.is_stopping() && self.members.iter().all(ServiceGroupMember::satisfies_dependents)
+        !self.is_stopping()
+            && (self.keeps_running() || self.members.iter().all(ServiceGroupMember::satisfies_dependents))
     }
 
     /// Returns the service group's exit code, or `None` until all services have exited.
     pub fn exit_code(&self) -> Option<u8> {
         let all_exited = self.members.iter().all(ServiceGroupMember::has_exited);
-        all_exited.then(|| self.exit_code.unwrap_or(0))
+        let failure = self.members.iter().find_map(|m| m.failure_code);
+        (all_exited && (!self.is_detached || self.is_stopping()))
+            .then(|| self.exit_code.or(failure).unwrap_or(0))
     }
 
     /// Returns the time at which the next `Deadline` event is due.
@@ -95,13 +103,32 @@ impl ServiceGroupStateMachine {
     /// Returns the comma-separated names of the dependencies that the service `child` is still waiting for,
     /// if any.
     pub(super) fn pending_dependencies(&self, child: usize) -> Option<String> {
-        let after = self.members.get(child).map_or(&[][..], |m| &m.rules.after);
-        let dependencies = after.iter().filter_map(|index| self.members.get(*index));
-        let names: Vec<&str> = dependencies
-            .filter(|m| !m.satisfies_dependents())
-            .map(|m| m.name.as_str())
-            .collect();
+        let names: Vec<&str> = self.blockers(child).map(|index| self.name(index)).collect();
         (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Returns the dependencies that keep the service `child` from starting.
+    pub(super) fn blockers(&self, child: usize) -> impl Iterator<Item = usize> + '_ {
+        let unless = move |is_met: fn(&ServiceGroupMember) -> bool| {
+            move |index: &&usize| {
+                self.members
+                    .get(**index)
+                    .is_some_and(|m| m.is_selected && !is_met(m))
+            }
+        };
+        self.members.get(child).into_iter().flat_map(move |m| {
+            let not_ready = m
+                .rules
+                .after
+                .iter()
+                .filter(unless(ServiceGroupMember::satisfies_dependents));
+            let not_started = m
+                .rules
+                .after_start
+                .iter()
+                .filter(unless(ServiceGroupMember::has_started));
+            not_ready.chain(not_started).copied()
+        })
     }
 
     pub(super) fn on_started(&mut self, child: usize, pid: i32, now: Instant) -> Vec<ServiceGroupAction> {
@@ -127,10 +154,16 @@ impl ServiceGroupStateMachine {
         };
         member.timeout_at = None;
         member.state = ServiceLifecyclePhase::Running { since, ready: true };
+        member.health = member.health.and(Some(ServiceHealthcheckState::Healthy));
         if stopping {
             return Vec::new();
         }
-        let text = format!("ready after {}", duration(now.duration_since(since)));
+        let state = if member.health.is_some() {
+            "healthy"
+        } else {
+            "ready"
+        };
+        let text = format!("{state} after {}", duration(now.duration_since(since)));
         let mut actions = vec![note(child, text)];
         actions.extend(self.start_unblocked(false));
         actions
@@ -174,15 +207,18 @@ impl ServiceGroupStateMachine {
         };
         if self.is_stopping() {
             self.mark_exited(child, false);
+            actions.extend(self.stop_unneeded(now));
         } else if let Some(request_actions) = self.complete_request(child) {
             actions.extend(request_actions);
         } else if should_restart {
             actions.extend(self.schedule_restart(child, &describe_exit(status), now));
-        } else if code == 0 && (mode == ServiceGroupStopMode::wait_all_successful || self.is_job(child)) {
+        } else if code == 0 && (mode != ServiceGroupStopMode::stop_on_failure || self.is_job(child)) {
             self.mark_exited(child, true);
             actions.push(interactive_note(child, "finished".into()));
             actions.extend(self.start_unblocked(false));
             self.cancel_blocked_services();
+        } else if self.keeps_running() {
+            actions.extend(self.record_failure(child, describe_exit(status), code));
         } else {
             self.mark_exited(child, false);
             let unfinished = if code == 0 {
@@ -229,7 +265,7 @@ impl ServiceGroupStateMachine {
     }
 
     /// Returns whether the service `child` depends on the service `other`, directly or transitively.
-    fn depends_on(&self, child: usize, other: usize) -> bool {
+    pub(super) fn depends_on(&self, child: usize, other: usize) -> bool {
         let mut needed = vec![child];
         let mut next = 0;
         while let Some(member) = needed.get(next).and_then(|index| self.members.get(*index)) {
@@ -238,6 +274,7 @@ impl ServiceGroupStateMachine {
                 .rules
                 .after
                 .iter()
+                .chain(&member.rules.after_start)
                 .copied()
                 .filter(|index| !needed.contains(index))
                 .collect();
@@ -249,7 +286,9 @@ impl ServiceGroupStateMachine {
     pub(super) fn on_start_failed(&mut self, child: usize, now: Instant) -> Vec<ServiceGroupAction> {
         let mut actions = self.free_terminal(child);
         self.mark_exited(child, false);
-        if !self.is_stopping() {
+        if self.keeps_running() {
+            actions.extend(self.record_failure(child, "failed to start".into(), exit::NO_COMMAND));
+        } else if !self.is_stopping() {
             actions.extend(self.shut_down(child, "failed to start", exit::NO_COMMAND, now));
         }
         actions
@@ -296,6 +335,7 @@ impl ServiceGroupStateMachine {
         let LauncherSupervisionMode::Supervise { grace, .. } = self.policy else {
             return Vec::new();
         };
+        let keeps_running = self.keeps_running();
         let Some(member) = self.members.get_mut(child) else {
             return Vec::new();
         };
@@ -304,6 +344,12 @@ impl ServiceGroupStateMachine {
             ServiceLifecyclePhase::Backoff { .. } => {
                 member.state = ServiceLifecyclePhase::Starting;
                 vec![ServiceGroupAction::Start(child)]
+            }
+            ServiceLifecyclePhase::Terminating if keeps_running => {
+                let text = "did not stop in time (see stop-timeout), killing it";
+                // The second SIGKILL targets the whole container.
+                let kill = ServiceGroupAction::Signal(child, libc::SIGKILL);
+                vec![note(child, text.into()), kill.clone(), kill]
             }
             ServiceLifecyclePhase::Terminating => {
                 // Send SIGKILL again after another timeout. The first SIGKILL targets only the service's
@@ -315,10 +361,12 @@ impl ServiceGroupStateMachine {
                 let timeout = duration(member.rules.readiness_timeout.unwrap_or_default());
                 let reason = format!("is not ready after {timeout}");
                 if member.rules.restart == ServiceRestartPolicy::never {
+                    if keeps_running {
+                        return self.on_unhealthy(child, &reason);
+                    }
                     return self.shut_down(child, &reason, exit::LAUNCHER, now);
                 }
-                member.state = ServiceLifecyclePhase::Terminating;
-                member.timeout_at = Some(now + grace);
+                member.mark_terminating(now, grace);
                 vec![
                     note(child, reason),
                     ServiceGroupAction::Signal(child, libc::SIGTERM),
@@ -329,7 +377,7 @@ impl ServiceGroupStateMachine {
     }
 }
 
-fn note(child: usize, text: String) -> ServiceGroupAction {
+pub(super) fn note(child: usize, text: String) -> ServiceGroupAction {
     ServiceGroupAction::Note {
         child,
         text,

@@ -18,6 +18,12 @@ const STABLE_UPTIME: Duration = Duration::from_secs(10);
 pub struct ServiceSupervisionRules {
     /// Services that must be ready before this service starts.
     pub after: Vec<usize>,
+    /// Services whose program must have started before this service starts.
+    pub after_start: Vec<usize>,
+    /// Whether the container reports that its program runs. Otherwise the fork counts as the start.
+    pub reports_exec: bool,
+    /// Replaces the group's grace period.
+    pub stop_timeout: Option<Duration>,
     /// Timeout of the readiness check. If `None`, the service is ready as soon as it has started.
     pub readiness_timeout: Option<Duration>,
     /// The TCP port or address of the readiness check, as written in the configuration.
@@ -27,6 +33,14 @@ pub struct ServiceSupervisionRules {
     pub job: bool,
     /// The restart policy.
     pub restart: ServiceRestartPolicy,
+}
+
+/// The state of a service's `healthcheck`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceHealthcheckState {
+    Starting,
+    Healthy,
+    Unhealthy,
 }
 
 /// The lifecycle state of a service.
@@ -76,7 +90,14 @@ pub struct ServiceGroupMember {
     /// Number of times the service has been started.
     pub start_count: u32,
     /// Number of restarts since the service last stayed up for `STABLE_UPTIME`.
-    consecutive_restarts: u32,
+    pub consecutive_restarts: u32,
+    /// Whether the user has requested this service. A `keep-running` group can start the others later.
+    pub is_selected: bool,
+    /// Whether the most recent start got as far as running the program.
+    pub has_executed: bool,
+    pub health: Option<ServiceHealthcheckState>,
+    /// The exit code of the most recent start, if it failed in a `keep-running` group.
+    pub failure_code: Option<u8>,
     started_at: Option<Instant>,
 }
 
@@ -94,6 +115,10 @@ impl ServiceGroupMember {
             pending_request: None,
             start_count: 0,
             consecutive_restarts: 0,
+            is_selected: true,
+            has_executed: false,
+            health: None,
+            failure_code: None,
             started_at: None,
         }
     }
@@ -113,16 +138,30 @@ impl ServiceGroupMember {
 
     /// Returns whether the services that depend on this service can start.
     pub fn satisfies_dependents(&self) -> bool {
-        matches!(
-            self.state,
-            ServiceLifecyclePhase::Running { ready: true, .. }
-                | ServiceLifecyclePhase::Exited { success: true }
-        )
+        match self.state {
+            ServiceLifecyclePhase::Running { ready, .. } => ready && self.has_executed,
+            ServiceLifecyclePhase::Exited { success } => success && self.health.is_none(),
+            _ => false,
+        }
+    }
+
+    /// Returns whether the program has started, even if it has exited since. A requested restart resets this.
+    pub fn has_started(&self) -> bool {
+        use ServiceLifecyclePhase::{Starting, Terminating, Waiting};
+        self.has_executed && !matches!(self.state, Waiting | Starting | Terminating)
+    }
+
+    /// Records that the service has received its stop signal.
+    pub fn mark_terminating(&mut self, now: Instant, group_grace: Duration) {
+        self.state = ServiceLifecyclePhase::Terminating;
+        self.timeout_at = Some(now + self.rules.stop_timeout.unwrap_or(group_grace));
     }
 
     /// Records that the service was started as process `pid`.
     pub fn mark_started(&mut self, pid: i32, now: Instant) {
         self.pid = pid;
+        self.has_executed = !self.rules.reports_exec;
+        self.failure_code = None;
         self.start_count = self.start_count.saturating_add(1);
         self.started_at = Some(now);
         self.waits_for_terminal = false;
@@ -132,7 +171,7 @@ impl ServiceGroupMember {
             .and_then(|time| now.checked_add(time));
         self.state = ServiceLifecyclePhase::Running {
             since: now,
-            ready: self.rules.readiness_timeout.is_none() && !self.rules.job,
+            ready: self.rules.readiness_timeout.is_none() && !self.rules.job && self.health.is_none(),
         };
     }
 

@@ -14,6 +14,7 @@
 //!
 //! Signal handling inside a container is implemented in [`super::pid1`].
 
+mod keep_running;
 mod lifecycle;
 mod member;
 mod request;
@@ -26,6 +27,7 @@ use crate::sys::process::ChildWaitStatus;
 use crate::vagga::config::command::ServiceGroupStopMode;
 pub use crate::vagga::sandbox::DEFAULT_GRACE_PERIOD;
 
+pub use keep_running::ServiceStartProgress;
 use member::ServiceGroupMember;
 pub use member::ServiceSupervisionRules;
 pub use request::ServiceControlRequest;
@@ -63,8 +65,12 @@ pub enum ServiceGroupEvent {
     StartFailed(usize),
     /// A service was started with this PID.
     Started(usize, i32),
-    /// A service passed its readiness check.
+    /// The container of a service has been set up, and its program is running.
+    Executed(usize),
+    /// A service passed its readiness check, or became healthy.
     Ready(usize),
+    /// The `healthcheck` of a service failed too often in a row.
+    Unhealthy(usize),
     /// Another program is listening on the port of a service's readiness check.
     PortInUse(usize),
     /// `vagga _stop` or `vagga _restart` requested that a service be stopped or restarted.
@@ -123,6 +129,10 @@ pub struct ServiceGroupStateMachine {
     shutdown_timer: Option<ShutdownEscalationTimer>,
     /// The time at which vagga was suspended. Time spent suspended does not count towards timeouts.
     suspended_at: Option<Instant>,
+    /// Whether the group stays available for `_logs` and `_restart` after all of its services have exited.
+    is_detached: bool,
+    /// The start time of a `keep-running` group's shutdown.
+    stopping_since: Option<Instant>,
 }
 
 impl ServiceGroupStateMachine {
@@ -136,6 +146,8 @@ impl ServiceGroupStateMachine {
             exit_code: None,
             shutdown_timer: None,
             suspended_at: None,
+            is_detached: false,
+            stopping_since: None,
         }
     }
 
@@ -159,11 +171,19 @@ impl ServiceGroupStateMachine {
     ) -> Vec<ServiceGroupAction> {
         match event {
             ServiceGroupEvent::Begin => self.start_unblocked(true),
+            ServiceGroupEvent::Signal(signal @ (libc::SIGINT | libc::SIGQUIT | libc::SIGTERM))
+            | ServiceGroupEvent::Terminate(signal)
+                if self.keeps_running() =>
+            {
+                self.stop_in_order(signal, now)
+            }
             ServiceGroupEvent::Signal(signal) => self.on_signal(signal, now, foreground),
             ServiceGroupEvent::Stopped(child, signal) => {
                 self.on_child_suspended(child, signal, now, foreground)
             }
             ServiceGroupEvent::Started(child, pid) => self.on_started(child, pid, now),
+            ServiceGroupEvent::Executed(child) => self.on_executed(child),
+            ServiceGroupEvent::Unhealthy(child) => self.on_unhealthy(child, "is unhealthy"),
             ServiceGroupEvent::Ready(child) => self.on_ready(child, now),
             ServiceGroupEvent::PortInUse(child) => self.on_port_in_use(child),
             ServiceGroupEvent::Requested(child, request) => self.on_request(child, request, now),

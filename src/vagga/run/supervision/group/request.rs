@@ -14,6 +14,8 @@ pub enum ServiceControlRequest {
     Stop,
     /// Stop the service if it is running, then start it again.
     Restart,
+    /// Like `Restart`, but wait for the dependencies, as for the first start.
+    Recreate,
 }
 
 impl ServiceGroupStateMachine {
@@ -23,7 +25,7 @@ impl ServiceGroupStateMachine {
     }
 
     /// Returns whether the outcome of a stop or restart request can be reported: the service is ready, has
-    /// exited, or is waiting for a dependency or a restart delay.
+    /// exited, or is waiting for a dependency or a restart delay. As in Docker, a `healthcheck` is not awaited.
     pub fn is_settled(&self, child: usize) -> bool {
         let is_waiting = |m: &ServiceGroupMember| {
             matches!(
@@ -31,7 +33,12 @@ impl ServiceGroupStateMachine {
                 ServiceLifecyclePhase::Waiting | ServiceLifecyclePhase::Backoff { .. }
             )
         };
-        let settled = |m: &ServiceGroupMember| m.satisfies_dependents() || m.has_exited() || is_waiting(m);
+        let settled = |m: &ServiceGroupMember| {
+            m.satisfies_dependents()
+                || m.has_exited()
+                || is_waiting(m)
+                || (m.health.is_some() && m.has_started())
+        };
         self.members.get(child).is_none_or(settled)
     }
 
@@ -54,9 +61,9 @@ impl ServiceGroupStateMachine {
             return Vec::new();
         }
         member.pending_request = Some(request);
+        member.is_selected |= request != ServiceControlRequest::Stop;
         if member.is_running() {
-            member.state = ServiceLifecyclePhase::Terminating;
-            member.timeout_at = Some(now + grace);
+            member.mark_terminating(now, grace);
             return vec![ServiceGroupAction::Signal(child, libc::SIGTERM)];
         }
         self.complete_request(child).unwrap_or_default()
@@ -74,6 +81,11 @@ impl ServiceGroupStateMachine {
                 self.cancel_blocked_services();
                 vec![interactive_note(child, "stopped".into())]
             }
+            ServiceControlRequest::Recreate => {
+                member.timeout_at = None;
+                member.state = ServiceLifecyclePhase::Waiting;
+                self.start_unblocked(false)
+            }
             ServiceControlRequest::Restart if member.start_count == 0 && is_blocked => {
                 member.state = ServiceLifecyclePhase::Waiting;
                 Vec::new()
@@ -90,10 +102,11 @@ impl ServiceGroupStateMachine {
     /// service is left that could satisfy those dependencies.
     pub(super) fn cancel_blocked_services(&mut self) {
         let is_waiting = |m: &ServiceGroupMember| m.state == ServiceLifecyclePhase::Waiting;
-        if self.members.iter().all(|m| m.has_exited() || is_waiting(m)) {
+        if !self.is_detached && self.members.iter().all(|m| m.has_exited() || is_waiting(m)) {
             self.members.iter_mut().for_each(|m| {
                 if is_waiting(m) {
                     m.mark_exited(false);
+                    m.has_executed = false;
                 }
             });
         }

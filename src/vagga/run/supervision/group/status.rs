@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::member::{ServiceGroupMember, ServiceLifecyclePhase};
+use super::member::{ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase};
 use super::ServiceGroupStateMachine;
 
 /// A snapshot of one service's status, for display.
@@ -54,12 +54,22 @@ impl ServiceGroupStateMachine {
             },
             ServiceLifecyclePhase::Starting => "starting".into(),
             ServiceLifecyclePhase::Running { .. } if self.is_stopping() => "stopping".into(),
+            ServiceLifecyclePhase::Running { .. } if !member.has_executed => "starting".into(),
+            ServiceLifecyclePhase::Running { .. } if member.health.is_some() => match member.health {
+                Some(ServiceHealthcheckState::Healthy) => "healthy".into(),
+                Some(ServiceHealthcheckState::Unhealthy) => "unhealthy".into(),
+                _ => "starting".into(),
+            },
             ServiceLifecyclePhase::Running { ready: false, .. } if !member.rules.job => "not ready".into(),
             ServiceLifecyclePhase::Running { .. } if member.rules.readiness_timeout.is_some() => {
                 "ready".into()
             }
             ServiceLifecyclePhase::Running { .. } => "running".into(),
-            ServiceLifecyclePhase::Terminating if member.pending_request.is_some() => "stopping".into(),
+            ServiceLifecyclePhase::Terminating
+                if member.pending_request.is_some() || self.stopping_since.is_some() =>
+            {
+                "stopping".into()
+            }
             ServiceLifecyclePhase::Terminating => "readiness timeout, stopping".into(),
             ServiceLifecyclePhase::Backoff { .. } => {
                 format!("{}, restarting", last_exit().unwrap_or("exited"))

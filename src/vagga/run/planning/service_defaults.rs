@@ -1,0 +1,37 @@
+//! Applies an image's `HEALTHCHECK` and `STOPSIGNAL` to a service of a `keep-running` group.
+
+use crate::sys::process::signal_by_name;
+use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
+
+/// Returns `info` with the effective `healthcheck` and `stop-signal`. The result has a `healthcheck` only if
+/// that check has a command and should run.
+pub fn apply(
+    info: &ContainerCommandConfig,
+    image: &ContainerImage,
+) -> Result<ContainerCommandConfig, VaggaError> {
+    let mut info = info.clone();
+    let mut check = info.healthcheck.take().unwrap_or_default();
+    if let CommandScriptOrArgv::Image(_) = info.run {
+        let startup =
+            ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
+        let signal = startup.stop_signal.map(|name| name.to_uppercase());
+        info.stop_signal = info
+            .stop_signal
+            .or(signal.filter(|name| signal_by_name(name).is_some()));
+        if let Some(inherited) = startup.healthcheck {
+            check.command = check
+                .command
+                .or(inherited.argv().map(CommandScriptOrArgv::Command));
+            check.interval = check.interval.or(inherited.interval);
+            check.timeout = check.timeout.or(inherited.timeout);
+            check.retries = check.retries.or(inherited.retries);
+            check.start_period = check.start_period.or(inherited.start_period);
+            check.start_interval = check.start_interval.or(inherited.start_interval);
+        }
+    }
+    let is_replaced = info.job || info.ready.is_some() || info.health.is_some();
+    info.healthcheck = (check.command.is_some() && !check.disable && !is_replaced).then_some(check);
+    Ok(info)
+}

@@ -1,0 +1,86 @@
+//! Runs a service's `healthcheck` in the prober process, with Docker's timing.
+//!
+//! The first check runs only after one interval. Database images rely on that delay, because the temporary
+//! server of their first start would already pass the check.
+
+use std::io;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
+use super::liveness::succeeds_before;
+use crate::vagga::config::command::ServiceHealthcheckConfig;
+use crate::vagga::failure::VaggaError;
+
+/// The timing of a `healthcheck`, completed with Docker's defaults.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct HealthcheckSchedule {
+    interval: Duration,
+    timeout: Duration,
+    retries: u32,
+    start_period: Duration,
+    start_interval: Duration,
+}
+
+impl HealthcheckSchedule {
+    /// As in Docker, a value of 0 selects the default.
+    pub fn new(check: &ServiceHealthcheckConfig) -> HealthcheckSchedule {
+        let or_seconds = |value: Option<Duration>, default| {
+            value
+                .filter(|value| !value.is_zero())
+                .unwrap_or(Duration::from_secs(default))
+        };
+        HealthcheckSchedule {
+            interval: or_seconds(check.interval, 30),
+            timeout: or_seconds(check.timeout, 30),
+            retries: check.retries.filter(|count| *count > 0).unwrap_or(3),
+            start_period: or_seconds(check.start_period, 0),
+            start_interval: or_seconds(check.start_interval, 5),
+        }
+    }
+
+    /// Returns the longest time until a new service is either healthy or unhealthy.
+    pub fn max_startup_time(&self) -> Duration {
+        let checks = self
+            .interval
+            .saturating_add(self.timeout)
+            .saturating_mul(self.retries);
+        checks.saturating_add(self.start_period)
+    }
+
+    /// Repeats the check until this process is killed, and reports each change of the service's health.
+    pub fn monitor(
+        &self,
+        channel: &InitProcessChannel,
+        start_check: &dyn Fn() -> Result<i32, VaggaError>,
+    ) -> io::Result<()> {
+        let started_at = Instant::now();
+        let (mut reported, mut failures) = (None, 0u32);
+        loop {
+            let is_in_start_period = || reported.is_none() && started_at.elapsed() < self.start_period;
+            thread::sleep(if is_in_start_period() {
+                self.start_interval
+            } else {
+                self.interval
+            });
+            let failure_counts = !is_in_start_period();
+            let passed = match start_check() {
+                Ok(pid) => succeeds_before(pid, Instant::now() + self.timeout)?,
+                Err(_) => false,
+            };
+            failures = if passed {
+                0
+            } else {
+                failures.saturating_add(failure_counts.into())
+            };
+            let health = match passed {
+                true => InitToLauncherMessage::Ready,
+                false if failures >= self.retries => InitToLauncherMessage::Unhealthy,
+                false => continue,
+            };
+            if reported.replace(health) != Some(health) {
+                channel.send_to_launcher(health)?;
+            }
+        }
+    }
+}
