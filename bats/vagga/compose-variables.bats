@@ -39,7 +39,8 @@ YAML
 
 @test "a Compose file reads only the allowed shell variables and host directories" {
     echo '    volumes: ["~/keys/a:/a:ro", "~/keys/../private:/b"]' >> compose.yaml
-    vagga _import
+    vagga _import "$PWD/compose.yaml"
+    contains "$(cat vagga.yaml)" '[compose.yaml]'
     export WORD=exported
     run -0 vagga _dump_config
     lacks "$output" exported

@@ -149,14 +149,12 @@ fn adapt_to_production(
         if let (Some(socket), Some(port)) = (&mut process.info.common.pass_tcp_socket, process.release.port) {
             *socket = format!("*:{port}");
         }
-        let hostname = process
-            .info
-            .network
-            .as_ref()
-            .and_then(|network| network.hostname.as_ref());
-        if let Some(hostname) = hostname.filter(|hostname| **hostname != process.name) {
+        let networks = process.info.network.iter();
+        let hostnames = networks.flat_map(|network| network.hostname.iter().chain(network.hosts.keys()));
+        for hostname in hostnames.filter(|hostname| **hostname != process.name) {
             log::warn!(
-                "{0}: the hostname {hostname:?} does not exist in production; connect to {0:?} instead",
+                "{0}: the hostname {hostname:?} does not exist in production; use a service name such as \
+                 {0:?} instead",
                 process.name
             );
         }

@@ -93,6 +93,7 @@ mod tests {
             config: ProjectConfig::default(),
             origins: Default::default(),
             settings: VaggaSettings::default(),
+            ..VaggaProject::default()
         };
         let caller_env = |name: &str| match name {
             "FTP_PROXY" | "FOO" | "HOME" => Some("x".to_string()),

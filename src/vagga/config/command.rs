@@ -252,6 +252,10 @@ keys! {
         ip: String,
         /// Hostname. Defaults to the name of the service.
         hostname: Option<String>,
+        /// Additional host names with their IP addresses, such as aliases of this service. All services of the
+        /// group resolve them.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        hosts: BTreeMap<String, String>,
         /// Port forwarding, from host ports to ports of the service.
         ports: BTreeMap<u16, u16>,
     }

@@ -2,7 +2,7 @@
 //! I/O.
 
 use std::fmt::Write as _;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use crate::vagga::config::command::ServiceNetworkConfig;
 use crate::vagga::failure::VaggaError;
@@ -63,6 +63,8 @@ pub struct NetworkedService {
     pub name: String,
     pub ip: Ipv4Addr,
     pub hostname: String,
+    /// Additional entries for `/etc/hosts`.
+    pub hosts: Vec<(String, IpAddr)>,
     /// Published ports, as pairs of host port and service port.
     pub ports: Vec<(u16, u16)>,
 }
@@ -126,6 +128,9 @@ impl ServiceNetworkTopology {
                 let _ = writeln!(text, "{}\t{name}", node.ip);
             }
         }
+        for (name, ip) in self.nodes.iter().flat_map(|node| &node.hosts) {
+            let _ = writeln!(text, "{ip}\t{name}");
+        }
         text
     }
 
@@ -180,7 +185,15 @@ fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<Networ
             format!("hostname {hostname:?} must be 1 to {MAX_HOSTNAME_BYTES} bytes long and contain no NUL");
         return Err(service_failure(name, text));
     }
+    let hosts = network.hosts.iter().map(|(host, ip)| match ip.parse() {
+        Ok(ip) if is_hostname(host) => Ok((host.clone(), ip)),
+        _ => Err(service_failure(
+            name,
+            format!("`hosts` must map host names to IP addresses, not {host:?} to {ip:?}"),
+        )),
+    });
     Ok(NetworkedService {
+        hosts: hosts.collect::<Result<_, _>>()?,
         name: name.to_string(),
         ip: ip.ok_or_else(invalid_ip)?,
         hostname,
@@ -202,6 +215,7 @@ mod tests {
         ServiceNetworkConfig {
             ip: ip.into(),
             hostname: None,
+            hosts: BTreeMap::new(),
             ports: BTreeMap::from_iter(ports.iter().copied()),
         }
     }
@@ -214,10 +228,11 @@ mod tests {
     fn generates_hosts_file_and_network_table() {
         let mut web = network("172.23.0.1", &[(8000, 80)]);
         web.hostname = Some("www".into());
+        web.hosts.insert("api".into(), "::1".into());
         let t = build(&[("web", web), ("two words", network("172.23.0.2", &[]))]).unwrap();
         assert_eq!(
             t.hosts("127.0.0.1 localhost"),
-            "127.0.0.1 localhost\n172.23.0.1\twww\n172.23.0.1\tweb\n"
+            "127.0.0.1 localhost\n172.23.0.1\twww\n172.23.0.1\tweb\n::1\tapi\n"
         );
         assert_eq!(t.table(), "172.23.0.1 child0 web\n172.23.0.2 child1 two words\n");
     }

@@ -272,6 +272,7 @@ pub(crate) mod tests {
             config: ProjectConfig::default(),
             origins: Default::default(),
             settings,
+            ..VaggaProject::default()
         }
     }
 

@@ -59,6 +59,7 @@ impl VersionTestProject {
             },
             origins: Default::default(),
             settings: VaggaSettings::default(),
+            ..VaggaProject::default()
         };
         VersionTestProject {
             storage: ProjectStorage::open(&project).unwrap(),

@@ -241,7 +241,7 @@ fn block_scalar(text: &str) -> Option<(&'static str, &str)> {
     let is_representable = lines.contains('\n')
         && lines.chars().all(|c| c == '\n' || !c.is_control())
         && !lines.starts_with([' ', '\n'])
-        && !lines.ends_with('\n');
+        && !lines.trim_end_matches(' ').ends_with('\n');
     is_representable.then_some((indicator, lines))
 }
 

@@ -28,7 +28,11 @@ fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let dir = dispatch::current_dir()?;
     let settings = settings_files::read(&dir, &dispatch::env_var)?;
     let host = ProjectVariableSource::default().host_inputs(&settings);
-    let mut generated = import::import(&dir, &parsed.positionals, host)?;
+    // vagga.yaml must work in every checkout, so it gets relative paths.
+    let prefix = format!("{}/", dir.display());
+    let relative = |file: &String| file.strip_prefix(&prefix).unwrap_or(file).to_string();
+    let files: Vec<String> = parsed.positionals.iter().map(relative).collect();
+    let mut generated = import::import(&dir, &files, host)?;
     if parsed.has(STDOUT.key) {
         for warning in generated
             .warnings
@@ -38,7 +42,7 @@ fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
             log::warn!("{warning}");
         }
     } else if !generated.compose_files.is_empty() {
-        generated.text = import::compose::referring_config(&parsed.positionals);
+        generated.text = import::compose::referring_config(&files);
     }
     write_or_print(&dir, &generated, parsed)
 }

@@ -42,10 +42,8 @@ pub fn translate(
         let Some((path, text)) = read_env_file(project, variables, file) else {
             continue;
         };
-        let all = match file.get_text("format") {
-Some("raw") => return Err(format!("{}: env_file: `format: raw` is not supported; remove it, and put the values in single quotes", file.location)),
-_ => dotenv::parse(&text, &earlier_files).map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?,
-};
+        let all = dotenv::parse(&text, &earlier_files)
+            .map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?;
         // A deployment uses only the names in a private `environ-file`, and works if that file is missing.
         let is_private = host.is_private(&path);
         if (files.len() == 1 || is_private) && referenced_file.is_none() && parses_identically(&text, &all) {

@@ -72,13 +72,14 @@ const UNSUPPORTED_KEYS: [&str; 20] = [
 ];
 
 /// Keys of a Compose service that are converted to vagga configuration.
-const CONVERTED_KEYS: [&str; 19] = [
+const CONVERTED_KEYS: [&str; 20] = [
     "build",
     "command",
     "configs",
     "entrypoint",
     "env_file",
     "environment",
+    "extra_hosts",
     "network_mode",
     "ports",
     "read_only",
@@ -151,6 +152,12 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
             "networks" if value.pairs().len() > 1 => {
                 note("networks: all services share one network and can reach each other".into())
             }
+            "extra_hosts" if item.get_text("network_mode") == Some("host") => {
+                note("extra_hosts is ignored on the host network; edit /etc/hosts on the host".into())
+            }
+            "env_file" if value.list().iter().any(|file| file.get("format").is_some()) => {
+                note("env_file: `format` is ignored; put literal values in single quotes".into())
+            }
             "read_only" if value.is_true() => {
                 note(
                     "read_only is ignored: the root file system is writable, and changes are discarded \
@@ -159,19 +166,6 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
                 );
             }
             key if CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-") => {
-            }
-            "extra_hosts" => {
-                let is_builtin = |(name, address, _): &(String, Option<String>, _)| {
-                    name.starts_with("host.docker.internal")
-                        && address.as_ref().unwrap_or(name).ends_with("host-gateway")
-                };
-                if !value.pairs().iter().all(is_builtin) {
-                    note(
-                        "extra_hosts is not supported; add the entries to /etc/hosts on the host, and reach \
-                         the host as host.docker.internal"
-                            .into(),
-                    );
-                }
             }
             key if PRIVILEGE_KEYS.contains(&key) => {
                 note(format!(

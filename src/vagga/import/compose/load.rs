@@ -6,6 +6,7 @@ use std::rc::Rc;
 use super::extends::{self, ComposeServiceFile};
 pub use super::paths::join;
 use super::paths::{rebase, strip_project_root};
+use super::service::string_list;
 use super::tree::{ComposeInterpolator, ComposeYamlNode};
 use crate::config::YamlDocument;
 use crate::sys::path::ConfinedRootDir;
@@ -75,12 +76,12 @@ fn include(
 ) -> Result<ComposeYamlNode, String> {
     let mut merged = ComposeYamlNode::empty_map(&item.location);
     let paths = match item.text() {
-        Some(path) => vec![path],
+        Some(path) => vec![path.to_string()],
         None => string_list(item.get("path")),
     };
     let mut files = Vec::new();
     for path in paths {
-        match join(dir, path).filter(|file| file_exists(project, file)) {
+        match join(dir, &path).filter(|file| file_exists(project, file)) {
             Some(file) => files.push(file),
             None => {
                 let text = format!(
@@ -119,11 +120,6 @@ fn include(
     }
     filler.notes.extend(inner.notes);
     Ok(merged)
-}
-
-fn string_list(item: Option<&ComposeYamlNode>) -> Vec<&str> {
-    let all = item.map(ComposeYamlNode::list).unwrap_or_default();
-    all.into_iter().filter_map(ComposeYamlNode::text).collect()
 }
 
 fn file_exists(project: &ConfinedRootDir, file: &str) -> bool {

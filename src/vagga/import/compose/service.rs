@@ -1,6 +1,7 @@
 //! Translates one Compose service into a vagga container and a service in the generated `!Supervise` command.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use super::containers::ComposeContainerSet;
 use super::healthcheck;
@@ -10,6 +11,7 @@ use super::{environment, keys, ports, secrets};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::variables::InterpolationScope;
 use crate::vagga::import::{words, ConfigImportWarning};
+use crate::vagga::network::hosts::is_hostname;
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A Compose service after translation to vagga configuration.
@@ -319,12 +321,15 @@ impl ComposeServiceTranslator<'_> {
                 ));
             }
         }
+        let ip = format!("172.23.0.{}", number + 2);
         let mut keys = vec![GeneratedYamlMappingEntry::new(
             "ip",
-            GeneratedYamlValue::text(format!("172.23.0.{}", number + 2)),
+            GeneratedYamlValue::text(&ip),
         )];
-        // Only the first network alias of a service is kept. List the aliases from other services' Compose
-        // `links` first, so that they take priority.
+        let hostname = item.get_text("hostname").filter(|text| !text.is_empty());
+        keys.extend(
+            hostname.map(|text| GeneratedYamlMappingEntry::new("hostname", GeneratedYamlValue::text(text))),
+        );
         let mut names = self.link_aliases(name);
         let networks = item
             .get("networks")
@@ -336,22 +341,14 @@ impl ComposeServiceTranslator<'_> {
                 .flat_map(|(_, network)| string_list(network.get("aliases"))),
         );
         names.extend(string_list(item.get("container_name")));
-        names.extend(string_list(item.get("hostname")));
-        names.retain(|other| other != name);
-        let mut seen = BTreeSet::new();
-        names.retain(|name| seen.insert(name.clone()));
-        if let Some((first, more)) = names.split_first() {
+        names.retain(|other| other != name && is_hostname(other));
+        let mut hosts = extra_hosts(item, notes);
+        hosts.extend(names.into_iter().map(|alias| (alias, ip.clone())));
+        if !hosts.is_empty() {
             keys.push(GeneratedYamlMappingEntry::new(
-                "hostname",
-                GeneratedYamlValue::text(first),
+                "hosts",
+                GeneratedYamlValue::pairs(hosts),
             ));
-            if !more.is_empty() {
-                let text = format!(
-                    "this service is reachable only as {name} and {first}, not as {}",
-                    more.join(", ")
-                );
-                notes.push(ConfigImportWarning::new(&item.location, text));
-            }
         }
         if let Some(list) = item.get("ports") {
             let ports = ports::translate(list, &mut self.host_ports, notes);
@@ -431,6 +428,29 @@ impl ComposeServiceTranslator<'_> {
         }
         all
     }
+}
+
+/// Returns the addresses in the `extra_hosts` of the service `item` by host name.
+fn extra_hosts(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) -> BTreeMap<String, String> {
+    let mut hosts = BTreeMap::new();
+    for (name, address, entry) in item.get("extra_hosts").iter().flat_map(|all| all.pairs()) {
+        match name
+            .split_once(':')
+            .unwrap_or((&name, address.as_deref().unwrap_or_default()))
+        {
+            ("host.docker.internal", "host-gateway") => {}
+            (name, ip) if is_hostname(name) && ip.parse::<IpAddr>().is_ok() => {
+                hosts.insert(name.into(), ip.into());
+            }
+            (name, _) => notes.push(ConfigImportWarning::new(
+                &entry.location,
+                format!(
+                    "extra_hosts: {name} was ignored; give it an IP address, or use host.docker.internal"
+                ),
+            )),
+        }
+    }
+    hosts
 }
 
 /// Converts a Compose size such as `64m`, `1gb` or a plain number to vagga's size syntax.

@@ -96,3 +96,16 @@ services:
         ],
     );
 }
+
+#[test]
+fn aliases_and_extra_hosts_become_host_entries() {
+    let compose = "services:
+  a: {image: a, container_name: b, networks: {n: {aliases: [c]}}, extra_hosts: ['d:192.0.2.1', e=x]}";
+    assert_translation(
+        &[("compose.yaml", compose)],
+        &[
+            "b: 172.23.0.2, c: 172.23.0.2, d: 192.0.2.1 }",
+            "extra_hosts: e was ignored",
+        ],
+    );
+}
