@@ -17,6 +17,7 @@ use std::path::Path;
 
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use variables::ComposeHostInputs;
 
 /// Size limit for an imported file.
@@ -175,6 +176,11 @@ pub fn write(dir: &Path, text: &str) -> Result<(), VaggaError> {
         let _ = root.unlink(NAME);
         fail(format!("cannot write {NAME}: {e}"))
     })
+}
+
+/// Returns the container key that deletes old images and layers, so that rebuilds do not fill the disk.
+fn auto_clean() -> GeneratedYamlMappingEntry {
+    GeneratedYamlMappingEntry::new("auto-clean", GeneratedYamlValue::boolean(true))
 }
 
 fn fail(message: String) -> VaggaError {

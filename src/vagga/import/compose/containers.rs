@@ -9,7 +9,7 @@ use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::variables::InterpolationScope;
-use crate::vagga::import::{read_project_file, ConfigImportWarning};
+use crate::vagga::import::{auto_clean, read_project_file, ConfigImportWarning};
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A generated container definition, shared by one or more services.
@@ -78,6 +78,7 @@ impl<'a> ComposeContainerSet<'a> {
         keys.extend(
             file.map(|file| GeneratedYamlMappingEntry::new("environ-file", GeneratedYamlValue::text(file))),
         );
+        keys.push(auto_clean());
         if let Some(existing) = self.containers.iter().find(|container| container.keys == keys) {
             return Some(existing.name.clone());
         }

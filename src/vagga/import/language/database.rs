@@ -37,6 +37,7 @@ pub const CONTAINER_YAML: &str = r#"  postgres:
     volumes:
       /data: !Persistent { name: postgres, init-command: _initdb }
       /run: !Tmpfs { subdirs: { postgresql: { mode: 0o777 } } }
+    auto-clean: true
 "#;
 
 /// YAML for the PostgreSQL commands, appended to the `commands` section.

@@ -143,6 +143,7 @@ impl StarterVaggaConfig {
             0,
             GeneratedYamlMappingEntry::new("setup", GeneratedYamlValue::List(steps)),
         );
+        keys.push(super::auto_clean());
         self.containers.push(GeneratedYamlMappingEntry::new(
             name,
             GeneratedYamlValue::Map(keys),
@@ -243,7 +244,7 @@ fn add_dockerfile(draft: &mut StarterVaggaConfig, name: &str) {
     let setup = GeneratedYamlMappingEntry::new("setup", steps);
     draft.containers.push(GeneratedYamlMappingEntry::new(
         name,
-        GeneratedYamlValue::Map(vec![setup]),
+        GeneratedYamlValue::Map(vec![setup, super::auto_clean()]),
     ));
     let run = GeneratedYamlValue::tagged("Command", GeneratedYamlValue::Map(keys));
     draft.commands.push(GeneratedYamlMappingEntry::new("run", run));

@@ -7,9 +7,11 @@ containers:
   extra:
     setup:
     - !FromImage { image: registry.example/extra, platform: linux/arm64 }
+    auto-clean: true
   base:
     setup:
     - !FromImage registry.example/base
+    auto-clean: true
 commands:
   up: !Supervise
     description: Run the services of compose.yaml and compose.override.yaml

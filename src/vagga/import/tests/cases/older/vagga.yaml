@@ -4,9 +4,11 @@ containers:
   app:
     setup:
     - !Dockerfile Dockerfile
+    auto-clean: true
   cache:
     setup:
     - !FromImage registry.example/redis
+    auto-clean: true
 commands:
   up: !Supervise
     description: Run the services of docker-compose.yml
@@ -16,6 +18,7 @@ commands:
       # docker-compose.yml:5: unknown service key dockerfile; the key was ignored, so check its spelling and indentation
       # docker-compose.yml:9: mem_limit is not supported; the key was ignored, so check that the service works without it
       # docker-compose.yml:10: cap_add is not supported: services run with the privileges of the user who starts them
+      # docker-compose.yml:11: extra_hosts is ignored on the host network; edit /etc/hosts on the host
       # docker-compose.yml:12: labels is not supported; the key was ignored, so check that the service works without it
       app: !Command
         container: app
@@ -29,6 +32,6 @@ commands:
         run: !Image { entrypoint: [/bin/serve, "--fast"], hide-project: true }
         write-mode: transient-hard-link-copy
         work-dir: /srv
-        network: { ip: 172.23.0.3, hostname: redis }
+        network: { ip: 172.23.0.3, hosts: { redis: 172.23.0.3 } }
         volumes:
           /scratch: !Tmpfs

@@ -7,13 +7,16 @@ containers:
     setup:
     - !FromImage registry.example/db:3
     environ-file: /work/base/db.env
+    auto-clean: true
   tools-image:
     setup:
     - !Dockerfile Dockerfile
+    auto-clean: true
   web:
     setup:
     - !Dockerfile { path: base/app.Dockerfile, images: { "team/tools:1": tools-image } }
     - !Text { /srv/page.conf: "size = 1\n" }
+    auto-clean: true
 commands:
   up: !Supervise
     description: Run the services of compose.yaml and dev/more.yaml

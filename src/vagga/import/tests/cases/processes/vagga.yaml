@@ -8,6 +8,7 @@ containers:
     - !PipConfig { dependencies: true }
     - !Py3Requirements requirements.txt
     environ: { LANG: C.UTF-8, PYTHONDONTWRITEBYTECODE: 1, PYTHONUNBUFFERED: 1 }
+    auto-clean: true
     environ-file: /work/.env
 commands:
   up: !Supervise

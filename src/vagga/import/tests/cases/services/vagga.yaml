@@ -10,12 +10,15 @@ containers:
       target: development
       args: { GREETING: hello, PASSWORD: "it is $ecret" }
     environ-file: /work/app.env
+    auto-clean: true
   db:
     setup:
     - !FromImage postgres:16
+    auto-clean: true
   adminer:
     setup:
     - !FromImage registry.example/adminer:4
+    auto-clean: true
 commands:
   up: !Supervise
     description: Run the services of compose.yaml
@@ -57,7 +60,7 @@ commands:
         container: db
         run: !Image { user: postgres, hide-project: true }
         write-mode: transient-hard-link-copy
-        network: { ip: 172.23.0.4, hostname: shop-db }
+        network: { ip: 172.23.0.4, hosts: { shop-db: 172.23.0.4 } }
         environ: { POSTGRES_USER: shop, POSTGRES_PASSWORD: "it is $ecret" }
         volumes:
           /var/lib/postgresql/data: !Persistent data
