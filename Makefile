@@ -226,7 +226,7 @@ Architecture: $(ARCH)
 Maintainer: $(or $(shell git log -1 --format='%an <%ae>' 2>/dev/null),orchestration <root@localhost>)
 Section: admin
 Priority: optional
-Recommends: uidmap, gpgv | sqv
+Recommends: uidmap, gpgv | sqv, slirp4netns | passt
 Description: containers for development and production
  vagga builds rootless development containers from a project's vagga.yaml and
  runs commands in them, without a daemon.

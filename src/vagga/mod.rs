@@ -22,6 +22,7 @@ pub mod expansion;
 pub mod failure;
 pub mod fetch;
 pub mod host_integration;
+mod host_program;
 pub mod ids;
 pub mod image;
 pub mod import;

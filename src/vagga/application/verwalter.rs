@@ -39,14 +39,9 @@ impl VerwalterInvocation {
         std::fs::File::open(key).map_err(|e| {
             VaggaError::io("read the deploy key", key, &e).with_hint("check deploy-key in ~/.vagga.yaml")
         })?;
-        let in_path = || {
-            let dirs = std::env::var_os("PATH")?;
-            let mut paths = std::env::split_paths(&dirs).map(|dir| dir.join("verwalter"));
-            paths.find(|path| path.is_absolute() && path.is_file())
-        };
         let program = executable::sibling("verwalter")
             .ok()
-            .or_else(in_path)
+            .or_else(|| crate::vagga::host_program::find("verwalter"))
             .ok_or_else(|| {
                 VaggaError::new(
                     "--on needs the program verwalter, which is neither next to vagga nor in PATH",

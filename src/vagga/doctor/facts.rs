@@ -12,6 +12,7 @@ use super::probe::{probe_container, probe_overlay, NamespaceProbeResult};
 use crate::vagga::config::range::default_ranges;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::ca_bundle;
+use crate::vagga::host_program;
 use crate::vagga::ids::{self, CallingUser, ContainerIdMaps, IdMapHelperPrograms, IdMapWarning};
 use crate::vagga::sandbox::restrictions::{read_proc_number, read_proc_text, HostUserNamespaceRestrictions};
 
@@ -103,8 +104,10 @@ impl HostDiagnosticReadings {
             inotify_instances: read_proc_number("/proc/sys/fs/inotify/max_user_instances"),
             cgroups: cgroup_mode(&read_proc_text("/proc/self/mounts")),
             disk,
-            signature_checker: ["gpgv", "sqv", "gpgv-sq"].into_iter().find_map(find_program),
-            git: find_program("git"),
+            signature_checker: ["gpgv", "sqv", "gpgv-sq"]
+                .into_iter()
+                .find_map(host_program::find),
+            git: host_program::find("git"),
             certificates: ca_bundle(),
             git_alternates: git_alternates(&env::current_dir().unwrap_or_default()),
         }
@@ -135,13 +138,6 @@ fn disk_info(path: &Path, maps: Option<&ContainerIdMaps>) -> Option<StorageSpace
         noexec: s.flags().contains(FsFlags::ST_NOEXEC),
         overlay: maps.and_then(|maps| probe_overlay(maps, path)),
     })
-}
-
-pub(super) fn find_program(name: &str) -> Option<PathBuf> {
-    let path = env::var_os("PATH").unwrap_or_default();
-    env::split_paths(&path)
-        .map(|dir| dir.join(name))
-        .find(|file| file.is_file())
 }
 
 /// Returns the first absolute path in `objects/info/alternates` of the Git repository that contains `dir`.

@@ -11,13 +11,13 @@ use crate::sys::netlink::nftables::{
     NftablesVerdict,
 };
 use crate::sys::netlink::{NetlinkSocket, NetworkDeviceKind};
+use crate::vagga::host_program;
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::network::gateway::NetworkGateway;
 use crate::vagga::network::legacy;
 use crate::vagga::sandbox::hints::{self, ContainerSetupStage};
 use crate::vagga::sandbox::restrictions::{read_proc_number, HostUserNamespaceRestrictions};
 
-use super::facts::find_program;
 use super::findings::finding;
 use super::probe::{probe_networks, NamespaceProbeResult};
 use super::{DoctorCheckResult, DoctorCheckStatus};
@@ -48,7 +48,7 @@ impl HostNetworkSupport {
             probe: maps.map(probe_networks),
             ip_forward: read_proc_number("/proc/sys/net/ipv4/ip_forward"),
             gateway: NetworkGateway::for_current_user().open().is_some(),
-            sudo: find_program("sudo"),
+            sudo: host_program::find("sudo"),
         }
     }
 
@@ -202,7 +202,8 @@ fn check_gateway(facts: &HostNetworkSupport, host: &HostUserNamespaceRestriction
         (false, _) => finding(
             DoctorCheckStatus::Ok,
             CHECK,
-            "not set up (run `vagga _create_netns` if services with `network` require internet access)",
+            "not set up (for internet access, services with `network` need either `vagga _create_netns`, or \
+             `mode: keep-running` and the package slirp4netns)",
             None,
         ),
     }

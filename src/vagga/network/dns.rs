@@ -48,6 +48,11 @@ pub fn resolv_conf() -> Option<Vec<u8>> {
     }
 }
 
+/// Returns the host's `/etc/resolv.conf` with `forwarder` as the only name server.
+pub fn resolv_conf_with_forwarder(forwarder: Ipv4Addr) -> Vec<u8> {
+    with_servers(&read("/etc/resolv.conf"), &[forwarder.into()])
+}
+
 fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }

@@ -11,9 +11,10 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use crate::sys::process::{self, ForkParentOrChild, NamespaceFlags};
 use crate::sys::{connect, descriptors, listen, namespace, stream};
 
+use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
 use super::topology::{NetworkedService, ServiceNetworkTopology};
 
@@ -33,10 +34,6 @@ const LISTEN_OPTIONS: listen::TcpListenOptions = listen::TcpListenOptions {
 #[derive(Debug, Default)]
 pub struct PublishedPorts(Vec<(TcpListener, SocketAddr)>);
 
-/// Handle to the port forwarding process. Dropping it kills the process.
-#[derive(Debug)]
-pub struct PortForwarder(ChildProcess);
-
 impl PublishedPorts {
     /// Listens on the published ports of all services in a service group. A port that cannot be bound is
     /// logged and skipped, because the other ports are still useful.
@@ -55,12 +52,12 @@ impl PublishedPorts {
     }
 
     /// Starts the forwarding process. Returns `None` if no ports are published.
-    pub fn forward(self, bridge: &JoinableNetworkNamespaces) -> io::Result<Option<PortForwarder>> {
+    pub fn forward(self, bridge: &JoinableNetworkNamespaces) -> io::Result<Option<NetworkHelperProcess>> {
         if self.0.is_empty() {
             return Ok(None);
         }
         match process::fork(NamespaceFlags::empty())? {
-            ForkParentOrChild::Parent(child) => Ok(Some(PortForwarder(child))),
+            ForkParentOrChild::Parent(child) => Ok(Some(NetworkHelperProcess(child))),
             ForkParentOrChild::Child => {
                 let result = enter_bridge(bridge, &self).and_then(|()| PortRelayEventLoop::new(self)?.run());
                 if let Err(e) = result {
@@ -72,13 +69,6 @@ impl PublishedPorts {
                 process::exit_now(1)
             }
         }
-    }
-}
-
-impl Drop for PortForwarder {
-    fn drop(&mut self) {
-        let _ = self.0.signal(libc::SIGKILL);
-        let _ = process::wait(Some(self.0.pid), ChildWaitOptions::default());
     }
 }
 

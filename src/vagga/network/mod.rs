@@ -8,9 +8,11 @@
 pub mod dns;
 pub mod forward;
 pub mod gateway;
+pub mod helper_process;
 pub mod hosts;
 pub mod legacy;
 pub mod namespaces;
+pub mod outbound;
 pub mod partition;
 pub mod setup;
 pub mod steps;

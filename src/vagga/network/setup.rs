@@ -30,6 +30,7 @@ use crate::vagga::ids::{self, method_inside, translate_to_namespace, ContainerId
 use crate::vagga::sandbox::namespaces_refused;
 
 use super::gateway::GatewayNamespaces;
+use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
 use super::steps::GUEST_ADDRESS;
 use super::topology::{
@@ -42,7 +43,7 @@ const LINK_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// First byte of an error message between the processes that set up the network. Success is reported with
 /// `DONE`.
 const ERROR_PREFIX: u8 = b'!';
-const DONE: &[u8] = b"done";
+pub(super) const DONE: &[u8] = b"done";
 
 /// The namespaces of one service that has its own network.
 #[derive(Debug)]
@@ -69,6 +70,8 @@ pub struct ServiceGroupNamespaces {
     /// The netlink socket that owns this service group's packet filter rules in the gateway network
     /// namespace. The kernel removes the rules when the socket is closed, even if vagga is killed.
     _rules: Option<OwnedFd>,
+    /// The slirp4netns or pasta process that carries the outbound connections.
+    pub outbound: Option<NetworkHelperProcess>,
 }
 
 impl ServiceGroupNamespaces {
@@ -138,15 +141,7 @@ impl ServiceGroupNamespaces {
 /// Receives the namespace file descriptors in the main vagga process, in the order in which the helper
 /// processes send them.
 fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGroupNamespaces, VaggaError> {
-    let next = || -> Result<std::vec::IntoIter<OwnedFd>, VaggaError> {
-        match from.receive().map_err(setup_failure)? {
-            Some((text, _)) if text.first() == Some(&ERROR_PREFIX) => Err(helper_failure(
-                &String::from_utf8_lossy(text.get(1..).unwrap_or_default()),
-            )),
-            Some((_, fds)) => Ok(fds.into_iter()),
-            None => Err(helper_exited()),
-        }
-    };
+    let next = || receive_from_helper(from).map(Vec::into_iter);
     let rules = next()?.next();
     let mut first = next()?;
     let (outer, bridge_user, bridge) = take_three_fds(&mut first)?;
@@ -156,6 +151,7 @@ fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGro
         bridge,
         nodes: Vec::with_capacity(nodes),
         _rules: rules,
+        outbound: None,
     };
     for _ in 0..nodes {
         let (user, net, uts) = take_three_fds(&mut next()?)?;
@@ -163,6 +159,17 @@ fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGro
     }
     next()?;
     Ok(spaces)
+}
+
+/// Receives the file descriptors of a helper process's next message, or the error that the helper reports.
+pub(super) fn receive_from_helper(from: &FdPassingSocket) -> Result<Vec<OwnedFd>, VaggaError> {
+    match from.receive().map_err(setup_failure)? {
+        Some((text, _)) if text.first() == Some(&ERROR_PREFIX) => Err(helper_failure(
+            &String::from_utf8_lossy(text.get(1..).unwrap_or_default()),
+        )),
+        Some((_, fds)) => Ok(fds),
+        None => Err(helper_exited()),
+    }
 }
 
 fn take_three_fds(
@@ -192,7 +199,7 @@ fn setup_failure(e: io::Error) -> VaggaError {
 }
 
 /// Exits a helper process. If `result` is an error, its message is first sent to `to`.
-fn exit_helper(to: &FdPassingSocket, result: io::Result<()>) -> ! {
+pub(super) fn exit_helper(to: &FdPassingSocket, result: io::Result<()>) -> ! {
     if let Err(e) = &result {
         let mut text = vec![ERROR_PREFIX];
         text.extend(e.to_string().bytes().take(1000));
@@ -343,23 +350,27 @@ fn connect_uplink(
         ],
         verdict: NftablesVerdict::Redirect(ip, service_port),
     });
-    // Masquerade outgoing traffic, because other service groups use the same addresses.
-    let outbound = NftablesRule {
-        matches: vec![
-            NftablesMatchCondition::Source(BRIDGE_ADDRESS, SUBNET_PREFIX_LEN),
-            NftablesMatchCondition::OutputDevice(device.clone()),
-        ],
-        verdict: NftablesVerdict::Masquerade,
-    };
     let chains = vec![
         (NetfilterHook::Prerouting, inbound.collect()),
-        (NetfilterHook::Postrouting, vec![outbound]),
+        (NetfilterHook::Postrouting, vec![masquerade_services(&device)]),
     ];
     install_rules(&table("vagga".into(), chains))?;
     netlink.wait_running(&device, LINK_UP_TIMEOUT).map(drop)
 }
 
-fn table(name: String, chains: Vec<(NetfilterHook, Vec<NftablesRule>)>) -> NftablesTable {
+/// Returns the rule that masquerades the services' traffic through `device`. All service groups use the same
+/// addresses, so these have no meaning outside the bridge.
+pub(super) fn masquerade_services(device: &str) -> NftablesRule {
+    NftablesRule {
+        matches: vec![
+            NftablesMatchCondition::Source(BRIDGE_ADDRESS, SUBNET_PREFIX_LEN),
+            NftablesMatchCondition::OutputDevice(device.into()),
+        ],
+        verdict: NftablesVerdict::Masquerade,
+    }
+}
+
+pub(super) fn table(name: String, chains: Vec<(NetfilterHook, Vec<NftablesRule>)>) -> NftablesTable {
     NftablesTable {
         family: NftablesFamily::Ip,
         name,

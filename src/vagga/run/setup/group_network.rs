@@ -14,7 +14,9 @@ use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::network::forward::PublishedPorts;
 use crate::vagga::network::gateway::{GatewayNamespaces, NetworkGateway};
 use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
+use crate::vagga::network::outbound::{UserModeNetworkProgram, DNS_FORWARDER, HOST_LOOPBACK_ALIAS};
 use crate::vagga::network::setup::ServiceGroupNamespaces;
+use crate::vagga::network::steps::HOST_ADDRESS;
 use crate::vagga::network::topology::ServiceNetworkTopology;
 use crate::vagga::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 
@@ -59,16 +61,20 @@ pub struct ServiceGroupNetwork {
     /// The gateway network namespace, through which services reach external hosts, if `vagga _create_netns`
     /// has set it up.
     gateway: Option<GatewayNamespaces>,
+    /// Whether slirp4netns or pasta provides outbound connections instead of the gateway.
+    uses_user_mode_network: bool,
 }
 
 impl ServiceGroupNetwork {
     /// Plans the network of a service group. Returns `None` if all services use the host's network.
+    /// With `needs_outbound`, the services can reach other hosts even without `vagga _create_netns`.
     ///
     /// Fails with exit code 121 if the services' `network` settings are invalid. Also fails if the services
     /// have their own network and `isolate` is set.
     pub fn new(
         children: &[(&str, &ServiceCommandConfig)],
         isolate: bool,
+        needs_outbound: bool,
     ) -> Result<Option<ServiceGroupNetwork>, VaggaError> {
         let mut nodes = 0..;
         let roles: Vec<ServiceNetworkAttachment> = children
@@ -97,15 +103,28 @@ impl ServiceGroupNetwork {
                 .filter_map(|(name, c)| Some((*name, c.info().network.as_ref()?))),
         )?;
         let gateway = NetworkGateway::for_current_user().open();
-        if gateway.is_none() {
+        let (host_address, resolv_conf) = if gateway.is_some() {
+            (Some(HOST_ADDRESS), dns::resolv_conf())
+        } else if needs_outbound {
+            (
+                Some(HOST_LOOPBACK_ALIAS),
+                Some(dns::resolv_conf_with_forwarder(DNS_FORWARDER)),
+            )
+        } else {
             log::info!("services cannot reach external hosts; run `vagga _create_netns` once to allow this");
-        }
-        let hosts = hosts::contents();
+            (None, None)
+        };
+        // The entry comes first, because some hosts map this name to their own loopback address.
+        let host_entry = host_address
+            .filter(|_| needs_outbound)
+            .map(|address| format!("{address}\thost.docker.internal\n"));
+        let hosts = host_entry.unwrap_or_default() + &hosts::contents();
         Ok(Some(ServiceGroupNetwork {
             name_resolution: GeneratedDnsFileContents {
                 hosts: topology.hosts(&hosts).into_bytes(),
-                resolv_conf: gateway.as_ref().and_then(|_| dns::resolv_conf()),
+                resolv_conf,
             },
+            uses_user_mode_network: needs_outbound && gateway.is_none(),
             gateway,
             topology,
             roles,
@@ -147,7 +166,12 @@ impl ServiceGroupNetwork {
             .filter(|(role, _)| matches!(role, ServiceNetworkAttachment::Node(_)))
             .map(|(_, maps)| maps)
             .collect();
-        let namespaces = ServiceGroupNamespaces::create(&self.topology, &maps, self.gateway.as_ref())?;
+        let mut namespaces = ServiceGroupNamespaces::create(&self.topology, &maps, self.gateway.as_ref())?;
+        if self.uses_user_mode_network {
+            // Most services need only each other, so the group starts even without outbound connections.
+            let started = UserModeNetworkProgram::find().and_then(|program| program.start(&namespaces));
+            namespaces.outbound = started.inspect_err(|e| log::error!("{}", e.report())).ok();
+        }
         Ok(namespaces)
     }
 

@@ -8,7 +8,7 @@ use std::time::Instant;
 use crate::sys::poll;
 use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 use crate::vagga::config::command::Pid1Mode;
-use crate::vagga::network::forward::PortForwarder;
+use crate::vagga::network::helper_process::NetworkHelperProcess;
 use crate::vagga::run::planning::spec::VaggaProcessSpec;
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
@@ -31,7 +31,7 @@ pub struct ContainerProcessHandle {
     stop_signal: Option<i32>,
     pub(super) has_healthcheck: bool,
     /// The process that publishes the ports of this service only.
-    pub(super) port_forwarder: Option<PortForwarder>,
+    pub(super) port_forwarder: Option<NetworkHelperProcess>,
 }
 
 impl ContainerProcessHandle {

@@ -16,8 +16,8 @@ use crate::vagga::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig,
 };
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::network::forward::PortForwarder;
 use crate::vagga::network::forward::PublishedPorts;
+use crate::vagga::network::helper_process::NetworkHelperProcess;
 use crate::vagga::network::hosts;
 use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 use crate::vagga::network::setup::ServiceGroupNamespaces;
@@ -192,7 +192,7 @@ impl GroupServiceStarter<'_> {
 pub(super) fn forward_ports(
     ports: PublishedPorts,
     namespaces: &ServiceGroupNamespaces,
-) -> Result<Option<PortForwarder>, VaggaError> {
+) -> Result<Option<NetworkHelperProcess>, VaggaError> {
     let forwarder = namespaces
         .bridge_namespaces()
         .and_then(|bridge| ports.forward(&bridge));

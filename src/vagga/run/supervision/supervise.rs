@@ -44,7 +44,7 @@ pub fn run(
         mode => (mode, selected.clone()),
     };
     let isolate = context.globals.isolate_network || info.common.isolate_network;
-    let network = ServiceGroupNetwork::new(&children, isolate)?;
+    let network = ServiceGroupNetwork::new(&children, isolate, info.keeps_running())?;
     // If services define their own networks, the service group uses those instead of joining the network of
     // its prerequisites.
     let joined = prerequisites.network.filter(|_| network.is_none());
