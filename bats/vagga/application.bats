@@ -377,6 +377,7 @@ YAML
     cat > compose.yaml <<'YAML'
 services:
   queue: { build: . }
+  db: { build: ., environment: [PGDATA=/data], healthcheck: { test: pg_isready } }
   worker: { build: ., depends_on: { queue: { condition: service_healthy } }, stop_signal: SIGUSR1, stop_grace_period: 2m }
   web: { build: ., depends_on: [worker], ports: ["8080:80"], healthcheck: { test: test -e /own, start_period: 5m } }
 YAML
@@ -384,10 +385,10 @@ YAML
     commit
     deploy
     released '[p["web"]["after"], p["worker"]["after"], p["worker"]["kind"]]' '[["worker"], ["queue"], "service"]'
-    for pair in queue:/of-image queue:SIGQUIT worker:SIGUSR1 'worker:kill-timeout: 120' web:/own 'web:timeout: 480'; do
-        contains "$(recorded "queue/${pair%%:*}.yaml")" "${pair#*:}"
+    for pair in 'db:tcp: "5432"' queue:/of-image queue:SIGQUIT worker:SIGUSR1 'worker:kill-timeout: 120' web:/own 'web:timeout: 480'; do
+        contains "$(cat "$RECORD"/*/"${pair%%:*}.yaml")" "${pair#*:}"
     done
-    lacks "$(recorded queue/worker.yaml)" /of-image
+    lacks "$(cat "$RECORD"/*/worker.yaml)" /of-image
 }
 
 @test "an imported Compose project is deployed without the developer's variables" {

@@ -71,6 +71,9 @@ YAML
     contains "$output" COLOR=blue
     vagga _restart
     has_state task 'not started'
+    echo '  up-debug: !Supervise { mode: keep-running, children: { db: !Command { container: app, run: !Image {} } } }' >> vagga.yaml
+    run -121 vagga up-debug -d
+    contains "$output" 'its service "db" cannot run twice'
     run -122 vagga up wbe
     contains "$output" 'unknown service "wbe"'
 }
@@ -183,4 +186,19 @@ YAML
     [ ! -e .vagga/.volumes/named ]
     [ -e .vagga/.volumes/unrelated ]
     run -121 vagga _logs
+}
+
+@test "Ctrl-C sends the stop signal even if a service runs a shell, and a second Ctrl-C kills" {
+    services <<'YAML'
+shell: !Command { container: app, tty: true, stop-timeout: 1h, run: [sh, -i] }
+web: !Command { container: app, after: [shell], run: 'trap "sleep 0.5; echo got TERM; exit" TERM; echo serving; sleep 900 & wait' }
+YAML
+    play <<'PYTHON'
+start("vagga", "up")
+expect("serving")
+send("\x03")
+expect("got TERM")
+send("\x03")
+assert end() == 130
+PYTHON
 }

@@ -73,6 +73,14 @@ fn guessed_ports(process: &PlannedReleaseProcess) -> Vec<u16> {
         ports.extend(value.and_then(|port| port_of(port)));
     }
     ports.extend(servers::default_port(&process.info.run));
+    // The port lets a TCP check replace `pg_isready`, which passes before the database has been initialized.
+    if process.info.healthcheck.is_some() && servers::is_postgres(&process.info) {
+        let sets_port = words.iter().any(|word| word.contains("port="))
+            || [&process.release.environ, &process.info.environ]
+                .iter()
+                .any(|environ| environ.contains_key("PGPORT"));
+        ports.extend((!sets_port).then_some(5432));
+    }
     ports
 }
 

@@ -133,6 +133,17 @@ impl ServiceGroupRecord {
                 == (&requested.command, &requested.project, requested.isolated)
     }
 
+    /// Finds a service that two `keep-running` groups share, as the groups of Compose profiles do.
+    fn common_keep_running_service<'a>(&'a self, requested: &'a ServiceGroupRecord) -> Option<&'a str> {
+        let both_on_host = [self, requested]
+            .iter()
+            .all(|group| group.keeps_running && !group.isolated);
+        let is_exclusive = (both_on_host && self.project == requested.project)
+            || (requested.keeps_running && self.accepts_services_of(requested));
+        let (child, _) = self.find_conflict(requested, |_, _| is_exclusive.then(String::new))?;
+        Some(child)
+    }
+
     /// Returns whether this group would run `service` with the settings in `info`.
     pub fn has_settings(&self, config: &ProjectConfig, service: &str, info: &ContainerCommandConfig) -> bool {
         self.children
@@ -225,8 +236,9 @@ pub fn decide(
             .filter(|group| !requested.prerequisite_pids.contains(&group.process))
     };
     for group in others() {
-        if requested.keeps_running && group.accepts_services_of(requested) {
-            return ServiceGroupStartDecision::Refuse(already_running_error(group, "it cannot run twice"));
+        if let Some(child) = group.common_keep_running_service(requested) {
+            let reason = format!("its service {child:?} cannot run twice");
+            return ServiceGroupStartDecision::Refuse(already_running_error(group, &reason));
         }
         let volume = |own: &ClaimedPortAndVolumes, other: &ClaimedPortAndVolumes| {
             own.volumes.intersection(&other.volumes).next().cloned()

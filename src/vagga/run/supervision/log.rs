@@ -170,7 +170,7 @@ mod tests {
             children: vec!["db".into()],
             after: 1,
             last: Some(2),
-            wait: false,
+            ..ServiceLogQuery::default()
         };
         assert_eq!(texts(&log, &some), ["db two", "db "]);
     }

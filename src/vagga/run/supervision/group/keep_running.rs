@@ -88,7 +88,7 @@ impl ServiceGroupStateMachine {
             member.is_selected = true;
             member.consecutive_restarts = 0;
             if !member.is_running() {
-                member.state = ServiceLifecyclePhase::Waiting;
+                member.mark_waiting();
             } else if member.state == ServiceLifecyclePhase::Terminating || is_outdated(child) {
                 actions.extend(self.on_request(child, ServiceControlRequest::Recreate, now));
             }

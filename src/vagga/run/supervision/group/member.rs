@@ -151,6 +151,13 @@ impl ServiceGroupMember {
         self.has_executed && !matches!(self.state, Waiting | Starting | Terminating)
     }
 
+    /// Makes a service without a process wait for its dependencies, as before its first start.
+    pub fn mark_waiting(&mut self) {
+        self.state = ServiceLifecyclePhase::Waiting;
+        self.timeout_at = None;
+        self.has_executed = false;
+    }
+
     /// Records that the service has received its stop signal.
     pub fn mark_terminating(&mut self, now: Instant, group_grace: Duration) {
         self.state = ServiceLifecyclePhase::Terminating;

@@ -82,9 +82,10 @@ impl ServiceGroupStateMachine {
                 vec![interactive_note(child, "stopped".into())]
             }
             ServiceControlRequest::Recreate => {
-                member.timeout_at = None;
-                member.state = ServiceLifecyclePhase::Waiting;
-                self.start_unblocked(false)
+                member.mark_waiting();
+                let actions = self.start_unblocked(false);
+                self.cancel_blocked_services();
+                actions
             }
             ServiceControlRequest::Restart if member.start_count == 0 && is_blocked => {
                 member.state = ServiceLifecyclePhase::Waiting;
@@ -106,7 +107,6 @@ impl ServiceGroupStateMachine {
             self.members.iter_mut().for_each(|m| {
                 if is_waiting(m) {
                     m.mark_exited(false);
-                    m.has_executed = false;
                 }
             });
         }

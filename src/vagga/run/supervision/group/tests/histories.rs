@@ -37,9 +37,9 @@ fn rules() -> impl Strategy<Value = Vec<ServiceSupervisionRules>> {
             ServiceSupervisionRules {
                 after: if index == 0 { Vec::new() } else { after },
                 readiness_timeout: ready.map(Duration::from_secs),
-                port: None,
                 job: job && ready.is_none(),
                 restart,
+                ..ServiceSupervisionRules::default()
             }
         })
     };
@@ -114,11 +114,14 @@ proptest! {
     #[test]
     fn invariants_hold_for_any_event_sequence(
         rules in rules(),
-        all in any::<bool>(),
+        mode in prop_oneof![
+            Just(ServiceGroupStopMode::stop_on_failure),
+            Just(ServiceGroupStopMode::wait_all_successful),
+            Just(ServiceGroupStopMode::keep_running),
+        ],
         broken in proptest::option::of(0usize..6),
         history in proptest::collection::vec((events(), any::<bool>(), 1u64..4), 0..60),
     ) {
-        let mode = if all { ServiceGroupStopMode::wait_all_successful } else { ServiceGroupStopMode::stop_on_failure };
         let mut g = ServiceGroupStateMachine::new(LauncherSupervisionMode::Supervise { mode, grace: GRACE });
         for (n, rules) in rules.iter().enumerate() {
             g.add(&n.to_string(), rules.clone());
