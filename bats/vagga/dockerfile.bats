@@ -8,13 +8,13 @@ teardown() {
 }
 
 # Writes a project with the container `c`, whose Dockerfile is read from stdin. $1 has the keys of !Dockerfile.
-# The image ./img sets GOPATH and SHELL, and its top layer lacks the final tar padding.
+# The image ./img sets GOPATH and SHELL. Its top layer has a nameless entry and lacks the final tar padding.
 dockerfile_project() {
     write_project <<< "containers: { c: { setup: [ !Dockerfile { ${1:-path: Dockerfile} } ] } }"
     cat > Dockerfile
     PYTHONPATH=$VAGGA_BATS/fixtures PYTHONDONTWRITEBYTECODE=1 python3 - <<'PY'
 from oci import *
-layers = [layer([], base="busybox.tar"), layer([entry("unpadded", b"x")]).rstrip(b"\0")]
+layers = [layer([], base="busybox.tar"), layer([entry("", b""), entry("unpadded", b"x")]).rstrip(b"\0")]
 Layout("img").image(layers, env=["PATH=/bin", "GOPATH=/go"], tag="one", run={
     "Shell": ["/bin/env", "FROM_SHELL=yes", "sh", "-c"], "StopSignal": "SIGQUIT", "User": None})
 PY
@@ -112,7 +112,7 @@ FROM ./img
 COPY . /app
 USER 7
 RUN --mount=type=secret,id=key,uid=7 --mount=type=secret,target=/etc/token,mode=0444 \
-    --mount=type=secret,id=token,env=VALUE,required --mount=type=secret,id=undefined \
+    --mount=type=secret,id=token,env=VALUE,required --mount=type=secret,id=undefined --mount=type=cache,target=/cache \
     echo $(cat /run/secrets/* /etc/token) $VALUE $(stat -c %a /run/secrets/key) | tr a-z A-Z > /tmp/out
 END
     echo hidden-file > 'key[1]'

@@ -130,6 +130,8 @@ fn unpack_entry(
     match (kind, link) {
         (EntryType::Directory, _) => writer.write_dir(&target, meta),
         _ if kind.as_byte() == DUMP_DIR => writer.write_dir(&target, meta),
+        // Some tools write the top directory as an empty file without a name.
+        (EntryType::Regular, _) if name.as_os_str().is_empty() && entry.size() == 0 => return Ok(()),
         _ if target.as_os_str().is_empty() => Err(ArchiveError::entry(&name, &"is not a directory")),
         (EntryType::Symlink, Some(link)) => writer.symlink(&target, &link, meta),
         (EntryType::Link, Some(link)) => return writer.hard_link(&target, &link),

@@ -10,4 +10,5 @@ mod lexer;
 pub mod mount;
 pub mod sources;
 pub mod stage;
+mod static_variables;
 pub mod words;
