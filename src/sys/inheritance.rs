@@ -31,14 +31,21 @@ pub fn reset_scheduling() {
     }
 }
 
-/// Lowers this process's priority to nice value 10 and the idle I/O class. Failures are ignored.
+/// Lowers this process's priority to nice value 10 and the lowest best-effort I/O priority.
+/// Failures are ignored.
 pub fn lower_priority() {
     const BACKGROUND_NICE: libc::c_int = 10;
-    const IOPRIO_IDLE: libc::c_int = 3 << 13;
+    // In the idle class, mq-deadline holds each request for up to ten seconds while the disk is busy.
+    const IOPRIO_LOWEST_BEST_EFFORT: libc::c_int = (2 << 13) | 7;
     // SAFETY: the calls take only integer arguments.
     unsafe {
         libc::setpriority(libc::PRIO_PROCESS, 0, BACKGROUND_NICE);
-        libc::syscall(libc::SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE);
+        libc::syscall(
+            libc::SYS_ioprio_set,
+            IOPRIO_WHO_PROCESS,
+            0,
+            IOPRIO_LOWEST_BEST_EFFORT,
+        );
     }
 }
 

@@ -300,7 +300,7 @@ fn accept_index(
     let storage_error = |reason: String| (507, format!("{hostname}: {reason}"));
     if is_new_release && store.path(&image.name).is_none() {
         store
-            .check_disk_space(&image.name, &layout, sandbox, &process.rules)
+            .check_disk_space(&image.name, &layout, release, sandbox, &process.rules)
             .map_err(storage_error)?;
     }
     if !store.indexes.has(image) {

@@ -192,7 +192,7 @@ fn apply_response(
                 ));
             }
             process.needs_reconcile = true;
-            return Ok(storage_outcome(process.store.indexes.add(image, &layout)));
+            return Ok(storage_outcome(process.store.indexes.add(image, &layout.into())));
         }
         ImageTransferPeerRequest::Blocks(_, name, _) => {
             process

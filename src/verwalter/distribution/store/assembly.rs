@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use nix::fcntl::OFlag;
 
-pub use self::disk_space::check_space_for_image;
 use self::disk_space::{check_free_space, dedup_key, FileDedupKey};
+pub use self::disk_space::{check_space_for_image, sufficient_base_images};
 use crate::image::content_digest;
 use crate::image::layout::{
     block_digest, ImageBlockLayout, ImageFileKind, ImageLayoutFileNode, SINGLE_FILE_ENTRY_NAME,
@@ -216,12 +216,14 @@ impl ImageAssembler {
 
     /// Hard-links a file of another image into this image.
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        match self.dir.unlink(to) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
+        let link = || {
+            self.images
+                .hard_link(from, Path::new(&self.temporary_name()).join(to))
+        };
+        match link() {
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => self.dir.unlink(to).and_then(|()| link()),
+            linked => linked,
         }
-        self.images
-            .hard_link(from, Path::new(&self.temporary_name()).join(to))
     }
 
     fn copy_local_block(&mut self, number: usize, search: &ReusableImageBlockSearch) -> io::Result<()> {

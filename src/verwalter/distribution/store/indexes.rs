@@ -12,7 +12,7 @@ use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
 
 /// Number of image indexes (lists of files and blocks) that are cached in memory. An index takes about 1% of
 /// the size of its image.
-const CACHE_CAPACITY: usize = 3;
+const CACHE_CAPACITY: usize = 6;
 
 /// The on-disk store of image indexes, with a small LRU cache.
 #[derive(Debug)]
@@ -43,9 +43,14 @@ impl ImageIndexStore {
 
     /// Returns the parsed index of `image`. A corrupt index is deleted, so that it is downloaded again.
     pub fn get(&self, image: &ReleaseManifestImageRef) -> Option<Rc<ImageBlockLayout>> {
-        let mut recent = self.recent.borrow_mut();
-        let layout = match recent.iter().position(|layout| layout.id == image.id) {
-            Some(at) => recent.remove(at),
+        let cached = self
+            .recent
+            .borrow()
+            .iter()
+            .find(|layout| layout.id == image.id)
+            .cloned();
+        let layout = match cached {
+            Some(layout) => layout,
             None => match ImageBlockLayout::parse(&self.read_serialized(image)?) {
                 Ok(layout) if layout.id == image.id => Rc::new(layout),
                 _ => {
@@ -54,15 +59,22 @@ impl ImageIndexStore {
                 }
             },
         };
-        if recent.len() >= CACHE_CAPACITY {
-            recent.remove(0);
-        }
-        recent.push(Rc::clone(&layout));
+        self.cache(&layout);
         Some(layout)
     }
 
+    fn cache(&self, layout: &Rc<ImageBlockLayout>) {
+        let mut recent = self.recent.borrow_mut();
+        recent.retain(|other| other.id != layout.id);
+        if recent.len() >= CACHE_CAPACITY {
+            recent.remove(0);
+        }
+        recent.push(Rc::clone(layout));
+    }
+
     /// Writes the index of `image` to disk.
-    pub fn add(&self, image: &ReleaseManifestImageRef, layout: &ImageBlockLayout) -> Result<(), String> {
+    pub fn add(&self, image: &ReleaseManifestImageRef, layout: &Rc<ImageBlockLayout>) -> Result<(), String> {
+        self.cache(layout);
         let path = self.dir.join(&image.name);
         let description = layout.description();
         replace(

@@ -321,7 +321,7 @@ impl ImageStore {
                 &sandbox.image_dir,
                 reference,
                 &layout,
-                &self.base_images(&sandbox.image_dir),
+                &self.base_images(&sandbox.image_dir, &layout, release),
                 rules.disk_reserve,
             )
         });
@@ -338,8 +338,13 @@ impl ImageStore {
         }
     }
 
-    /// Returns the newest complete images in `dir`, from which a new image can reuse blocks.
-    fn base_images(&self, dir: &Path) -> Vec<ReusableImage> {
+    /// Returns the newest complete images in `dir`, from which the new image `layout` of `release` can reuse blocks.
+    fn base_images(
+        &self,
+        dir: &Path,
+        layout: &ImageBlockLayout,
+        release: &SignedReleaseManifest,
+    ) -> Vec<ReusableImage> {
         let complete = self
             .images
             .values()
@@ -348,13 +353,16 @@ impl ImageStore {
         images.sort_by(|a, b| b.release.recency().cmp(&a.release.recency()));
         // Any image of the newest release may be the predecessor of the new image.
         let count = MAX_BASE_IMAGES + images.first().map_or(0, |image| image.release.images().len() - 1);
+        images.truncate(count);
+        // The predecessor is most likely an image that the release no longer uses.
+        images.sort_by_key(|image| release.images().contains(&image.reference));
         let to_base_image = |image: &LocallyStoredImage| {
             Some(ReusableImage {
                 name: image.reference.name.clone(),
                 layout: self.indexes.get(&image.reference)?,
             })
         };
-        images.into_iter().filter_map(to_base_image).take(count).collect()
+        assembly::sufficient_base_images(layout, images.into_iter().filter_map(to_base_image))
     }
 
     /// Removes the partially downloaded images that this node no longer needs, and received configurations
@@ -392,6 +400,7 @@ impl ImageStore {
         &self,
         name: &str,
         layout: &ImageBlockLayout,
+        release: &SignedReleaseManifest,
         sandbox: &SandboxImageSettings,
         rules: &DeployAcceptanceRules,
     ) -> Result<(), String> {
@@ -399,7 +408,7 @@ impl ImageStore {
             &sandbox.image_dir,
             name,
             layout,
-            &self.base_images(&sandbox.image_dir),
+            &self.base_images(&sandbox.image_dir, layout, release),
             rules.disk_reserve,
         )
     }

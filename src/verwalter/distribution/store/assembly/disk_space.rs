@@ -1,4 +1,4 @@
-//! Checks that an image fits on a disk without using the reserved free space.
+//! Computes the disk space that a new image needs beside the existing ones, and checks it against the reserve.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -24,19 +24,32 @@ pub fn check_space_for_image(
     if images.join(format!("{PARTIAL_IMAGE_PREFIX}{name}")).exists() {
         return Ok(());
     }
+    check_free_space(images, name, unshared_bytes(layout, base_images), reserve)
+}
+
+/// Takes `candidates` until they contain 99% of `layout`. Parsing a further index costs more than it can save,
+/// because an index has about 1% of the size of its image.
+pub fn sufficient_base_images(
+    layout: &ImageBlockLayout,
+    candidates: impl Iterator<Item = ReusableImage>,
+) -> Vec<ReusableImage> {
+    let mut base_images = Vec::new();
+    for candidate in candidates {
+        base_images.push(candidate);
+        if unshared_bytes(layout, &base_images) <= layout.size() / 100 {
+            break;
+        }
+    }
+    base_images
+}
+
+/// Returns the total size of the files that cannot be hard-linked from `base_images`.
+fn unshared_bytes(layout: &ImageBlockLayout, base_images: &[ReusableImage]) -> u64 {
     let all = base_images.iter().flat_map(|other| &other.layout.entries);
     let shared: HashSet<FileDedupKey> = all.filter_map(dedup_key).collect();
-    let new_files = layout
-        .entries
-        .iter()
-        .filter_map(dedup_key)
-        .filter(|file| !shared.contains(file));
-    check_free_space(
-        images,
-        name,
-        new_files.map(|(size, ..)| size).fold(0, u64::saturating_add),
-        reserve,
-    )
+    let files = layout.entries.iter().filter_map(dedup_key);
+    let new_files = files.filter(|file| !shared.contains(file));
+    new_files.map(|(size, ..)| size).fold(0, u64::saturating_add)
 }
 
 /// Checks that `needed` bytes can be written to the directory `images` while the disk keeps the free space

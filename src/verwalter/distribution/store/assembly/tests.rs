@@ -142,6 +142,19 @@ fn reuses_blocks_of_other_images_but_not_corrupt_ones() {
 }
 
 #[test]
+fn no_index_is_loaded_after_the_predecessor() {
+    let (_t, image, _) = sample();
+    let (unrelated, old) = (layout(&image.join("bin/empty")), layout(&image));
+    fs::write(image.join("more"), "one line").unwrap();
+    let mut candidates = [&unrelated, &old, &old].into_iter().map(|layout| ReusableImage {
+        name: "shop.1".into(),
+        layout: Rc::clone(layout),
+    });
+    assert_eq!(sufficient_base_images(&layout(&image), &mut candidates).len(), 2);
+    assert_eq!(candidates.count(), 1);
+}
+
+#[test]
 fn partial_download_is_resumed() {
     let (_t, image, images) = sample();
     let layout = layout(&image);
