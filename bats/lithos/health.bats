@@ -135,7 +135,9 @@ SH
     eventually grep -q 'app/typo.0: cannot run the liveness check.*cannot execute "missing"' "$L/log/app.log"
     is typo deaths 0
     is good deaths 0
-    # A check in progress does not delay a stop.
+    # A check in progress counts as part of the service, and does not delay a stop.
+    is_one_tree() { lithos_ps --json | grep -E '"app/slow.0","pid":[0-9]+,"ok":true,"processes":\[\{"pid":[0-9]+,"processes":3,'; }
+    eventually is_one_tree
     kill -TERM "$TREE"
     eventually running 0
 }

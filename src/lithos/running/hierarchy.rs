@@ -31,7 +31,8 @@ pub struct RunningContainer {
     /// The instance's JSON configuration from the `--config` argument of `lithos_knot`, or an empty string if
     /// that argument is missing.
     pub instance: String,
-    /// The direct children of `lithos_knot`. A healthy container has exactly one.
+    /// The direct children of `lithos_knot`. A healthy container has exactly one, because a health check
+    /// command counts as part of the service.
     pub main_processes: Vec<ProcessTreeCpuMemory>,
 }
 
@@ -192,13 +193,21 @@ fn parse_container(
     let heads = heads
         .iter()
         .filter(|head| all.get(head).is_some_and(|p| p.name != KNOT_PROCESS_NAME));
+    // A health check command is younger than the service and leads a process group, which an orphan rarely does.
+    let service = heads.clone().min_by_key(|head| all.get(head).map(|p| p.start));
+    let (checks, heads): (Vec<u32>, Vec<u32>) =
+        heads.partition(|head| Some(*head) != service && all.get(head).is_some_and(|p| p.is_group_leader));
+    let usage = |head: &u32| {
+        let attached = if Some(head) == service { &checks[..] } else { &[] };
+        subtree_usage(all, children, *head, attached)
+    };
     Some(RunningContainer {
         pid,
         name: (sandbox.to_string(), entry.to_string(), index.to_string()),
         instance: option_value(&process.argv, &["--config"])
             .unwrap_or_default()
             .to_string(),
-        main_processes: heads.map(|head| subtree_usage(all, children, *head)).collect(),
+        main_processes: heads.iter().map(usage).collect(),
     })
 }
 
@@ -206,6 +215,7 @@ fn subtree_usage(
     all: &BTreeMap<u32, ScannedProcess>,
     children: &BTreeMap<u32, Vec<u32>>,
     head: u32,
+    attached: &[u32],
 ) -> ProcessTreeCpuMemory {
     let mut sum = ProcessTreeCpuMemory {
         pid: head,
@@ -213,7 +223,7 @@ fn subtree_usage(
         ..ProcessTreeCpuMemory::default()
     };
     let mut seen = BTreeSet::new();
-    let mut pending = vec![head];
+    let mut pending = [&[head], attached].concat();
     while let Some(pid) = pending.pop() {
         let Some(process) = all.get(&pid).filter(|_| seen.insert(pid)) else {
             continue;

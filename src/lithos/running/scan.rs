@@ -20,6 +20,7 @@ pub const KNOT_PROCESS_NAME: &str = "lithos_knot";
 pub struct ScannedProcess {
     /// The parent's PID.
     pub parent: u32,
+    pub is_group_leader: bool,
     /// The kernel process name (`comm`), at most 15 bytes.
     pub name: String,
     /// The number of threads.
@@ -118,6 +119,7 @@ impl ScannedProcess {
     fn new(stat: &ProcPidStatFields<'_>) -> ScannedProcess {
         ScannedProcess {
             parent: stat.parent_pid,
+            is_group_leader: stat.process_group == stat.pid,
             name: String::from_utf8_lossy(stat.name).into_owned(),
             threads: stat.threads,
             start: stat.start_ticks,
