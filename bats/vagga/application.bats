@@ -476,6 +476,19 @@ PYTHON
     contains "$(cat shop.deploy.yaml)" 'C: "v2:68756e74657232"'
 }
 
+@test "a missing executable stops _deploy before the upload, unless only a one-off command needs it" {
+    shop
+    sed -i 's|run: httpd .*|run: [./web.sh]|; s|\[sh, manage.sh\]|[/bin/missing]|' vagga.yaml
+    install -m 755 /dev/null web.sh
+    run -121 vagga --on shop _deploy
+    contains "$output" 'web: the release has no executable file "/work/web.sh"'
+    [ ! -e "$RECORD/arguments" ]
+    git add web.sh
+    deploy
+    contains "$(recorded app/web.yaml)" 'executable: "/work/web.sh"'
+    released '"manage" in p' false
+}
+
 @test "_to_lithos exports HTTP and liveness checks" {
     shop
     vagga _to_lithos -o out app serve-web

@@ -96,7 +96,11 @@ pub fn program(run: &CommandScriptOrArgv) -> &str {
         }
         _ => words(run).first().copied(),
     };
-    first.and_then(|path| path.rsplit('/').next()).unwrap_or_default()
+    file_name(first.unwrap_or_default())
+}
+
+fn file_name(word: &str) -> &str {
+    word.rsplit('/').next().unwrap_or_default()
 }
 
 fn loopback_only_server(run: &CommandScriptOrArgv) -> Option<&'static LoopbackOnlyServer> {
@@ -106,7 +110,7 @@ fn loopback_only_server(run: &CommandScriptOrArgv) -> Option<&'static LoopbackOn
         ["postgres"] => program(run) == "postgres",
         wanted => wanted
             .iter()
-            .all(|name| words.iter().any(|word| word.rsplit('/').next() == Some(name))),
+            .all(|name| words.iter().any(|word| file_name(word) == *name)),
     })
 }
 
@@ -200,11 +204,8 @@ enum RequiredServerArguments {
 
 /// Returns the only simple command that starts the server `names`, from the first of these names onward.
 fn server_command(run: &CommandScriptOrArgv, names: &[&str]) -> Option<Vec<SimpleCommandWord>> {
-    fn file_name(word: &SimpleCommandWord) -> &str {
-        word.text.rsplit('/').next().unwrap_or_default()
-    }
     let is_launcher = |word: &SimpleCommandWord| {
-        let name = file_name(word);
+        let name = file_name(&word.text);
         LAUNCHER_WORDS.contains(&name)
             || name.starts_with("python")
             || word.text.starts_with('-')
@@ -215,11 +216,11 @@ fn server_command(run: &CommandScriptOrArgv, names: &[&str]) -> Option<Vec<Simpl
     let mut servers = commands.into_iter().filter_map(|mut words| {
         let start = words
             .iter()
-            .position(|word| names.first() == Some(&file_name(word)))?;
+            .position(|word| names.first() == Some(&file_name(&word.text)))?;
         let command = words.split_off(start);
         let has_names = names
             .iter()
-            .all(|name| command.iter().any(|word| file_name(word) == *name));
+            .all(|name| command.iter().any(|word| file_name(&word.text) == *name));
         // Among several commands, the name may be a mere argument, as in `pip install gunicorn`.
         (has_names && (is_alone || words.iter().all(is_launcher))).then_some(command)
     });
@@ -243,7 +244,7 @@ fn add_arguments(
     let text = arguments.join(" ");
     let Some(command) = server_command(run, names) else {
         // Options before the server's name belong to another program, like the `-c` of `sh -c`.
-        let is_before_server = |word: &&str| word.rsplit('/').next() != names.first().copied();
+        let is_before_server = |word: &&str| names.first() != Some(&file_name(word));
         let has_option = words(run).into_iter().skip_while(is_before_server).any(is_option);
         return (!has_option).then_some(RequiredServerArguments::Missing(text));
     };

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::export_cache::CachedImageExport;
@@ -16,7 +17,7 @@ use super::{
 use crate::sys::fs::{copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::step::files::copy::FIXED_TIME;
-use crate::vagga::config::command::RootfsWriteMode;
+use crate::vagga::config::command::{ContainerCommandConfig, RootfsWriteMode};
 use crate::vagga::config::{VaggaProject, VaggaVolumeConfig};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::ids;
@@ -155,7 +156,22 @@ impl ReleaseImageExport<'_> {
         for (process, info) in self.processes.iter().zip(&resolved) {
             let path = process.search_path.or(info.environ.get("PATH"));
             let environ = BTreeMap::from_iter(path.map(|path| ("PATH".to_owned(), path.clone())));
-            let argv = |name: &str, info: &_| resolve_argv(name, &container, info, &environ, &root);
+            let argv = |name: &str, info: &ContainerCommandConfig| {
+                let mut argv = resolve_argv(name, &container, info, &environ, &root)?;
+                if let Some(program) = argv.first_mut() {
+                    // lithos needs an absolute path.
+                    let work_dir = Path::new(PROJECT_DIR).join(info.work_dir.clone().unwrap_or_default());
+                    let path = PathBuf::from_iter(work_dir.join(&program).components());
+                    if !self.may_have_program(&path, info, &root, &copies) {
+                        let message = format!("{name}: the release has no executable file {path:?}");
+                        return Err(fail(message).with_hint(
+                            "install the program, or run `chmod +x` and `git add` for a project file",
+                        ));
+                    }
+                    *program = path.display().to_string();
+                }
+                Ok(argv)
+            };
             let context = (self.project, original, &root);
             let has_service = has_service || process.is_optional;
             match process_with_init_commands(context, &process.command, info, has_service, &argv, notes) {
@@ -210,5 +226,40 @@ impl ReleaseImageExport<'_> {
             Ok(String::new())
         })?;
         Ok(has_volume)
+    }
+
+    /// Returns `false` if the exported image will lack the executable `path`. Only a node can check a program
+    /// in a volume. `copies` maps paths in the image to paths in the project.
+    fn may_have_program(
+        &self,
+        path: &Path,
+        info: &ContainerCommandConfig,
+        root: &ConfinedRootDir,
+        copies: &BTreeMap<PathBuf, PathBuf>,
+    ) -> bool {
+        let is_in_volume = |path: &Path| info.volumes.keys().any(|dir| path.starts_with(dir));
+        let source_of = |path: &Path| {
+            let mut copies = copies.iter().rev();
+            copies.find_map(|(target, source)| {
+                Some(PathBuf::from_iter(
+                    source.iter().chain(path.strip_prefix(target).ok()?),
+                ))
+            })
+        };
+        // A symlink in the project counts as executable, and so does every path through it.
+        let is_executable_project_file = |file: &Path| {
+            let metadata = self.project.root.join(file).symlink_metadata();
+            self.files.contains(file) && metadata.is_ok_and(|m| !m.is_dir() && m.mode() & 0o111 != 0)
+        };
+        let mut link_targets = path
+            .ancestors()
+            .filter_map(|link| Some(link.parent()?.join(root.read_link(link).ok()?)));
+        let is_unknown = |path: &Path| is_in_volume(path) || path.iter().any(|part| part == "..");
+        root.stat(path).map_or_else(
+            |e| e.kind() != io::ErrorKind::NotFound,
+            |stat| stat.mode & 0o111 != 0,
+        ) || is_unknown(path)
+            || source_of(path).is_some_and(|file| file.ancestors().any(is_executable_project_file))
+            || link_targets.any(|target| is_unknown(&target) || source_of(&target).is_some())
     }
 }
