@@ -69,6 +69,14 @@ impl ApplicationTarget {
         if view.reports.is_empty() {
             return Err(Vec::from_iter(errors).join("\n"));
         }
+        // With an invalid `accept.yaml`, sshd refuses every key without giving a reason.
+        for (node, report) in &view.reports {
+            if let Some(error) = &report.rules_error {
+                crate::report!(
+                    "warning: {node} may refuse logs and commands until you fix this error there: {error}"
+                );
+            }
+        }
         Ok(view)
     }
 }

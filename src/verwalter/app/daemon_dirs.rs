@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 /// The environment file of `verwalter.service`.
-const OPTIONS_FILE: &str = "/etc/default/verwalter";
+pub const OPTIONS_FILE: &str = "/etc/default/verwalter";
 
 /// The values of the daemon's `--config-dir` and `--storage-dir`.
 pub struct VerwalterDaemonDirs {

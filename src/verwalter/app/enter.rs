@@ -24,7 +24,7 @@ use crate::secrets::openssh;
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::sys::{poll, process, tty};
 use crate::verwalter::applications::output_log;
-use crate::verwalter::distribution::accept::{AuthorizedSigner, DeployAcceptanceRules};
+use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::distribution::ipc::ImageDistributionSettings;
 use crate::verwalter::events::ClusterEventLog;
 
@@ -54,12 +54,6 @@ fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, Strin
     })
 }
 
-fn is_valid(signer: &AuthorizedSigner, now: UnixTime) -> bool {
-    signer
-        .expires_at
-        .is_none_or(|end| end.to_seconds() > now.as_secs() as i64)
-}
-
 /// Prints the valid keys in the format of `authorized_keys`.
 pub fn print_authorized_keys() -> Result<i32, String> {
     print_text(&authorized_keys(
@@ -73,7 +67,7 @@ fn authorized_keys(rules: &DeployAcceptanceRules, program: &Path, now: UnixTime)
     // The command names the key by its fingerprint, because a key's name may contain shell syntax.
     let lines = rules
         .signers()
-        .filter(|signer| is_valid(signer, now))
+        .filter(|signer| !signer.is_expired(now))
         .map(|signer| {
             let (fingerprint, key) = (
                 openssh::fingerprint(&signer.key),
@@ -98,7 +92,7 @@ fn authorize(
     let application = &request.application;
     let signer = rules
         .find_signer(fingerprint)
-        .filter(|signer| is_valid(signer, now));
+        .filter(|signer| !signer.is_expired(now));
     let signer =
         signer.ok_or_else(|| format!("key {fingerprint} is revoked or has expired; use another key"))?;
     rules.authorize(signer, application)?;

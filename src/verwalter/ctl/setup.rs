@@ -24,6 +24,7 @@ use crate::cluster::{ClusterSecretKey, KEY_FILE};
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::fs::replace;
 use crate::sys::random;
+use crate::verwalter::app::daemon_dirs::OPTIONS_FILE;
 use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
@@ -81,13 +82,7 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         wait_for("verwalter is not responding", || {
             remote.get(local_daemon_address(), "/v1/status").ok()
         })?;
-        // A script may run `join` on the next node at once, and `join` tries these ports only once.
-        for port in [DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET, CANTAL_PORT] {
-            let address = SocketAddr::new(local_daemon_address().ip(), port);
-            wait_for(&format!("port {port} is not open"), || {
-                TcpStream::connect_timeout(&address, REQUEST_TIMEOUT).ok()
-            })?;
-        }
+        wait_for_join_ports()?;
     }
     if let Some(warning) = local_ip.and_then(network::public_address_warning) {
         print_line(&warning)?;
@@ -165,6 +160,9 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
             "the nodes cannot reach each other (check that TCP and UDP ports 22682 and 8379 are open)",
             || node_names_once_joined(&mut remote, &node),
         )?;
+        if !parsed.has(VerwalterCtlOption::NoAccept) {
+            wait_for_join_ports()?;
+        }
         print_line(&format!(
             "{} nodes: {}",
             names.len(),
@@ -398,7 +396,7 @@ fn option_files(
             0o644,
         ),
         (
-            "/etc/default/verwalter",
+            OPTIONS_FILE,
             format!("VERWALTER_OPTIONS=\"--host {host}{verwalter}{zone}\"\n"),
             0o644,
         ),
@@ -441,6 +439,17 @@ fn install(files: &[NodeSetupConfigFile]) -> Result<bool, String> {
     let options_changed = write_missing_files(files)?;
     services::prepare_lithos()?;
     services::start(options_changed)
+}
+
+/// A script may let the next node join through this one at once, and `join` tries these ports only once.
+fn wait_for_join_ports() -> Result<(), String> {
+    for port in [DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET, CANTAL_PORT] {
+        let address = SocketAddr::new(local_daemon_address().ip(), port);
+        wait_for(&format!("port {port} is not open"), || {
+            TcpStream::connect_timeout(&address, REQUEST_TIMEOUT).ok()
+        })?;
+    }
+    Ok(())
 }
 
 fn wait_for<T>(timeout_message: &str, mut poll: impl FnMut() -> Option<T>) -> Result<T, String> {

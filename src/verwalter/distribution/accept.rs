@@ -18,6 +18,7 @@ use crate::config::{number, ConfigValueSchema, YamlDocument};
 use crate::secrets::{openssh, Ed25519PublicKey};
 
 use crate::sys::calendar::UtcDateTime;
+use crate::sys::time::UnixTime;
 
 use super::ipc::ImageDistributionSettings;
 use super::manifest::{is_application_name, SignedReleaseManifest, CONFIGURATION};
@@ -131,6 +132,11 @@ pub struct AuthorizedSigner {
 }
 
 impl AuthorizedSigner {
+    pub fn is_expired(&self, now: UnixTime) -> bool {
+        self.expires_at
+            .is_some_and(|end| end.to_seconds() <= now.as_secs() as i64)
+    }
+
     /// Returns whether this is an owner key, which may deploy everything and set any variable.
     pub fn is_owner(&self) -> bool {
         self.applications.is_none()

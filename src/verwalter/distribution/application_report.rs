@@ -21,6 +21,9 @@ pub struct ApplicationReport {
     /// All nodes of the cluster, including the responding node.
     pub nodes: BTreeMap<String, ApplicationReportNode>,
     pub no_leader_reason: Option<String>,
+    /// The reason why the responding node cannot reload `accept.yaml` or the cluster key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rules_error: Option<String>,
     /// The processes of the current release and of a release that is being rolled out.
     pub processes: BTreeMap<String, ApplicationReportProcess>,
     /// The instances on the responding node, by process.

@@ -85,10 +85,7 @@ pub fn authenticate<'a>(
                 .into(),
         );
     }
-    if let Some(end) = signer
-        .expires_at
-        .filter(|end| end.to_seconds() <= now.as_secs() as i64)
-    {
+    if let Some(end) = signer.expires_at.filter(|_| signer.is_expired(now)) {
         return Err(format!(
             "key {0} expired at {end}; use another key, or ask an administrator to change `until` in \
              keys/{0}.yaml in the cluster configuration directory and deploy that directory",

@@ -3,8 +3,7 @@
 //! All services and versions of a role share one log. lithos writes a marker line whenever an instance starts
 //! or exits. These marker lines delimit the runs of an instance.
 
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 
 use serde_json::Value;
 
@@ -15,10 +14,10 @@ use crate::lithos_config::log_markers::{
 };
 use crate::lithos_config::master::LithosDirectories;
 use crate::metrics::instance::InstanceExitCause;
-use crate::sys::path::ConfinedRootDir;
+use crate::verwalter::applications::output_log;
 
-/// Number of bytes that are read from the end of a log.
-pub const LOG_TAIL_BYTES: u32 = 32_000;
+/// Number of bytes that are read from the end of a log. Healthy instances keep writing to the same log.
+pub const LOG_TAIL_BYTES: u32 = 512_000;
 /// Maximum number of log lines that are shown for a failing instance. This is enough to include the exception
 /// message above a typical stack trace.
 const MAX_LINES: usize = 20;
@@ -32,16 +31,17 @@ pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<
     };
     // If lithos is configured with `output-log: process`, each service has its own log file instead of
     // sharing the application's file.
-    let dir = ConfinedRootDir::open(LithosDirectories::of_this_host().stdio_logs)?;
+    let dir = LithosDirectories::of_this_host().stdio_logs;
     let names = [format!("{role}.log"), format!("{role}.{daemon}.log")];
-    let files = names.into_iter().filter_map(|name| dir.open_read(name).ok());
-    let modified = |file: &File| file.metadata().and_then(|metadata| metadata.modified()).ok();
-    let mut file = files.max_by_key(modified).ok_or(io::ErrorKind::NotFound)?;
-    // Seek to the last `LOG_TAIL_BYTES` of the file. The seek fails for a shorter file, which is then read
-    // from its beginning.
-    let _ = file.seek(SeekFrom::End(-i64::from(LOG_TAIL_BYTES)));
-    let mut bytes = Vec::new();
-    file.take(LOG_TAIL_BYTES.into()).read_to_end(&mut bytes)?;
+    let files = names
+        .iter()
+        .filter(|name| !name.contains('/'))
+        .filter_map(|name| {
+            let metadata = dir.join(name).symlink_metadata().ok()?;
+            metadata.is_file().then_some((metadata.modified().ok(), name))
+        });
+    let (_, newest) = files.max().ok_or(io::ErrorKind::NotFound)?;
+    let (bytes, _) = output_log::read_end(&dir.join(newest), LOG_TAIL_BYTES.into())?;
     Ok(last_lines(&String::from_utf8_lossy(&bytes), role, services))
 }
 
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn the_partial_first_line_of_a_full_tail_is_ignored() {
-        let mut log = vec!["2031-04-05T06:07:08Z shop/mailer.0: mail sent"; 1000];
+        let mut log = vec!["2031-04-05T06:07:08Z shop/mailer.0: mail sent"; LOG_TAIL_BYTES as usize / 40];
         log[0] = "ail sent";
         log.push("booting");
         assert_eq!(extract_lines(&log, None), ["booting"]);

@@ -8,12 +8,11 @@ use super::{print_line, read_optional, write_file};
 use crate::cli::output::print_stderr;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 use crate::verwalter::applications::programs::{
-    PackagedProgram, CADDY, IP, NFT, SSHD, SUDO, WG, WIREGUARD_GO,
+    PackagedProgram, CADDY, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
 
 pub(super) const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
 const EXIT_WOULD_CHANGE: i32 = 10;
-const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const SSHD_DROP_IN: &str = "/etc/ssh/sshd_config.d/verwalter.conf";
 const SUDO_RULE: &str = "/etc/sudoers.d/verwalter";
 const CADDY_OPTIONS_DIR: &str = "/etc/caddy/global.d";

@@ -21,6 +21,7 @@ use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::KEY_FILE;
 use crate::secrets::openssh;
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::app::daemon_dirs::OPTIONS_FILE;
 use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -499,7 +500,7 @@ fn join(server: &SetupServer, member: &SetupServer) -> Result<(), String> {
     let cluster_key = Zeroizing::new(member.ssh.run(&format!("cat {KEY_FILE}"))?);
     server.create_file(KEY_FILE, &cluster_key, 0o600)?;
     let own = server.ips();
-    let has_options = || server.ssh.run("test -e /etc/default/verwalter").is_ok();
+    let has_options = || server.ssh.run(&format!("test -e {OPTIONS_FILE}")).is_ok();
     let had_options = has_options();
     let mut errors = Vec::new();
     for ip in member.join_addresses().iter().filter(|ip| !own.contains(ip)) {

@@ -103,6 +103,7 @@ pub(super) fn handle_request(
     let mut report = ApplicationReport {
         node: node.clone(),
         nodes: nodes(process),
+        rules_error: process.rules_error.clone(),
         no_leader_reason: process.inputs.no_leader_reason.clone(),
         // The files of a lithos that has exited show states that may be long out of date.
         instances: instances
