@@ -43,12 +43,17 @@ teardown() { shop_report; }
     prints 'worker.*alpha.*worker one started|alpha.*worker.*worker one started' shop _logs worker
 }
 
+@test "_logs names an invalid accept.yaml" {
+    echo 'colour: red' >>"$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    run shop _logs
+    sed -i '/^colour/d' "$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    [ "$status" -eq 1 ]
+    prints 'alpha may refuse logs.*accept.yaml.*colour' echo "$output"
+}
+
 # The second half of scenario 32.
 @test "setup changes nothing on a finished server" {
-    list() { find "$CLUSTER"/alpha/{etc,local} "$CLUSTER/home/.vagga.yaml" cluster -type f -printf '%p %T@ %i\n' | sort; instances '[a-z]+'; }
-    before=$(list)
-    cluster_set_up
-    diff <(echo "$before") <(list)
+    setup_changes_nothing
 }
 
 # Scenarios 6, 14 and 34.

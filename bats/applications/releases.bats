@@ -119,14 +119,17 @@ SH
     load_start shop.example.com $NODES
     shop _restart web
     load_stop
+    has_instances 3 web
     shares_no_line "$web" "$(instances web)"
     [ "$(instances 'db|cache|worker')" = "$others" ]
 }
 
 # The second half of scenario 35.
-@test "streamed responses and WebSocket connections pass the proxy" {
-    run -28 https alpha https://shop.example.com/cgi-bin/stream --no-buffer --max-time 5
-    contains "$output" 'data: first'
+@test "streamed responses and WebSocket connections pass every proxy, and a WebSocket outlasts the restart of another service" {
+    for node in $NODES; do
+        run -28 https "$node" https://shop.example.com/cgi-bin/stream --no-buffer --max-time 5
+        contains "$output" 'data: first'
+    done
 
     cat >upgrade.sh <<'SH'
 #!/bin/sh
@@ -140,16 +143,8 @@ SH
     sed -i 's/^  domains:/&\n    live.example.com: live/' cluster/sandboxes/shop.yaml
     shop _deploy
     apply_configuration
-    within 60 workstation python3 -c '
-import os, socket, ssl
-context = ssl.create_default_context(cafile=os.environ["CURL_CA_BUNDLE"])
-stream = context.wrap_socket(socket.create_connection(("alpha", 443), 10), server_hostname="live.example.com").makefile("rwb", 0)
-stream.write(b"GET / HTTP/1.1\r\nHost: live.example.com\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-assert b" 101 " in stream.readline()
-while stream.readline().strip():
-    pass
-stream.write(b"ping\n")
-assert stream.readline() == b"ping\n"'
+    within 60 workstation python3 "$SITE_FILES/websocket.py" "$NODES" true
+    workstation python3 "$SITE_FILES/websocket.py" "$NODES" vagga --on shop _restart web
     sed -i '/live.example.com/d' cluster/sandboxes/shop.yaml
     apply_configuration
 }

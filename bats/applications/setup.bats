@@ -53,12 +53,21 @@ serial() {
     run ! workstation verwalter setup --yes root@alpha root@beta root@gamma
     contains "$output" gamma
     within 60 leader beta
-
-    server_boot gamma
-    cluster_set_up
+    cluster_set_up alpha beta
     application_create shop
     shop _deploy
     within 60 serves one
+
+    # This time `join` fails after it has written its files.
+    server_boot gamma
+    on gamma sh -c 'printf "%s\n" "#!/bin/sh" "test ! -e /etc/default/verwalter && exec /usr/bin/systemctl \"\$@\"" >/usr/local/bin/systemctl'
+    on gamma chmod 755 /usr/local/bin/systemctl
+    run ! workstation verwalter setup --yes root@gamma
+    on gamma test -e /etc/default/verwalter
+    on gamma rm /usr/local/bin/systemctl
+    cluster_set_up
+    within 90 serves one
+    setup_changes_nothing
 }
 
 # Part of scenario 30. bats/cluster/guide.bats runs the guide of release 0.10.0.

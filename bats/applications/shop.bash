@@ -33,6 +33,21 @@ cluster_set_up() {
     done
 }
 
+# Repeats `verwalter setup`, and checks that it rewrites no file and restarts no daemon or container.
+setup_changes_nothing() {
+    local before
+    before=$(installed_state)
+    cluster_set_up
+    diff <(echo "$before") <(installed_state)
+}
+
+installed_state() {
+    local node
+    find "$CLUSTER"/*/{etc,local} "$CLUSTER/home/.vagga.yaml" cluster -type f -printf '%p %T@ %i\n' | sort
+    for node in $NODES; do on "$node" sh -c 'for name in verwalter lithos_tree cantal caddy; do pgrep -o $name; done'; done
+    instances '[a-z]+'
+}
+
 # application_create NAME [OPTION…]: an application at NAME.example.com, with its own secret and a committed deploy file.
 application_create() {
     workstation verwalter new "$1" --domain "$1.example.com" "${@:2}"

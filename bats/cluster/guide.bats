@@ -38,3 +38,14 @@ at_the_desk() {
     echo "$output"
     [ "$status" -eq 0 ]
 }
+
+# Part of scenario 30 of bats/applications.
+# bats test_tags=long
+@test "the cluster guide of release 0.10.0 works with unchanged commands and files" {
+    [ -e "${PREVIOUS_RELEASE:-}/docs/cluster.md" ] || skip 'needs PREVIOUS_RELEASE, the directory that bats/fixtures/previous-release prints'
+    needs_alpine
+    sed -f "$MACHINES/reworded-output.sed" "$PREVIOUS_RELEASE/docs/cluster.md" > "$BATS_TEST_TMPDIR/cluster.md"
+    servers_empty "$VAGGA_SOURCE" alpha beta gamma delta
+    servers_boot alpha beta gamma delta
+    run -0 at_the_desk "$PREVIOUS_RELEASE/bats/fixtures/guide" run "$BATS_TEST_TMPDIR/cluster.md"
+}
