@@ -463,7 +463,8 @@ impl ReusableImageBlockSearch {
             files: HashMap::new(),
             blocks: HashMap::new(),
         };
-        for base in base_images {
+        // The first image takes precedence. The last one is the oldest, which this release may cause to be deleted.
+        for base in base_images.iter().rev() {
             for entry in &base.layout.entries {
                 let Some(identity) = dedup_key(entry) else {
                     continue;

@@ -119,7 +119,11 @@ fn reuses_blocks_of_other_images_but_not_corrupt_ones() {
     fs::write(image.join("bin/data"), data).unwrap();
     fs::write(image.join("more"), "#!/bin/sh\n").unwrap();
     let new = layout(&image);
-    let mut assembly = start_assembly(&images, "shop.2", &new, std::slice::from_ref(&other));
+    let deleted = ReusableImage {
+        name: "shop.0".into(),
+        ..other.clone()
+    };
+    let mut assembly = start_assembly(&images, "shop.2", &new, &[other.clone(), deleted]);
     assert_eq!(send_missing_blocks(&mut assembly, &image).len(), 1);
     assembly.finish().unwrap();
     let inode = |path: &str| fs::metadata(images.join(path)).unwrap().ino();
