@@ -70,6 +70,20 @@ serial() {
     setup_changes_nothing
 }
 
+@test "a crashing first release asks for a fix, and a later one is listed as rolled back" {
+    cluster_create alpha
+    cluster_set_up
+    application_create shop
+    echo 'exit 1' >worker.sh
+    run -11 shop _deploy
+    contains "$output" 'fix the error above and deploy again'
+    git checkout -q worker.sh
+    release two
+    echo 'exit 2' >worker.sh
+    run -10 release three
+    prints 'rolled back: ' shop _releases
+}
+
 # Part of scenario 30. bats/cluster/guide.bats runs the guide of release 0.10.0.
 @test "a missing wg is named with its package" {
     cluster_create alpha beta

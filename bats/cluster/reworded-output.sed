@@ -5,7 +5,8 @@
     s/machines,\?/nodes/
     s/^in force/applied/
     s/answers/up/
-    s/silent  */unreachable */
+    s/silent  */unreachable /
+    s/STATE  *ERRORS/STATE * ERRORS/
     s/, \(.*\) of it not on alpha yet/, uploading \1 to alpha/
     s/10 B/10B/
     s/runs on/is running on/

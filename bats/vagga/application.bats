@@ -489,6 +489,23 @@ PYTHON
     released '"manage" in p' false
 }
 
+@test "a Node.js project does not deploy without its dependencies" {
+    write_project <<'YAML'
+containers:
+  app: { setup: [ !Tar { url: ./busybox.tar } ] }
+commands:
+  install: !Command { container: app, run: [npm, install] }
+  start: !Command { container: app, prerequisites: [install], run: [httpd] }
+YAML
+    commit
+    run -126 vagga --on shop _deploy
+    contains "$output" 'node_modules would be missing'
+    install -D /dev/null node_modules/express.js
+    deploy
+    lacks "$stderr" prerequisite
+    contains "$(recorded app/files)" /work/node_modules/express.js
+}
+
 @test "_to_lithos exports HTTP and liveness checks" {
     shop
     vagga _to_lithos -o out app serve-web

@@ -151,6 +151,7 @@ impl ApplicationDeployFile {
 
 const DRAFT_EXAMPLES: &str = "\
 # Examples of other keys:
+# ports: {web: 3000}
 # instances: {web: 3}
 # environ: {DEBUG: 0}                       # replaces variables that vagga.yaml defines
 # run: {web: [gunicorn, shop.wsgi]}         # replaces a development server

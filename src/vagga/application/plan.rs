@@ -184,9 +184,23 @@ impl<'a> ReleasePlanner<'a, '_> {
                 self.add(process)?;
             }
             _ if self.file.config.jobs.iter().any(|job| job == name) => {}
+            _ if !self.file.config.include.is_empty() => {}
+            ProjectCommandConfig::Command(info)
+                if matches!(
+                    servers::words(&info.run)[..],
+                    ["npm" | "pnpm" | "yarn", "install" | "ci", ..]
+                ) =>
+            {
+                return Err(self.file.undecided(
+                    &format!("the prerequisite {name:?} does not run in production, so node_modules would be missing"),
+                    &format!("run `vagga {name}` and deploy with `include: [node_modules]` in {}, or replace the \
+                              prerequisite with the build step !NpmDependencies", self.file.name),
+                    "include: [node_modules]\n",
+                ));
+            }
             _ => log::warn!(
-                "{name}: this prerequisite does not run in production; in {}, list it under `jobs`, or \
-                 list the files that it creates under `include`",
+                "{name}: this prerequisite does not run in production; in {}, list the files that it creates \
+                 under `include`, or list it under `jobs` if it changes a database",
                 self.file.name
             ),
         }

@@ -123,7 +123,7 @@ pub fn assign(processes: &mut [PlannedReleaseProcess], config: &ApplicationDeplo
     };
     let best = services.iter().filter_map(|service| rank(service)).max();
     if best.is_none() {
-        log::warn!("no web service has a known port; if the application has a domain, set `ports` in its deploy file");
+        log::warn!("no web service has a known port; if the application has a domain, add `ports: {{SERVICE: PORT}}` to its deploy file");
     }
     for service in services {
         service.release.is_web = best.is_some() && rank(service) == best;

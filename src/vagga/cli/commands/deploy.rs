@@ -21,12 +21,12 @@ use crate::vagga::to_lithos::{self, LithosExportResult};
 
 const TO: VaggaCliOptionSpec = flag(
     &["--to"],
-    "Address of any cluster node; repeat to add fallback nodes (default: the deploy-to setting)",
+    "Address of any cluster node; repeat to add fallback nodes (default: the deploy-to setting, which --on always uses)",
 )
 .takes("ADDRESS");
 const KEY: VaggaCliOptionSpec = flag(
     &["--key"],
-    "Private Ed25519 deploy key that the cluster authorizes (default: the deploy-key setting)",
+    "Private Ed25519 deploy key that the cluster authorizes (default: the deploy-key setting, which --on always uses)",
 )
 .takes("FILE")
 .once();

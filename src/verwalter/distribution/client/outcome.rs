@@ -367,6 +367,7 @@ impl RolloutMonitor {
     /// problem. The boolean is `false` if the rollout is only slow.
     fn describe_pending(&self, status: &ReleaseRolloutStatus) -> (Vec<String>, bool) {
         let (name, mut lines) = (self.name(), Vec::new());
+        let mut is_failing = false;
         let mut has_problem = status.no_leader_reason.is_some();
         for (host, node) in &status.nodes {
             let state = node
@@ -376,7 +377,7 @@ impl RolloutMonitor {
                 .map(|runs| &runs.state);
             if let Some(RoleHealthLevel::Failing(reason)) = state {
                 lines.extend(format_failure(host, reason));
-                has_problem = true;
+                is_failing = true;
             } else if node.image_fraction < 1.0 {
                 let reason = node.error.as_deref().unwrap_or("the transfer is in progress");
                 lines.push(format!("{host} has received {}: {reason}", percent(node)));
@@ -388,6 +389,15 @@ impl RolloutMonitor {
         lines.push(match &status.no_leader_reason {
             _ if self.application == CONFIGURATION => format!("{name} is not yet applied on all nodes"),
             Some(reason) => format!("{name} is waiting: {reason}"),
+            None if is_failing
+                && status.application.is_some()
+                && status
+                    .rollout
+                    .as_ref()
+                    .is_some_and(|rollout| rollout.from == self.version) =>
+            {
+                format!("{name} is failing and was not rolled back; fix the error above and deploy again")
+            }
             None if status.application.is_some() => format!(
                 "the rollout of {name} is not finished and continues in the background; follow it with \
                  `vagga --on {} _ps`",
@@ -403,7 +413,7 @@ impl RolloutMonitor {
                  with `verwalter roles`"
             ),
         });
-        (lines, has_problem || is_unused)
+        (lines, has_problem || is_failing || is_unused)
     }
 }
 

@@ -90,8 +90,8 @@ local function domain_target(processes, wanted)
     if #names == 1 and processes[names[1]].port then return names[1] end
     if #names == 1 then return nil, ("service %s has no port; add it to `ports` in the deploy file"):format(names[1]) end
     if wanted ~= "" then return nil, ("the release has no service %s; correct `domains` in the sandbox"):format(wanted) end
-    local found = names[1] and "several web services (" .. table.concat(names, ", ") .. ")" or "no web service"
-    return nil, ("the release has %s; name the service under `domains` in the sandbox"):format(found)
+    if not names[1] then return nil, "the release has no web service with a known port; add `ports: {SERVICE: PORT}` to the deploy file" end
+    return nil, ("the release has several web services (%s); name the service under `domains` in the sandbox"):format(table.concat(names, ", "))
 end
 
 -- Returns the service of each domain, or "" if there is none. The running release takes precedence over the one that is rolled out.
