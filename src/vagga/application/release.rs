@@ -63,7 +63,7 @@ pub fn deploy(
     let storage = ProjectStorage::open(project)?;
     let mut image_locks = Vec::new();
     for name in containers.keys() {
-        let image = build::ensure(project, &storage, name, mode, false)?;
+        let image = build::ensure_for_export(project, &storage, name, mode)?;
         image_locks.push(storage.use_image(&image));
         images.insert(name.clone(), image);
     }

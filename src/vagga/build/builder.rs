@@ -123,6 +123,7 @@ impl<'a> ImageBuilder<'a> {
             network: None,
             client: None,
         };
+        b.mount_stages()?;
         let certificates = mounts::add_certificates(&b.root)?;
         b.environ = host_environment::environ(job.project, certificates, &|name| std::env::var(name).ok());
         b.initial_environ = b.environ.clone();

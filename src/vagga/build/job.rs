@@ -1,7 +1,7 @@
 //! Runs one container build: prepares an empty root filesystem, runs the steps and finalizes the image. The
 //! `run` method forks the builder process, which does the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -12,6 +12,7 @@ use nix::sys::stat::{umask, Mode};
 use super::builder::ImageBuilder;
 use super::finish;
 use super::input_tracking::BuildInputChangeTiming;
+use super::spare::SpareImage;
 use super::timings::BuildTimingLog;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitStatus};
@@ -45,6 +46,12 @@ pub(super) struct ContainerBuildJob<'a> {
     pub step_digests: Vec<ContainerVersionHasher>,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
     pub force: bool,
+    /// Cache keys of the layers that this forced rebuild has already produced for other containers.
+    pub rebuilt_layers: BTreeSet<String>,
+    /// Whether only other builds read the result, so that its layers need not be flattened.
+    pub is_stage: bool,
+    /// An old image whose directory the build may reuse.
+    pub spare: Option<SpareImage>,
 }
 
 impl ContainerBuildJob<'_> {
@@ -172,8 +179,8 @@ impl ContainerBuildJob<'_> {
             timings.mark(&format!("Step: {title}"));
         }
         let input_state = b.final_input_state(self);
-        finish::finish(b, self.config)
-            .and_then(|()| b.flatten_layers(self.dir))
+        let has_non_root_owner = finish::finish(b, self.config)
+            .and_then(|()| b.flatten_layers(self))
             .map_err(|e| with_context("cannot finalize the image", e))?;
         metadata::write_environ(self.dir, &b.state.image_environ)
             .and_then(|()| b.state.startup.write(self.dir))
@@ -182,7 +189,7 @@ impl ContainerBuildJob<'_> {
         self.index(timings)
             .map_err(|e| with_context("cannot index the image", e))?;
         timings.mark("Finish");
-        self.write_usage_metadata()
+        self.write_usage_metadata(has_non_root_owner)
             .map_err(|e| with_context("cannot finalize the image", e))?;
         Ok(input_state)
     }
@@ -226,8 +233,9 @@ impl ContainerBuildJob<'_> {
 
     /// Creates the image's `last_use` file, whose modification time tracks when the image was last used. Also
     /// records whether the image's files belong to more than one user.
-    pub(super) fn write_usage_metadata(&self) -> Result<(), VaggaError> {
-        metadata::write_owner_marker(self.dir, self.ids).with_path("record the file owner in", self.dir)?;
+    pub(super) fn write_usage_metadata(&self, has_non_root_owner: Option<bool>) -> Result<(), VaggaError> {
+        metadata::write_owner_marker(self.dir, self.ids, has_non_root_owner)
+            .with_path("record the file owner in", self.dir)?;
         let path = self.dir.join("last_use");
         fs::File::create(&path).map(drop).with_path("write", &path)
     }

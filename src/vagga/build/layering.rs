@@ -1,18 +1,21 @@
 //! Image layer operations during a build: resuming from cached layers, committing a layer after each build
 //! step, and flattening the layers into the final image.
 
+use std::io;
 use std::path::Path;
 
 use super::builder::ImageBuilder;
 use super::distro::RequiredDistroTool;
+use super::job::ContainerBuildJob;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::stack::{BuildOverlayLayerStack, OverlayLowerLayerFds};
 use super::{reproducibility, snapshot, tools};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::config::SetupStep;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::layers::{image_layers, BuildLayerCacheKey};
+use crate::vagga::layers::BuildLayerCacheKey;
 use crate::vagga::masking;
+use crate::vagga::storage::metadata::ImageFlag;
 use crate::vagga::storage::ContainerImage;
 
 impl ImageBuilder<'_> {
@@ -255,43 +258,52 @@ impl ImageBuilder<'_> {
         }
     }
 
-    /// Merges the image layers of the finished root filesystem into the plain directory `dir/root`. Call this
-    /// after `finish::finish`.
-    pub(super) fn flatten_layers(&mut self, dir: &Path) -> Result<(), VaggaError> {
+    /// Makes the files of the intermediate Dockerfile stages that this build reads appear in their images.
+    pub(super) fn mount_stages(&self) -> Result<(), VaggaError> {
+        for image in self
+            .images
+            .values()
+            .filter(|image| ImageFlag::LayersOnly.is_set(&image.dir))
+        {
+            let stack = self.stack.as_ref().ok_or(io::ErrorKind::Unsupported.into());
+            stack.and_then(|stack| stack.mount_image(image)).map_err(|e| {
+                VaggaError::io("mount the layers of", &image.dir, &e)
+                    .with_hint("run the build again; if the error persists, add --force")
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Merges the image layers of the finished root filesystem into the plain directory `root` in the build
+    /// directory. Call this after `finish::finish`. Returns whether a file has an owner other than root, if
+    /// that is known.
+    pub(super) fn flatten_layers(&mut self, job: &ContainerBuildJob) -> Result<Option<bool>, VaggaError> {
         let epoch = self.project.settings.source_date_epoch;
         let preserved = self.state.newest_preserved_time;
+        let clamp = |root: &ConfinedRootDir| reproducibility::clamp_after(root, epoch, preserved);
         let Some(mut stack) = self.stack.take() else {
-            return reproducibility::clamp_after(&self.root, epoch, preserved)
-                .with_path("set the timestamps in", self.root.path());
+            clamp(&self.root).with_path("set the timestamps in", self.root.path())?;
+            return Ok(None);
         };
         stack.newest_preserved_time = preserved;
         self.unmount_root(&stack)?;
-        if stack.cacheable {
+        let root = job.dir.join("root");
+        let written = if stack.cacheable {
             let key = stack.final_key();
             stack
                 .commit(&key, "end of the build", None)
                 .with_path("save the layer", key.as_str())?;
-        }
-        let root = dir.join("root");
-        ConfinedRootDir::open(&root)
-            .and_then(|root| {
-                stack.apply(&root)?;
-                // For reproducibility, modification times must not be later than `SOURCE_DATE_EPOCH`. Layers
-                // that were committed to the cache already meet this requirement, so only an uncached build
-                // needs adjusting.
-                if stack.cacheable {
-                    Ok(())
-                } else {
-                    reproducibility::clamp_after(&root, epoch, preserved)
-                }
+            stack.write_image(job)
+        } else {
+            ConfinedRootDir::open(&root).and_then(|root| {
+                let has_non_root_owner = stack.apply(&root)?;
+                // Only committed layers already have reproducible modification times.
+                clamp(&root).map(|()| has_non_root_owner)
             })
-            .map_err(|e| VaggaError::io("create the image", &root, &e))?;
-        if stack.cacheable {
-            image_layers::write(dir, &stack.ids(), &stack.used_keys())
-                .with_path("write the list of layers in", dir)?;
-        }
+        };
+        let has_non_root_owner = written.with_path("create the image", &root)?;
         stack.cleanup();
-        Ok(())
+        Ok(Some(has_non_root_owner))
     }
 
     /// Writes the root filesystem of a failed build to `dir/root`, so that the user can inspect it.

@@ -21,10 +21,11 @@ mod pull;
 pub mod reproducibility;
 mod snapshot;
 pub mod source_mtimes;
+mod spare;
 mod stack;
 pub mod state;
 pub mod step;
 mod timings;
 mod tools;
 
-pub use lifecycle::{ensure, ensure_for_commands};
+pub use lifecycle::{ensure, ensure_for_commands, ensure_for_export};

@@ -137,7 +137,7 @@ impl ContainerBuildJob<'_> {
         timings.mark("Unpack image");
         self.index(&mut timings)?;
         timings.mark("Finish");
-        self.write_usage_metadata()
+        self.write_usage_metadata(None)
     }
 
     /// Downloads, verifies and opens the image archive. The archive is never stored in vagga's download

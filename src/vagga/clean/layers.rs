@@ -4,7 +4,7 @@
 //! Removing a layer does not affect images, because they share files with layers only through hard links or
 //! reflinks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -20,6 +20,15 @@ use crate::vagga::storage::ProjectStorage;
 /// Time for which unused layers are kept, so that they are still cached when the user returns to another Git
 /// branch.
 const LAYER_RETENTION: Duration = Duration::from_secs(7 * 86400);
+
+/// Number of results per build step that `auto-clean` keeps although no image uses them. They make the return
+/// to another Git branch fast.
+const MAX_UNUSED_LAYERS_PER_STEP: usize = 2;
+
+const QUIET_CLEANER: StorageCleaner = StorageCleaner {
+    dry_run: false,
+    quiet: true,
+};
 
 /// Removes the layers that `rule` selects. The images in `excluded_images` are treated as already removed.
 pub fn remove(
@@ -44,7 +53,40 @@ pub fn remove(
 /// Images are never removed. A failure is only logged as a warning. This function does not wait for other
 /// builds.
 pub fn remove_idle(storage: &ProjectStorage) {
-    if let Err(e) = try_remove_idle(storage) {
+    warn_on_failure(try_remove_idle(storage));
+}
+
+/// Removes the layers of `container` that no image uses, except for the latest results of each step. Called
+/// after a build with `auto-clean`. A failure is only logged, and other builds are not waited for.
+pub fn remove_outdated(storage: &ProjectStorage, container: &str) {
+    warn_on_failure(try_remove_outdated(storage, container));
+}
+
+fn try_remove_outdated(storage: &ProjectStorage, container: &str) -> Result<(), VaggaError> {
+    let dir = storage.layers();
+    let to_failure = |e| io_failure(&dir, &e);
+    if list_entries(&dir)?.is_empty() {
+        return Ok(());
+    }
+    let Some(_exclusive_lock) = lock(&dir.join(".lock"), true, false).map_err(to_failure)? else {
+        return Ok(());
+    };
+    let mut unused_per_step = BTreeMap::new();
+    let mut outdated = Vec::new();
+    for layer in inventory(storage, &BTreeSet::new()).map_err(to_failure)? {
+        if layer.container == container && layer.images.is_empty() {
+            let count = unused_per_step.entry(layer.step).or_insert(0);
+            *count += 1;
+            if *count > MAX_UNUSED_LAYERS_PER_STEP {
+                outdated.push(candidate(&dir.join(layer.key)));
+            }
+        }
+    }
+    QUIET_CLEANER.remove(storage, outdated)
+}
+
+fn warn_on_failure(result: Result<(), VaggaError>) {
+    if let Err(e) = result {
         log::warn!(
             "cannot remove old layers from the build cache: {e}; the build is not affected. To free the \
              space, run `vagga _clean --layers`"
@@ -90,11 +132,7 @@ fn try_remove_idle(storage: &ProjectStorage) -> Result<(), VaggaError> {
     }
     let bytes = all.iter().filter(|layer| selected.contains(&layer.key.as_str()));
     let bytes = bytes.fold(0u64, |sum, layer| sum.saturating_add(layer.bytes));
-    let remover = StorageCleaner {
-        dry_run: false,
-        quiet: true,
-    };
-    remover.remove(
+    QUIET_CLEANER.remove(
         storage,
         selected.iter().map(|key| candidate(&dir.join(key))).collect(),
     )?;

@@ -30,7 +30,7 @@ use super::layers::LayerCachePrunePolicy;
 use super::storage::{foreign_owner, shared_cache, ProjectStorage};
 
 pub use crate::config::duration::parse as parse_age;
-pub use layers::remove_idle as remove_idle_layers;
+pub use layers::{remove_idle as remove_idle_layers, remove_outdated as remove_outdated_layers};
 pub use remove::remove_trees;
 use remove::StorageCleaner;
 use select::{entries, PathRemovalCandidate};

@@ -32,7 +32,8 @@ keys! {
         uids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
         /// Group IDs that must exist in the container.
         gids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
-        /// Deletes the previous version after a build.
+        /// Discards previous versions and outdated layers after a build. Rebuilds are faster, because they update
+        /// the directory of a discarded version.
         auto_clean: bool,
         /// Keeps only these directories after the build. Such a data container can be mounted as a volume, but
         /// cannot run commands.

@@ -7,7 +7,7 @@
 
 use std::ffi::OsStr;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::sys::fs::{
     copy_selected, supports_reflink, CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind,
@@ -27,49 +27,52 @@ pub fn copy_method(dir: &ConfinedRootDir) -> FileCopyMethod {
     }
 }
 
-/// Applies the changes in a layer's `diff` directory to `target`. Set `lowest` for the bottom layer, in which
-/// case `target` must be empty.
-pub fn apply(
-    diff: &ConfinedRootDir,
-    target: &ConfinedRootDir,
-    lowest: bool,
-    method: FileCopyMethod,
-) -> io::Result<()> {
+/// Applies the changes in a layer's `diff` directory to `target`. Returns whether an entry has an owner or
+/// group other than root.
+pub fn apply(diff: &ConfinedRootDir, target: &ConfinedRootDir, method: FileCopyMethod) -> io::Result<bool> {
     let options = DirTreeCopyOptions {
         method,
         overwrite_dir_attributes: true,
         ..DirTreeCopyOptions::default()
     };
+    let mut has_non_root_owner = false;
+    // Entries below a directory that this layer creates cannot conflict with anything.
+    let mut new_dir: Option<PathBuf> = None;
     let mut select = |path: &Path, stat: &FileStatMetadata| {
         if is_whiteout(stat) {
             target.remove_all(path)?;
             return Ok(CopyFilterDecision::NONE);
         }
-        if !lowest {
-            remove_replaced_entry(diff, target, path, stat)?;
+        has_non_root_owner |= (stat.uid, stat.gid) != (0, 0);
+        if !new_dir.as_ref().is_some_and(|dir| path.starts_with(dir)) {
+            let exists = remove_replaced_entry(diff, target, path, stat)?;
+            if !exists && stat.kind() == FileKind::Dir {
+                new_dir = Some(path.to_path_buf());
+            }
         }
         Ok(CopyFilterDecision::ALL)
     };
-    copy_selected(diff, "/", target, "/", &options, &mut select).map(drop)
+    copy_selected(diff, "/", target, "/", &options, &mut select)?;
+    Ok(has_non_root_owner)
 }
 
 /// Returns `true` for an overlayfs whiteout, which marks a removed file.
-fn is_whiteout(stat: &FileStatMetadata) -> bool {
+pub(super) fn is_whiteout(stat: &FileStatMetadata) -> bool {
     stat.kind() == FileKind::CharDevice && stat.rdev == 0
 }
 
 /// Removes the existing entry at `path` in `target` if it would conflict with copying the layer's entry at
 /// the same path. That is the case if only one of the two entries is a directory, or if the layer's directory
 /// is opaque (hides the lower directory). Otherwise two directories are merged, and a file is overwritten by
-/// the copy.
+/// the copy. Returns whether an entry remains at `path`.
 fn remove_replaced_entry(
     diff: &ConfinedRootDir,
     target: &ConfinedRootDir,
     path: &Path,
     stat: &FileStatMetadata,
-) -> io::Result<()> {
+) -> io::Result<bool> {
     let old = match target.lstat(path) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(false),
         old => old?.kind(),
     };
     let stays = match (stat.kind(), old) {
@@ -78,14 +81,13 @@ fn remove_replaced_entry(
         (FileKind::Dir, _) | (_, FileKind::Dir) => false,
         _ => true,
     };
-    if stays {
-        Ok(())
-    } else {
-        target.remove_all(path)
+    if !stays {
+        target.remove_all(path)?;
     }
+    Ok(stays)
 }
 
-fn is_opaque(diff: &ConfinedRootDir, path: &Path) -> io::Result<bool> {
+pub(super) fn is_opaque(diff: &ConfinedRootDir, path: &Path) -> io::Result<bool> {
     Ok(diff.get_xattr(path, OsStr::new(OPAQUE_XATTR))?.as_deref() == Some(b"y"))
 }
 
@@ -124,11 +126,10 @@ mod tests {
         apply(
             &ConfinedRootDir::open(&one).unwrap(),
             &target,
-            true,
             FileCopyMethod::HardLink,
         )
         .unwrap();
-        apply(&upper, &target, false, FileCopyMethod::HardLink).unwrap();
+        apply(&upper, &target, FileCopyMethod::HardLink).unwrap();
         let names = |name: &str| {
             let mut all: Vec<String> = fs::read_dir(out.join(name))
                 .unwrap()

@@ -169,6 +169,16 @@ fn step_key(
     revision: u32,
     after: &ContainerVersionHasher,
 ) -> BuildLayerCacheKey {
+    if let SetupStep::Instruction(instruction) = step {
+        // `after` covers the stage name, which would prevent stages from sharing their base image.
+        if let Some((image, platform)) = instruction.registry_base_image() {
+            let fields = [parent.as_str(), "FROM", image, platform, &revision.to_string()];
+            return fields
+                .iter()
+                .fold(LayerCacheKeyHasher::default(), LayerCacheKeyHasher::field)
+                .finish();
+        }
+    }
     // A step that was parsed from YAML can be serialized as JSON, unless it contains a non-UTF-8 name. In
     // that case, the key omits the step's options but still covers the other inputs.
     let options = serde_json::to_vec(step).unwrap_or_default();

@@ -11,7 +11,7 @@
 //! A layer and its marker file `layer.json` are created by a single rename and never modified afterwards.
 //! Images may hold hard links to a layer's files, so a layer is verified against the fingerprint in
 //! `layer.json` before it is used. A layer that differs (edited through an image, truncated by a power
-//! failure, or owned by another user) is treated as missing.
+//! failure, or owned by another user) is treated as missing. `build::spare` skips recently verified layers.
 
 mod apply;
 mod content;
@@ -21,6 +21,7 @@ mod key;
 mod listing;
 mod marker;
 mod store;
+mod update;
 
 pub use apply::{apply, copy_method};
 pub use content::BuildLayerFingerprint;
@@ -28,4 +29,5 @@ pub use inventory::{inventory, select_for_pruning, LayerCachePrunePolicy};
 pub use key::{merged_key, tools_key, BuildLayerCacheKey, CommonLayerKeyFields, LayerCacheKeyChain};
 pub use listing::listing;
 pub use marker::{BuildLayerId, BuildLayerMetadata};
-pub use store::{BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};
+pub use store::{has_layers, BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};
+pub use update::update;

@@ -28,6 +28,8 @@ pub struct BuildLayerCache {
     root: ConfinedRootDir,
     /// Layers that failed verification. They are remembered so that they are not checked again.
     broken: RefCell<BTreeSet<BuildLayerId>>,
+    /// Layers whose files were checked recently, and are assumed to be unmodified.
+    pub recently_verified: Vec<BuildLayerId>,
     _lock: FileLock,
 }
 
@@ -62,6 +64,7 @@ impl BuildLayerCache {
             dir: dir.to_path_buf(),
             root,
             broken: RefCell::default(),
+            recently_verified: Vec::new(),
             _lock: held,
         })
     }
@@ -75,6 +78,9 @@ impl BuildLayerCache {
     /// Opens the `diff` directory, which holds a layer's files, if those files still match the fingerprint in
     /// `layer.json`.
     pub fn open_verified(&self, id: &BuildLayerId) -> Option<ConfinedRootDir> {
+        if self.recently_verified.contains(id) {
+            return self.open_existing(id);
+        }
         if self.broken.borrow().contains(id) {
             return None;
         }
@@ -84,6 +90,13 @@ impl BuildLayerCache {
         }
         self.broken.borrow_mut().insert(id.clone());
         None
+    }
+
+    /// Opens the `diff` directory of the layer `id` without checking its files.
+    pub fn open_existing(&self, id: &BuildLayerId) -> Option<ConfinedRootDir> {
+        self.open_unverified(&id.key)
+            .ok()
+            .filter(|_| has_layer(&self.root, id))
     }
 
     fn matches_fingerprint(&self, id: &BuildLayerId, diff: &ConfinedRootDir) -> bool {
@@ -190,6 +203,17 @@ impl BuildLayerCache {
             }
         }
     }
+}
+
+/// Returns whether the cache directory `dir` still has all layers in `ids`. Their files are not checked.
+pub fn has_layers(dir: &Path, ids: &[BuildLayerId]) -> bool {
+    ConfinedRootDir::open(dir).is_ok_and(|root| {
+        root.stat("/").is_ok_and(|stat| is_trusted(&stat)) && ids.iter().all(|id| has_layer(&root, id))
+    })
+}
+
+fn has_layer(root: &ConfinedRootDir, id: &BuildLayerId) -> bool {
+    load(root, &id.key).is_some_and(|marker| marker.build_id == id.build_id)
 }
 
 /// Returns the cache keys of all layers in the cache directory `root`, sorted.

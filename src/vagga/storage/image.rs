@@ -1,14 +1,13 @@
 //! Built container images: selecting the current version, recording its last use, and locking it while in
 //! use.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
 
 use super::{check_container_name, fail, is_real_dir, ProjectStorage, VaggaError};
-use crate::sys::fs::{try_lock_file, FileLock};
+use crate::sys::fs::{lock, try_lock_file, FileLock};
 
 /// One built version of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,17 +117,13 @@ impl ProjectStorage {
 
 /// Creates or touches the `last_use` file and takes a shared lock on it.
 fn mark_used(dir: &Path) -> io::Result<Option<FileLock>> {
-    let file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o644)
-        // Containers can write to this directory if the storage is inside the project, so do not follow
-        // symlinks.
-        .custom_flags(libc::O_NOFOLLOW)
-        .open(dir.join("last_use"))?;
-    file.set_modified(SystemTime::now())?;
-    try_lock_file(file, false)
+    // A process that removes the image renames it before releasing its lock. Waiting therefore guarantees that
+    // the image is either locked or gone.
+    let held = lock(&dir.join("last_use"), false, true)?;
+    if let Some(held) = &held {
+        held.file().set_modified(SystemTime::now())?;
+    }
+    Ok(held)
 }
 
 /// Atomically replaces the symlink `link` by renaming a temporary symlink over it. The temporary name

@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use crate::sys::fs::{for_each_entry, read_small};
 use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use crate::sys::path::ConfinedRootDir;
+use crate::sys::proc::boot_id;
 use crate::vagga::ids::{self, ContainerIdMaps};
 
 /// Writes the files `uid_map` and `gid_map` into the image directory `dir`, in the format of
@@ -43,26 +45,40 @@ pub fn same_maps(dir: &Path, ids: &ContainerIdMaps) -> io::Result<bool> {
 const OWNER_MARKER_FILE: &str = "owner";
 
 /// Writes the marker file with which `is_copy` detects an image that was copied without its file owners.
-/// Writes nothing if root owns every file in the image.
+/// Writes nothing if root owns every file in the image. If `has_non_root_owner` is `None`, scans the image.
 ///
 /// Must be called in the container's user namespace.
-pub fn write_owner_marker(dir: &Path, ids: &ContainerIdMaps) -> io::Result<()> {
+pub fn write_owner_marker(
+    dir: &Path,
+    ids: &ContainerIdMaps,
+    has_non_root_owner: Option<bool>,
+) -> io::Result<()> {
     let Some(id) = first_non_root_uid(ids) else {
         return Ok(());
     };
-    let all_owned_by_root = for_each_entry(&ConfinedRootDir::open(dir.join("root"))?, &mut |_, stat| match (
-        stat.uid, stat.gid,
-    ) {
-        (0, 0) => Ok(()),
-        _ => Err(io::ErrorKind::Interrupted.into()),
-    });
-    match all_owned_by_root {
-        Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-        result => return result,
+    if !has_non_root_owner.map_or_else(|| scan_for_non_root_owner(dir), Ok)? {
+        return Ok(());
     }
     let path = dir.join(OWNER_MARKER_FILE);
     fs::write(&path, "")?;
     std::os::unix::fs::chown(&path, Some(id), None)
+}
+
+fn scan_for_non_root_owner(dir: &Path) -> io::Result<bool> {
+    let root = ConfinedRootDir::open(dir.join("root"))?;
+    let scanned = for_each_entry(&root, &mut |_, stat| match (stat.uid, stat.gid) {
+        (0, 0) => Ok(()),
+        _ => Err(io::ErrorKind::Interrupted.into()),
+    });
+    match scanned {
+        Err(e) if e.kind() == io::ErrorKind::Interrupted => Ok(true),
+        result => result.map(|()| false),
+    }
+}
+
+/// Returns whether `write_owner_marker` found files that do not belong to root.
+pub fn has_owner_marker(dir: &Path) -> bool {
+    dir.join(OWNER_MARKER_FILE).exists()
 }
 
 /// Returns whether the image was copied without preserving file ownership (by `cp -r`, a file manager or a CI
@@ -131,6 +147,72 @@ pub fn write_preserved_time(dir: &Path, seconds: i64) -> io::Result<()> {
 pub fn preserved_time(dir: &Path) -> i64 {
     let text = read_small(dir.join(PRESERVED_TIME_FILE)).unwrap_or_default();
     String::from_utf8_lossy(&text).parse().unwrap_or(0)
+}
+
+/// A property of an image, stored as an empty file in the image directory.
+#[derive(Debug, Clone, Copy)]
+pub enum ImageFlag {
+    /// `auto-clean` may remove the image, unless it is current or in use.
+    Superseded,
+    /// The image is an intermediate Dockerfile stage. Its root directory is empty, and builds mount its layers.
+    LayersOnly,
+    /// The image's build relied on an earlier `ImageVerification` instead of checking the reused files.
+    Unchecked,
+}
+
+impl ImageFlag {
+    fn file_name(self) -> &'static str {
+        match self {
+            ImageFlag::Superseded => "superseded",
+            ImageFlag::LayersOnly => "layers_only",
+            ImageFlag::Unchecked => "unchecked",
+        }
+    }
+
+    /// Sets the flag on the image in `dir`.
+    pub fn set(self, dir: &Path) -> io::Result<()> {
+        ConfinedRootDir::open(dir)?
+            .create(self.file_name(), 0o644)
+            .map(drop)
+    }
+
+    /// Returns whether the image in `dir` has the flag.
+    pub fn is_set(self, dir: &Path) -> bool {
+        dir.join(self.file_name()).exists()
+    }
+}
+
+/// Name of the file whose modification time is the time of an `ImageVerification`.
+const VERIFICATION_FILE: &str = "verified";
+/// Limits the time for which a manual edit in `.vagga` can survive rebuilds.
+const VERIFICATION_LIFETIME: Duration = Duration::from_secs(30 * 60);
+
+/// The time at which all files of an image and its layers were last known to be intact.
+#[derive(Debug, Clone, Copy)]
+pub struct ImageVerification(pub SystemTime);
+
+impl ImageVerification {
+    /// Returns the verification of the image in `dir`, unless it has expired.
+    pub fn read_recent(dir: &Path) -> Option<ImageVerification> {
+        let path = dir.join(VERIFICATION_FILE);
+        let time = fs::metadata(&path).ok()?.modified().ok()?;
+        let is_recent = time.elapsed().ok()? < VERIFICATION_LIFETIME;
+        let applies = read_small(&path).ok()? == Self::scope(dir).ok()?.as_bytes();
+        (is_recent && applies).then_some(ImageVerification(time))
+    }
+
+    /// Stores the verification in the image directory `dir`.
+    pub fn write(self, dir: &Path) -> io::Result<()> {
+        let mut file = fs::File::create(dir.join(VERIFICATION_FILE))?;
+        file.write_all(Self::scope(dir)?.as_bytes())?;
+        file.set_modified(self.0)
+    }
+
+    /// A verification applies neither to a copy of the image, nor after a reboot, which may have lost data.
+    fn scope(dir: &Path) -> io::Result<String> {
+        let root = fs::symlink_metadata(dir.join("root"))?;
+        Ok(format!("{} {} {}", boot_id(), root.dev(), root.ino()))
+    }
 }
 
 #[cfg(test)]

@@ -112,7 +112,7 @@ pub fn export(
     check_does_not_exist(dir)?;
     let (commands, mut notes) = processes::select(&project.config, name, selected)?;
     notes.extend(project.compose.copied_values_warning());
-    let image = build::ensure(project, storage, name, mode, false)?;
+    let image = build::ensure_for_export(project, storage, name, mode)?;
     let _image_lock = storage.use_image(&image);
     let ids = ids::maps_for(&container.uids, &container.gids)?;
     let root = ConfinedRootDir::open(image.root()).map_err(|e| fail(format!("{:?}: {e}", image.root())))?;

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use super::{FileStatMetadata, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
+pub use attributes::read_xattrs;
 pub use content::next_data_range;
 
 /// The method used to copy the contents of regular files.

@@ -2,16 +2,18 @@
 //! replaces.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{fail, ContainerBuildCoordinator};
 use crate::sys::process::ChildWaitStatus;
+use crate::vagga::build::spare;
 use crate::vagga::config::VaggaContainerConfig;
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids;
 use crate::vagga::image;
+use crate::vagga::layers::image_layers;
 use crate::vagga::sandbox;
+use crate::vagga::storage::metadata::ImageFlag;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
 use crate::vagga::version::ContainerVersionHash;
 
@@ -21,52 +23,41 @@ impl ContainerBuildCoordinator<'_> {
     pub(super) fn share_and_commit(
         &self,
         name: &str,
+        config: &VaggaContainerConfig,
         version: &ContainerVersionHash,
         dir: &Path,
     ) -> Result<CommittedImage, VaggaError> {
         let target = self.storage.image_dir(name, &version.short());
         image::dedup::after_build(self.project, self.storage, name, dir, &target);
-        commit(self.storage, name, version, dir)
+        commit(self.storage, name, version, dir, self.auto_cleans(config))
+    }
+
+    pub(super) fn auto_cleans(&self, config: &VaggaContainerConfig) -> bool {
+        config.auto_clean && !self.project.settings.disable_auto_clean
     }
 
     /// Points the container's symlink `.vagga/NAME` to `image`. If the container has `auto-clean` enabled,
-    /// also removes the image that the symlink pointed to before.
+    /// also retires the image that the symlink pointed to before.
     pub(super) fn activate_image(
         &self,
         image: &ContainerImage,
         config: &VaggaContainerConfig,
     ) -> Result<(), VaggaError> {
-        let clean = config.auto_clean && !self.project.settings.disable_auto_clean;
-        let previous = if clean {
-            self.storage.linked_version(&image.name)
-        } else {
-            None
+        let previous = self
+            .auto_cleans(config)
+            .then(|| self.storage.current_image(&image.name));
+        let Some(previous) = previous.flatten().filter(|previous| previous != image) else {
+            return self.storage.set_current(image);
         };
-        self.storage.set_current(image)?;
-        let Some(previous) = previous.filter(|p| Some(p.as_os_str()) != image.dir.file_name()) else {
-            return Ok(());
-        };
-        let dir = self.storage.roots().join(&previous);
-        match self.storage.lock_unused(&dir) {
-            Ok(Some(_lock)) => {
-                let mut name = std::ffi::OsString::from(".tmp.");
-                name.push(&previous);
-                name.push(".old");
-                discard(&dir, &self.storage.roots().join(name))
-            }
-            Ok(None) => {
-                log::info!("not removing {dir:?}: it is in use");
-                Ok(())
-            }
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(e) => {
-                log::warn!(
-                    "cannot remove the previous image {dir:?}: {e}; remove it later with `vagga \
-                     _clean --old`"
-                );
-                Ok(())
-            }
+        if let Err(e) = ImageFlag::Superseded.set(&previous.dir) {
+            log::warn!(
+                "cannot remove the previous image {:?}: {e}; remove it later with `vagga _clean --old`",
+                previous.dir
+            );
         }
+        self.storage.set_current(image)?;
+        spare::collect(self.storage, &image.name, true);
+        Ok(())
     }
 }
 
@@ -79,7 +70,7 @@ pub(super) struct CommittedImage {
 }
 
 /// Moves a finished image from the build directory to its final directory. An existing image of the same
-/// version is first renamed to a temporary name.
+/// version becomes a spare if it is in use or `auto_clean` is set. Otherwise it gets a temporary name.
 ///
 /// This function does not sync to disk. If the process is killed, each rename is either complete or not
 /// started. After a power failure, a journaling filesystem replays the renames in order. If the contents of
@@ -90,9 +81,23 @@ fn commit(
     name: &str,
     version: &ContainerVersionHash,
     dir: &Path,
+    auto_clean: bool,
 ) -> Result<CommittedImage, VaggaError> {
     let target = storage.image_dir(name, &version.short());
     let old = storage.roots().join(format!(".tmp.{name}.old"));
+    if storage.is_image_dir(&target) {
+        let is_in_use = matches!(storage.lock_unused(&target), Ok(None));
+        if is_in_use {
+            // A service that restarts will mount the new image, so its lock must protect both images.
+            let lock_file = dir.join("last_use");
+            fs::remove_file(&lock_file)
+                .and_then(|()| fs::hard_link(target.join("last_use"), &lock_file))
+                .with_path("replace", &lock_file)?;
+        }
+        if is_in_use || auto_clean && image_layers::stack(&target).is_some() {
+            spare::retire(storage, name, &target)?;
+        }
+    }
     let replaces = target.symlink_metadata().is_ok();
     if replaces {
         discard_leftover(&old)?;
@@ -123,14 +128,6 @@ impl CommittedImage {
         }
         Ok(self.image)
     }
-}
-
-/// Renames `dir` to `temporary` before deleting it, so that a partly deleted image is never mistaken for a
-/// valid one.
-fn discard(dir: &Path, temporary: &Path) -> Result<(), VaggaError> {
-    discard_leftover(temporary)?;
-    rename(dir, temporary)?;
-    discard_leftover(temporary)
 }
 
 /// Deletes a directory whose files may belong to any of the user's subordinate IDs.

@@ -13,9 +13,10 @@ use self::commit::discard_leftover;
 use self::versions::write_extra_inputs_digest;
 use super::job::ContainerBuildJob;
 use super::pull;
+use super::spare::{self, SpareImage};
 use super::step::containers::sub_config::{SubConfigFileLocation, SubConfigStep};
 use super::step::repositories::config_checkout::ensure_checkout;
-use super::step::repositories::tracked::{is_tracked_image, with_untracked_cache};
+use super::step::repositories::tracked::{is_tracked, is_tracked_image, with_untracked_cache};
 use super::step::SetupStep;
 use crate::cli::units;
 use crate::sys::fs::FileLock;
@@ -23,6 +24,7 @@ use crate::vagga::clean;
 use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{self, ContainerIdMaps};
+use crate::vagga::layers::image_layers;
 use crate::vagga::options::ContainerRebuildPolicy;
 use crate::vagga::storage::{ContainerImage, ProjectStorage};
 use crate::vagga::version::{ContainerVersionHash, ContainerVersionHasher, VersionHashCache};
@@ -40,6 +42,19 @@ pub fn ensure(
     force: bool,
 ) -> Result<ContainerImage, VaggaError> {
     ContainerBuildCoordinator::new(project, storage, mode, force).ensure_up_to_date(container)
+}
+
+/// Like `ensure`, for an image that leaves this host. If a fast rebuild skipped the check of the image's
+/// files, the image is assembled again from verified layers.
+pub fn ensure_for_export(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    container: &str,
+    mode: ContainerRebuildPolicy,
+) -> Result<ContainerImage, VaggaError> {
+    let mut lifecycle = ContainerBuildCoordinator::new(project, storage, mode, false);
+    lifecycle.verify_files = mode != ContainerRebuildPolicy::NoBuild;
+    lifecycle.ensure_up_to_date(container)
 }
 
 /// Brings `containers` up to date in order, like `ensure`. Waits if another process is building one of them.
@@ -66,6 +81,10 @@ struct ContainerBuildCoordinator<'a> {
     build_storage: OnceCell<ProjectStorage>,
     mode: ContainerRebuildPolicy,
     force: bool,
+    /// Whether builds must check all files that they reuse, even recently checked ones.
+    verify_files: bool,
+    /// The containers that are currently being updated as intermediate Dockerfile stages.
+    stages: BTreeSet<String>,
     /// Whether to wait for a concurrent build by another vagga process instead of failing.
     wait_for_lock: bool,
     /// Cached information about the project files from which container version hashes are computed. It is
@@ -97,6 +116,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
             build_storage: OnceCell::new(),
             mode,
             force,
+            verify_files: force,
+            stages: BTreeSet::new(),
             wait_for_lock: project.settings.build_lock_wait,
             version_cache: VersionHashCache::default(),
             extra_input_digests: RefCell::default(),
@@ -110,7 +131,11 @@ impl<'a> ContainerBuildCoordinator<'a> {
     /// Brings one container up to date. Its dependencies are updated only if the container itself must be
     /// built.
     fn ensure_up_to_date(&mut self, name: &str) -> Result<ContainerImage, VaggaError> {
-        if let Some(image) = self.up_to_date.get(name) {
+        if let Some(image) = self
+            .up_to_date
+            .get(name)
+            .filter(|image| self.has_files(name, &image.dir))
+        {
             return Ok(image.clone());
         }
         let project = self.project;
@@ -148,7 +173,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
         if !by_flag && !by_setting {
             return Ok(None);
         }
-        let built = |image: &ContainerImage| !is_tracked_image(&image.dir);
+        let built =
+            |image: &ContainerImage| !is_tracked_image(&image.dir) && self.has_files(name, &image.dir);
         match self.storage.current_image(name).filter(built) {
             None if by_flag => Err(VaggaError::new(format!(
                 "container {name:?} has never been built; run without --no-version-check to build it"
@@ -249,7 +275,11 @@ impl<'a> ContainerBuildCoordinator<'a> {
         const MAX_DEPTH: u32 = 50;
         for step in steps {
             if let Some(name) = step.container() {
+                if matches!(step, SetupStep::Instruction(_)) {
+                    self.stages.insert(name.to_string());
+                }
                 let image = self.ensure_up_to_date(name)?;
+                self.stages.remove(name);
                 images.insert(name.to_string(), image);
             }
             self.fetch_sub_config(step, false)?;
@@ -338,7 +368,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
                 {
                     return Ok(None);
                 }
-                let committed = self.share_and_commit(name, &version, &dir)?;
+                let committed = self.share_and_commit(name, config, &version, &dir)?;
                 self.activate_image(&committed.image, config)?;
                 return committed.finish(self.storage).map(Some);
             }
@@ -355,6 +385,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
         dir: &'b Path,
         images: BTreeMap<String, ContainerImage>,
     ) -> ContainerBuildJob<'b> {
+        let rebuilt_images = self.up_to_date.values().filter(|_| self.force);
+        let rebuilt_layers = rebuilt_images.filter_map(|image| image_layers::read(&image.dir));
         ContainerBuildJob {
             project: self.project,
             storage: self.active_storage(),
@@ -365,6 +397,10 @@ impl<'a> ContainerBuildCoordinator<'a> {
             images,
             step_digests: self.step_digests.borrow().get(name).cloned().unwrap_or_default(),
             force: self.force,
+            rebuilt_layers: rebuilt_layers.flat_map(|layers| layers.keys()).collect(),
+            // Each build replaces the layers that git tracks, so a stage cannot rely on them.
+            is_stage: self.stages.contains(name) && !is_tracked(&self.storage.layers()),
+            spare: None,
         }
     }
 
@@ -387,7 +423,13 @@ impl<'a> ContainerBuildCoordinator<'a> {
         let _in_use: Vec<_> = images.values().map(|image| storage.use_image(image)).collect();
         let dependencies: Vec<String> = images.keys().cloned().collect();
         let extra_inputs = self.extra_input_digests.borrow().get(name).cloned().flatten();
-        let built = self.job(name, config, ids, &dir, images).run();
+        let auto_clean = self.auto_cleans(config);
+        spare::collect(storage, name, auto_clean);
+        let built = ContainerBuildJob {
+            spare: SpareImage::reserve(storage, name, ids, self.verify_files || !auto_clean),
+            ..self.job(name, config, ids, &dir, images)
+        }
+        .run();
         self.version_cache.clear();
         let input_state = built?;
         let planned_version = version;
@@ -404,7 +446,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         if let Some(digest) = &extra_inputs {
             write_extra_inputs_digest(&dir, digest)?;
         }
-        let committed = self.share_and_commit(name, &version, &dir)?;
+        let committed = self.share_and_commit(name, config, &version, &dir)?;
         crate::report!(
             "Container {name} ({}) built in {}.",
             version.short(),
@@ -412,6 +454,9 @@ impl<'a> ContainerBuildCoordinator<'a> {
         );
         self.activate_image(&committed.image, config)?;
         let image = committed.finish(storage)?;
+        if auto_clean {
+            clean::remove_outdated_layers(storage, name);
+        }
         if !self.project.settings.disable_auto_clean {
             clean::remove_idle_layers(storage);
         }

@@ -10,7 +10,9 @@ use crate::vagga::build::input_tracking::BuildInputChangeTiming;
 use crate::vagga::build::step::repositories::tracked::is_tracked_image;
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::storage::{metadata, ContainerImage};
+use crate::vagga::layers::{has_layers, image_layers};
+use crate::vagga::storage::metadata::{self, ImageFlag};
+use crate::vagga::storage::ContainerImage;
 use crate::vagga::version::{
     self, ContainerVersionHash, ContainerVersionHasher, RecordedContainerHashes, VersionHashError,
 };
@@ -103,6 +105,8 @@ impl ContainerBuildCoordinator<'_> {
             Ok(true) if !self.storage.is_image_dir(&dir) => None,
             Ok(true) if is_tracked_image(&dir) || metadata::is_copy(&dir, ids) => None,
             Ok(true) if !self.extra_inputs_match(name, &dir) => None,
+            Ok(true) if !self.has_files(name, &dir) => None,
+            Ok(true) if self.verify_files && ImageFlag::Unchecked.is_set(&dir) => None,
             Ok(true) => Some(ContainerImage {
                 name: name.to_string(),
                 dir,
@@ -118,6 +122,17 @@ impl ContainerBuildCoordinator<'_> {
                 None
             }
         }
+    }
+
+    /// Returns whether the files of the image in `dir` are available. The files of an intermediate Dockerfile
+    /// stage are available only to other stages, and only while its layers exist.
+    pub(super) fn has_files(&self, name: &str, dir: &Path) -> bool {
+        if !ImageFlag::LayersOnly.is_set(dir) {
+            return true;
+        }
+        self.stages.contains(name)
+            && self.project.settings.layers
+            && image_layers::stack(dir).is_some_and(|ids| has_layers(&self.storage.layers(), &ids))
     }
 
     /// Prints the reason why an existing image is rebuilt even though the configuration has not changed.

@@ -40,7 +40,7 @@ fn run(
     let container = parsed.positional(0);
     names::check_container(&project.config, container)?;
     let storage = ProjectStorage::open(project)?;
-    let image = build::ensure(project, &storage, container, globals.build_mode, false)?;
+    let image = build::ensure_for_export(project, &storage, container, globals.build_mode)?;
     let _image_guard = storage.use_image(&image);
     let mut environ = metadata::read_environ(&image.dir).map_err(|e| {
         VaggaError::new(format!(

@@ -108,7 +108,7 @@ pub fn image_to_pack(
         ContainerRebuildPolicy::Normal => ContainerRebuildPolicy::NoImageDownload,
         mode => mode,
     };
-    let image = build::ensure(project, &storage, container, mode, false)?;
+    let image = build::ensure_for_export(project, &storage, container, mode)?;
     let guard = storage.use_image(&image);
     Ok((image, guard))
 }

@@ -123,7 +123,7 @@ fn shell_process_spec(
         mount_fds: Vec::new(),
         transient: None,
         pending_volumes: Vec::new(),
-        _image_lock: None,
+        _image_locks: Vec::new(),
     })
 }
 

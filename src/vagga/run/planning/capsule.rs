@@ -85,7 +85,7 @@ impl InvocationWideSettings<'_> {
             mount_fds: Vec::new(),
             transient: None,
             pending_volumes: Vec::new(),
-            _image_lock: None,
+            _image_locks: Vec::new(),
         })
     }
 

@@ -129,8 +129,8 @@ pub struct VaggaProcessSpec {
     /// Persistent volumes that this command initializes. They are marked as initialized only if the command
     /// succeeds.
     pub pending_volumes: Vec<PendingVolumeInit>,
-    /// Prevents `vagga _clean` from removing the image.
-    pub _image_lock: Option<FileLock>,
+    /// Prevents builds and `vagga _clean` from reusing or removing the mounted images.
+    pub _image_locks: Vec<FileLock>,
 }
 
 impl InvocationWideSettings<'_> {
@@ -177,7 +177,7 @@ impl InvocationWideSettings<'_> {
             MaskedProjectDirs::for_project(self.project)
         };
         let mount_settings = (is_host_root, &cover, reads_storage, convention);
-        let mut ops = self.mount_operations(
+        let (mut ops, volume_locks) = self.mount_operations(
             container,
             info,
             &image_volumes,
@@ -243,7 +243,10 @@ impl InvocationWideSettings<'_> {
             mount_fds: Vec::new(),
             transient,
             pending_volumes: pending_volumes.into_inner(),
-            _image_lock: self.storage.use_image(&image),
+            _image_locks: volume_locks
+                .into_iter()
+                .chain(self.storage.use_image(&image))
+                .collect(),
         })
     }
 
@@ -321,8 +324,8 @@ impl InvocationWideSettings<'_> {
         })
     }
 
-    /// Returns all mount operations of the container. Any preparation that they need is added to
-    /// `setup_tasks` and `pending_volumes`.
+    /// Returns all mount operations of the container, and the locks of the images that are mounted as volumes.
+    /// Any preparation that the mounts need is added to `setup_tasks` and `pending_volumes`.
     fn mount_operations(
         &self,
         container: &VaggaContainerConfig,
@@ -336,7 +339,7 @@ impl InvocationWideSettings<'_> {
         ),
         setup_tasks: &RefCell<Vec<StorageSetupTask>>,
         pending_volumes: &RefCell<Vec<PendingVolumeInit>>,
-    ) -> Result<Vec<crate::container::MountOperation>, VaggaError> {
+    ) -> Result<(Vec<crate::container::MountOperation>, Vec<FileLock>), VaggaError> {
         let binary = std::env::current_exe().unwrap_or_default();
         let cache = &self.storage.cache;
         self.create_cache_dirs(container, info)?;
@@ -362,7 +365,12 @@ impl InvocationWideSettings<'_> {
             Ok(prepared.dir.source())
         };
         let hosts = hosts::with_hostname();
-        let image = |name: &str| Ok(self.storage_path(&self.image(name)?.root()).source());
+        let image_locks = RefCell::new(Vec::new());
+        let image = |name: &str| {
+            let image = self.image(name)?;
+            image_locks.borrow_mut().extend(self.storage.use_image(&image));
+            Ok(self.storage_path(&image.root()).source())
+        };
         let sources = ContainerMountPlanParams {
             project: &self.project.root,
             cache,
@@ -391,7 +399,8 @@ impl InvocationWideSettings<'_> {
             is_host_root,
             convention,
         };
-        volumes::mount_operations(container, &info.volumes, &sources)
+        let ops = volumes::mount_operations(container, &info.volumes, &sources)?;
+        Ok((ops, image_locks.take()))
     }
 
     /// Returns whether a command needs to read `.vagga`, because its command line mentions that directory or

@@ -149,6 +149,16 @@ fn from_image(image: &str, platform: &Option<String>) -> FromImageStep {
 }
 
 impl DockerfileInstructionStep {
+    /// Returns the image name and the platform, which may be empty, of a `FROM` that reads no project files.
+    pub fn registry_base_image(&self) -> Option<(&str, &str)> {
+        match &self.op {
+            DockerfileOperation::From { image, platform, .. } if !crate::vagga::oci::is_file(image) => {
+                Some((image, platform.as_deref().unwrap_or_default()))
+            }
+            _ => None,
+        }
+    }
+
     fn execute(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let expand_word = |b: &ImageBuilder, text: &str| self.expand_word(b, text);
         match &self.op {

@@ -8,6 +8,8 @@
 //! * `stage`, which holds the mounts for `/work` and `/run` so that they survive remounts of the overlay.
 //! * One numbered subdirectory per upper directory. Each later becomes a layer.
 
+mod image_root;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::os::fd::AsFd;
@@ -89,7 +91,9 @@ impl BuildOverlayLayerStack {
         job.storage
             .create_dir(&dir)
             .map_err(|e| VaggaError::new(e.message))?;
-        let store = BuildLayerCache::open(&dir).with_path("open the layer cache in", &dir)?;
+        let mut store = BuildLayerCache::open(&dir).with_path("open the layer cache in", &dir)?;
+        let verified = job.spare.as_ref().and_then(|spare| spare.verified_layers());
+        store.recently_verified = verified.unwrap_or_default().to_vec();
         let draft = store
             .create_staging_dir()
             .with_path("create a directory in", &dir)?;
@@ -118,11 +122,7 @@ impl BuildOverlayLayerStack {
             epoch: job.project.settings.source_date_epoch,
             cacheable: true,
         };
-        let state = if replace_existing {
-            None
-        } else {
-            stack.resume_from_cache(steps_to_skip(job))
-        };
+        let state = stack.resume_from_cache(steps_to_skip(job), &job.rebuilt_layers);
         if state.is_none() {
             stack
                 .create_skeleton_layer()
@@ -132,10 +132,18 @@ impl BuildOverlayLayerStack {
     }
 
     /// Loads the cached layers for as many build steps as possible, but for at most `max_steps` steps.
-    /// Returns the builder state that was saved after the last of those steps.
-    fn resume_from_cache(&mut self, max_steps: usize) -> Option<BuildStateSnapshot> {
+    /// Returns the builder state that was saved after the last of those steps. A build that replaces existing
+    /// layers uses only the keys in `rebuilt`.
+    fn resume_from_cache(
+        &mut self,
+        max_steps: usize,
+        rebuilt: &BTreeSet<String>,
+    ) -> Option<BuildStateSnapshot> {
         for done in (0..self.chain.steps.len().min(max_steps.saturating_add(1))).rev() {
             let key = self.chain.steps.get(done)?.as_str();
+            if self.replace_existing && !rebuilt.contains(key) {
+                continue;
+            }
             let Some(marker) = self.store.load(key) else {
                 continue;
             };
@@ -426,22 +434,6 @@ impl BuildOverlayLayerStack {
         self.lower_layers = Vec::new();
         let title = format!("{} merged layers", ids.len());
         self.store_layer(&key, &title, None, false)
-    }
-
-    /// Flattens all layers into the directory `target`, from bottom to top, including the uncommitted upper
-    /// directory if there is one. `target` must be on the same filesystem as the layers.
-    pub fn apply(&self, target: &ConfinedRootDir) -> io::Result<()> {
-        let method = layers::copy_method(target);
-        for (n, (_, root)) in self.lower_layers.iter().enumerate() {
-            layers::apply(root, target, n == 0, method)?;
-        }
-        match self.upper {
-            Some(_) => {
-                let upper = self.changes()?;
-                layers::apply(&upper, target, false, method)
-            }
-            None => Ok(()),
-        }
     }
 
     /// Returns the IDs of the layers, from bottom to top.

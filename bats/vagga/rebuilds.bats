@@ -1,0 +1,167 @@
+#!/usr/bin/env bats
+# The cost and safety of rebuilds with auto-clean, and the sharing of layers between Dockerfile stages.
+# bats file_tags=ranges
+load project
+
+teardown() {
+    [ -z "${background:-}" ] || { kill "$background"; wait "$background"; } 2>/dev/null || true
+    clean_project
+}
+
+# A container with $1 directories of ten files, whose last step runs the script `last`.
+project_of_size() {
+    write_project <<YAML
+containers:
+  c:
+    auto-clean: true
+    setup: &setup
+    - !Tar { url: ./busybox.tar }
+    - !Sh |
+        set +x; mkdir /data; cd /data; mkdir \$(seq $1)
+        for d in *; do for f in 0 1 2 3 4 5 6 7 8 9; do echo base > \$d/\$f; done; done
+    - !Depends last
+    - !Sh ". /work/last"
+  fresh: { setup: *setup }
+  reader: { setup: [ !Tar { url: ./busybox.tar }, !EnsureDir /c ], volumes: { /c: !Container c } }
+YAML
+}
+
+edit() { echo "echo $1 > /version" > last; }
+build() { RUST_LOG=info vagga _build "$@" 2>build.log || { cat build.log; false; }; }
+build_versions() { for version; do edit "$version"; build c; done; }
+count_images() { find .vagga/.roots -mindepth 2 -maxdepth 2 -name root | wc -l; }
+
+# strace prevents newuidmap from gaining privileges.
+# bats test_tags=root
+@test "a rebuild makes no more system calls on an image ten times as large" {
+    for size in 20 200; do
+        project_of_size $size
+        build_versions 1 2
+        edit 3
+        strace -qq -f -b execve -e trace=%file,getdents64 -o trace.$size vagga _build c
+        [ "$(cat .vagga/c/version)" = 3 ]
+        grep -q '^[0-9]* *linkat(.*"version"\|openat.*"version"' trace.$size
+        vagga _clean --everything
+    done
+    small=$(grep -cv resumed trace.20) large=$(grep -cv resumed trace.200)
+    echo "system calls: $small, $large"
+    [ "$large" -le $((small + 50)) ]
+}
+
+@test "an updated directory equals a new one" {
+    project_of_size 3
+    list() { (cd ".vagga/$1" && find . -printf '%p %y %m %U:%G %T@ %l\n' -type f -printf '%p %s\n' | sort); }
+    build_versions 1 2
+    while read -r script; do
+        echo "cd /data; $script" > last
+        spare=$(stat -c %i .vagga/.roots/.spare.c.*/root)
+        build c
+        lacks "$(cat build.log)" 'cannot reuse'
+        [ "$(stat -c %i .vagga/c/)" = "$spare" ]
+        build fresh
+        diff <(list c) <(list fresh)
+    done <<'SH'
+rm -r 1 2/0; echo changed > 3/0; chmod 4755 3/1; chown 5:6 3; chmod 775 /
+rm -r 1 2; mkdir 1; touch 1/new; ln -s 3 2; rm 3/0; mkdir -p 3/0/sub
+rm -r 1; echo file > 1; mkfifo 2/pipe; touch -t 197501010000 2
+touch 2/new
+true
+SH
+}
+
+@test "a change that cannot be applied to an old directory gets a new one" {
+    project_of_size 1
+    build_versions 1 2
+    deep=$(printf '/d%.0s' $(seq 110))
+    echo "mkdir -p $deep" > last
+    build c
+    contains "$(cat build.log)" 'cannot reuse'
+    [ -d ".vagga/c$deep" ]
+    [ ! -e .vagga/c/version ]
+}
+
+@test "a running container keeps its image and its container volumes, and disk use stays bounded" {
+    project_of_size 1
+    mkfifo go
+    for user in 'c /' 'reader /c'; do
+        read -r container dir <<<"$user"
+        build_versions "$container"
+        vagga _run "$container" sh -c "touch $container.started; read line < go; cat $dir/version" > seen 3>&- &
+        background=$!
+        eventually test -e "$container.started"
+        build --force c
+        build_versions 1 2 3
+        echo > go
+        wait "$background"
+        background=
+        [ "$(cat seen)" = "$container" ]
+    done
+    build_versions 4 5 6 7
+    # The current image, two spares and the reader.
+    [ "$(count_images)" -le 4 ]
+    [ "$(vagga _layers | grep -c '/work/last')" -le 5 ]
+    vagga _clean --old
+    [ "$(count_images)" = 2 ]
+}
+
+# bats test_tags=root
+@test "a kill or a full disk during the update leaves the previous image usable" {
+    project_of_size 1
+    for fault in signal=KILL error=ENOSPC; do
+        echo 'rm -r /data' > last
+        build c
+        build_versions old
+        edit "$fault"
+        run strace -f -qq -o trace -e trace=mkdirat -e "inject=mkdirat:$fault" -P "$PWD/.vagga/.roots/.tmp.c/root/data" vagga _build c
+        [ "$status" -eq 121 ]
+        [ "$(vagga --no-version-check _run c cat /version /data/1/0)" = $'old\nbase' ]
+        build c
+        [ "$(cat .vagga/c/version .vagga/c/data/1/0)" = "$fault"$'\nbase' ]
+    done
+}
+
+@test "manual edits of an image are undone by an export, and when its verification expires" {
+    project_of_size 1
+    for trigger in export expiry; do
+        build_versions 1
+        echo edited >> .vagga/c/data/1/0
+        touch .vagga/c/bin/added
+        build_versions 2
+        edit 3
+        case $trigger in
+            export) build c; vagga _pack_image c -f image.tar ;;
+            expiry) touch -d '1 hour ago' .vagga/.roots/.spare.c.*/verified; build c ;;
+        esac
+        [ "$(cat .vagga/c/data/1/0)" = base ]
+        [ ! -e .vagga/c/bin/added ]
+    done
+}
+
+@test "stages share their base image, and only the last one gets a directory tree" {
+    write_project <<<'containers: { c: { setup: [ !Dockerfile Dockerfile ] } }'
+    PYTHONPATH=$VAGGA_BATS/fixtures python3 -B -c 'from oci import *; Layout("img").image([layer([], base="busybox.tar")], tag="one")'
+    python3 -B "$VAGGA_BATS/fixtures/oci.py" serve "$PWD/img" "$PWD/port" 3>&- &
+    background=$!
+    eventually test -s port
+    cat > Dockerfile <<END
+FROM 127.0.0.1:$(cat port)/app:one AS front
+RUN mkdir /out && touch /out/kept /out/removed
+RUN rm /out/removed
+FROM 127.0.0.1:$(cat port)/app:one AS web
+COPY --from=front /out /copied
+RUN --mount=from=front,source=/out,target=/mounted ls /mounted > /listed
+END
+    check() {
+        build "$@" c
+        [ "$(grep -c 'FROM.* AS web' build.log)" = 0 ]
+        [ "$(find .vagga/.layers/*/diff -name busybox | wc -l)" = 1 ]
+        [ "$(ls .vagga/c/copied; cat .vagga/c/listed)" = $'kept\nkept' ]
+        [ -z "$(ls .vagga/Dockerfile@front/)" ]
+    }
+    check
+    check --force
+    vagga _clean --layers --at-least 0s
+    echo 'RUN true' >> Dockerfile
+    check
+    [ "$(vagga _run Dockerfile@front ls /out)" = kept ]
+}

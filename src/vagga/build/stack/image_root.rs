@@ -1,0 +1,102 @@
+//! Produces the root directories of images from layers: by flattening, by updating a spare, or by mounting.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::time::SystemTime;
+
+use super::{copy_mode_and_owner, BuildOverlayLayerStack};
+use crate::sys::mount;
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::build::job::ContainerBuildJob;
+use crate::vagga::build::spare::SpareImage;
+use crate::vagga::layers::{self, image_layers, BuildLayerId};
+use crate::vagga::storage::metadata::{ImageFlag, ImageVerification};
+use crate::vagga::storage::ContainerImage;
+
+impl BuildOverlayLayerStack {
+    /// Flattens all layers into the empty directory `target`, including the uncommitted upper directory if
+    /// there is one. `target` must be on the same filesystem as the layers. Returns whether an entry has an
+    /// owner other than root.
+    pub fn apply(&self, target: &ConfinedRootDir) -> io::Result<bool> {
+        let method = layers::copy_method(target);
+        let upper = self.upper.map(|_| self.changes()).transpose()?;
+        let mut has_non_root_owner = false;
+        for layer in self.lower_layers.iter().map(|(_, root)| root).chain(&upper) {
+            has_non_root_owner |= layers::apply(layer, target, method)?;
+        }
+        Ok(has_non_root_owner)
+    }
+
+    /// Writes the root directory and the layer list of the image that `job` builds. All layers must be
+    /// committed. Returns whether an entry has an owner other than root.
+    pub fn write_image(&self, job: &ContainerBuildJob) -> io::Result<bool> {
+        let spare = job.spare.as_ref();
+        let has_non_root_owner = if job.is_stage {
+            ImageFlag::LayersOnly.set(job.dir)?;
+            spare.map(|spare| spare.move_into(job.dir)).transpose()?;
+            // The owners are unknown, so a copy of the storage directory must not be trusted.
+            true
+        } else {
+            self.write_root(job.dir, spare)?
+        };
+        let inherited = spare.and_then(|spare| spare.verification);
+        if inherited.is_some() {
+            ImageFlag::Unchecked.set(job.dir)?;
+        }
+        inherited
+            .unwrap_or(ImageVerification(SystemTime::now()))
+            .write(job.dir)?;
+        image_layers::write(job.dir, &self.ids(), &self.used_keys())?;
+        Ok(has_non_root_owner)
+    }
+
+    /// Fills `dir/root` like `apply`, but starts from the files of `spare` if possible.
+    fn write_root(&self, dir: &Path, spare: Option<&SpareImage>) -> io::Result<bool> {
+        match spare.map_or(Ok(None), |spare| self.update_spare(dir, spare)) {
+            Ok(Some(has_non_root_owner)) => return Ok(has_non_root_owner),
+            Ok(None) => {}
+            Err(e) => {
+                log::info!("cannot reuse the files of an old image: {e}");
+                let dir = ConfinedRootDir::open(dir)?;
+                dir.remove_all("root")?;
+                dir.mkdir("root", 0o755)?;
+            }
+        }
+        self.apply(&ConfinedRootDir::open(dir.join("root"))?)
+    }
+
+    fn update_spare(&self, dir: &Path, spare: &SpareImage) -> io::Result<Option<bool>> {
+        let Some(had_non_root_owner) = spare.move_into(dir)? else {
+            return Ok(None);
+        };
+        let root = ConfinedRootDir::open(dir.join("root"))?;
+        let old = spare.verified_layers().and_then(|ids| self.open_existing(ids));
+        let new = self.lower_layers.iter().map(|(_, root)| root.try_clone());
+        let new: Vec<_> = new.collect::<io::Result<_>>()?;
+        let has_non_root_owner = layers::update(&root, old.as_deref(), &new, layers::copy_method(&root))?;
+        Ok(Some(has_non_root_owner || had_non_root_owner && old.is_some()))
+    }
+
+    /// Mounts the layers of `image` on its empty root directory. Only the builder process sees the mount.
+    pub fn mount_image(&self, image: &ContainerImage) -> io::Result<()> {
+        let layers = image_layers::stack(&image.dir).and_then(|ids| self.open_existing(&ids));
+        let layers = layers.ok_or(io::ErrorKind::NotFound)?;
+        let scratch_dir = |name: &str| {
+            let path = Path::new("images").join(&image.name).join(name);
+            self.draft.root.mkdir_all(&path, 0o755)?;
+            self.draft.root.subroot(&path)
+        };
+        let (upper, work) = (scratch_dir("upper")?, scratch_dir("work")?);
+        if let Some(top) = layers.last() {
+            copy_mode_and_owner(&upper, &top.stat("/")?)?;
+        }
+        let lower: Vec<_> = layers.iter().rev().map(AsFd::as_fd).collect();
+        let dir = ConfinedRootDir::open(&image.dir)?;
+        mount::overlay_volatile(&dir, "root", &lower, upper.as_fd(), work.as_fd())
+    }
+
+    fn open_existing(&self, ids: &[BuildLayerId]) -> Option<Vec<ConfinedRootDir>> {
+        ids.iter().map(|id| self.store.open_existing(id)).collect()
+    }
+}
