@@ -1,0 +1,89 @@
+"""docker.py WORK IMAGE MODE SOURCE_FILES: the measurements of benches/docker, beside its private Docker daemon."""
+
+import json
+import os
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+WORK, IMAGE, MODE, SOURCE_FILES = Path(sys.argv[1]), sys.argv[2], sys.argv[3], int(sys.argv[4])
+PROJECTS = {tool: WORK / "docker" / tool for tool in ("vagga", "docker")}
+DATA = {"vagga": PROJECTS["vagga"] / ".vagga", "docker": Path(os.environ["DOCKER_DATA_ROOT"])}
+BUILD = {"vagga": "vagga _build web", "docker": "docker compose build web"}
+ONE_OFF = {"vagga": "vagga _run --service -T web", "docker": "docker compose run --rm -T web"}
+RUNS = 5
+Sample = dict[str, float]
+
+
+def run(tool: str, command: str) -> float:
+    """Runs a shell command in the tool's project. Returns its duration in seconds, without the change of user."""
+    as_user = [str(WORK / "bats/as"), MODE] if tool == "vagga" else []
+    script = f'start=$EPOCHREALTIME; {command} >&2 && echo "[$start, $EPOCHREALTIME]"'
+    os.sync()
+    result = subprocess.run([*as_user, "bash", "-c", script], cwd=PROJECTS[tool], input="", capture_output=True, text=True, check=False)
+    if result.returncode:
+        sys.exit(f"{command} failed:\n{result.stderr}")
+    start, end = json.loads(result.stdout)
+    return float(end - start)
+
+
+def alternate(commands: dict[str, str]) -> Sample:
+    return {tool: run(tool, command) for tool, command in commands.items()}
+
+
+def report(title: str, samples: list[Sample], unit: str = "s") -> None:
+    vagga, docker = (statistics.median(sample[tool] for sample in samples) for tool in PROJECTS)
+    print(f"  {title:<42} {len(samples):4} {vagga:8.3f} {unit:<2} {docker:8.3f} {unit:<2} {vagga / docker:6.2f}", flush=True)
+
+
+def disk_megabytes(tool: str) -> float:
+    return int(subprocess.check_output(["du", "-sxB1", DATA[tool]]).split()[0]) / 1e6
+
+
+def create_projects() -> None:
+    for project in PROJECTS.values():
+        shutil.copytree(WORK / "docker/project", project)
+        for number in range(SOURCE_FILES):
+            path = project / f"app{number // 20}/module{number % 20}.py"
+            path.parent.mkdir(exist_ok=True)
+            path.write_text(f"VALUE = {number}\n" * 200)
+    if MODE != "root":
+        subprocess.run(["chown", "-R", "23456:23456", PROJECTS["vagga"]], check=True)
+    run("vagga", "vagga _import")
+
+
+def rebuild(revision: int) -> Sample:
+    for project in PROJECTS.values():
+        (project / "app0/module0.py").write_text(f"REVISION = {revision}\n")
+    return alternate(BUILD)
+
+
+def main() -> None:
+    # The registry and the services exit with the PID namespace.
+    subprocess.Popen([sys.executable, Path(__file__).parent / "../bats/compose/registry.py", IMAGE], stderr=subprocess.DEVNULL)
+    create_projects()
+    run("docker", "curl -fsS --retry 6 --retry-connrefused 'http://127.0.0.1:5999/v2/'")
+    print(f"  {'':<42} runs {'vagga':>8} {'Docker':>11} {'ratio':>9}")
+    report("cold build of two stages, with the pull", [alternate(BUILD)])
+    for first in (1, RUNS + 1):
+        before = {tool: disk_megabytes(tool) for tool in DATA}
+        samples = [rebuild(first + number) for number in range(RUNS)]
+        if first == 1:
+            report("first rebuild after one changed file", samples[:1])
+        numbers = f"rebuilds {first} to {first + RUNS - 1}"
+        report(numbers, samples)
+        report(f"disk added by {numbers}", [{tool: disk_megabytes(tool) - before[tool] for tool in DATA}], "MB")
+    alternate({"vagga": "vagga up --wait", "docker": "docker compose up --wait"})
+    report("build without changes", [alternate(BUILD) for _ in range(RUNS)])
+    # This command also fails the benchmark if an image lacks the last change.
+    check = {tool: f"{command} grep -qx 'REVISION = {2 * RUNS}' app0/module0.py" for tool, command in ONE_OFF.items()}
+    report("one-off command", [alternate(check) for _ in range(RUNS)])
+    alternate({"vagga": "vagga _down", "docker": "docker compose down"})
+    entries = sum(len(dirs) + len(files) for _, dirs, files in os.walk(DATA["vagga"] / "web"))
+    print(f"  The image has {entries} entries.")
+
+
+main()
