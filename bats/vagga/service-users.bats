@@ -32,7 +32,7 @@ prints() {
     [ "$status $output" = "0 $1" ] || { echo "expected: $1; got $status: $output $stderr"; false; }
 }
 
-# bats test_tags=ranges
+# bats test_tags=ranges,ids
 @test "an image's user writes to the project, its home and its volumes, and _exec enters every service" {
     app_project <<'YAML'
 up: !Supervise
@@ -72,7 +72,7 @@ YAML
 }
 
 # strace disables the setuid bit of newuidmap.
-# bats test_tags=single
+# bats test_tags=single,not:ranges
 @test "_exec waits until the container is set up" {
     command -v strace > /dev/null || skip "needs strace"
     commands <<< 'slow: !Command { container: bb, run: [sleep, "4251"] }'
@@ -144,4 +144,42 @@ YAML
     lacks "$output" '$HOME/.cache'
     prints /root/.nvm _run kept sh -c 'ls -d ~/.nvm'
     lacks "$stderr" 'created $HOME'
+}
+
+# bats test_tags=ranges
+@test "_run --service uses a service's settings and network, whether or not its group runs" {
+    app_project <<'YAML'
+up: !Supervise
+  mode: keep-running
+  children:
+    db: !Command &db
+      container: app
+      network: { ip: 172.23.0.2 }
+      ready: { tcp: 5432 }
+      run: [nc, -ll, -p, "5432", -e, echo, row]
+    web: !Command
+      container: app
+      after: [db]
+      network: { ip: 172.23.0.3 }
+      environ: { COLOR: red }
+      volumes: { /app: !BindRW /work }
+      run: !Image { entrypoint: [sh, -ec], command: ["echo $(id -u) $PWD $COLOR; touch made"] }
+up-tools: !Supervise
+  mode: keep-running
+  children:
+    db: *db
+    tool: !Command { container: app, after-start: [db], network: { ip: 172.23.0.4 }, run: "nc db 5432 < /dev/null" }
+YAML
+    prints '1000 /app red' _run --service --no-deps web
+    [ -O made ]
+    [ -z "$(vagga _ps)" ]
+    prints row _run --service web 'nc db 5432 < /dev/null' 3>&-
+    vagga _ps | grep -q 'web .*not started'
+    prints row _run --service tool
+    prints '0 /tmp blue' _run --service -u root -w /tmp -e COLOR=blue up/web
+    prints piped _run --service -T --entrypoint cat web <<< piped
+    run -3 vagga _run --service web 'exit 3'
+    run -121 vagga _run --service nosuch
+    run -122 vagga _run -u root app true
+    run -122 vagga _run app
 }

@@ -18,6 +18,7 @@ pub fn for_command(command_name: &str, config: &ProjectConfig) -> Option<String>
         "stop" => "to stop the running services, run `vagga _stop`",
         "logs" => "to show the output of the running services, run `vagga _logs`",
         "exec" => "to run a program in a running service, run `vagga _exec SERVICE PROGRAM`",
+        "run" => "to run a one-off command of a service, run `vagga _run --service SERVICE PROGRAM`",
         "ps" => "to list the running services, run `vagga _ps`",
         _ => return None,
     };

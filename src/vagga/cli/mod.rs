@@ -14,6 +14,7 @@ pub mod listing;
 pub mod manual;
 mod manual_config;
 pub mod names;
+mod one_off;
 mod output;
 pub mod parser;
 pub mod prerequisites;

@@ -151,10 +151,7 @@ mod tests {
             builtin("_run", "--writeable bb true"),
             VaggaCliParseResult::Success(_)
         ));
-        assert!(matches!(
-            builtin("_run", "bb"),
-            VaggaCliParseResult::UsageError(_)
-        ));
+        assert!(matches!(builtin("_run", ""), VaggaCliParseResult::UsageError(_)));
     }
 
     #[test]

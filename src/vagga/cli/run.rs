@@ -236,7 +236,7 @@ pub fn ensure_containers(
 
 /// Fails with exit code 126 if an `-e` option has the form `NAME=VALUE`. Users often write `-e` when they
 /// mean `-E`.
-fn check_use_env(globals: &VaggaGlobalOptions) -> Result<(), VaggaError> {
+pub fn check_use_env(globals: &VaggaGlobalOptions) -> Result<(), VaggaError> {
     match globals.use_env.iter().find(|name| name.contains('=')) {
         None => Ok(()),
         Some(name) => {

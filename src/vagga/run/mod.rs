@@ -9,6 +9,7 @@
 
 mod detach;
 mod keep_running;
+pub mod one_off;
 pub mod planning;
 pub mod running_groups;
 pub mod session;

@@ -36,7 +36,7 @@ impl<'a> AnonymousVolumeOwner<'a> {
     /// for Compose profiles.
     pub fn service(group: &'a str, service: &'a str) -> AnonymousVolumeOwner<'a> {
         AnonymousVolumeOwner {
-            command: if group.starts_with("up-") { "up" } else { group },
+            command: base_group_name(group),
             service: Some(service),
         }
     }
@@ -76,6 +76,15 @@ fn readable(text: &str) -> String {
         }
     };
     text.chars().take(MAX_PART_CHARS).map(safe).collect()
+}
+
+/// Returns `up` for the service group of a Compose profile (`up-PROFILE`), and otherwise `group`.
+pub fn base_group_name(group: &str) -> &str {
+    if group.starts_with("up-") {
+        "up"
+    } else {
+        group
+    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ pub mod shared_cache;
 mod startup;
 mod subdir;
 
-pub use anonymous::AnonymousVolumeOwner;
+pub use anonymous::{base_group_name, AnonymousVolumeOwner};
 pub use health_check::ImageHealthCheck;
 pub use image::ContainerImage;
 pub use marker_files::IGNORE_FILES;

@@ -1,18 +1,27 @@
 //! The `vagga _run` command, which runs a program in a container.
 
+use super::exec::{self, ENV, STREAMS, USER, WORK_DIR};
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
-use crate::vagga::cli::{globals, run};
+use crate::vagga::cli::{globals, one_off, run};
+use crate::vagga::run::one_off::OneOffCommand;
 
 const WRITABLE: VaggaCliOptionSpec = flag(
     &["-W", "--writable", "--writeable"],
     "Use a writable copy of the container, which is discarded on exit",
 )
 .suggest_first(2);
+const SERVICE: VaggaCliOptionSpec = flag(&["--service"], "Treat CONTAINER as [GROUP/]SERVICE: use that service's settings and start its dependencies. The following options require this one").suggest_first(0);
+const NO_DEPS: VaggaCliOptionSpec =
+    flag(&["--no-deps"], "Do not start the service's dependencies").suggest_first(0);
+const ENTRYPOINT: VaggaCliOptionSpec =
+    flag(&["--entrypoint"], "Replace the entrypoint of the service's image")
+        .takes("PROGRAM")
+        .suggest_first(0);
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_run",
@@ -22,9 +31,22 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .examples(&[
     "vagga _run app sh",
     "vagga _run --writable app apt-get install strace",
+    "vagga _run --service web python3 manage.py migrate",
 ])
-.flags(&[WRITABLE, NO_IMAGE_DOWNLOAD, NO_BUILD, NO_VERSION_CHECK])
-.positionals(POSITIONALS)
+.flags(&[
+    WRITABLE,
+    NO_IMAGE_DOWNLOAD,
+    NO_BUILD,
+    NO_VERSION_CHECK,
+    SERVICE,
+    NO_DEPS,
+    ENTRYPOINT,
+    USER.suggest_first(0),
+    ENV.suggest_first(0),
+    WORK_DIR.suggest_first(0),
+    STREAMS.suggest_first(0),
+])
+.positionals(RUN_POSITIONALS)
 .stop_at_positional();
 
 /// The positional arguments of `_run` and `_run_in_netns`: a container, a program and its arguments.
@@ -47,13 +69,40 @@ pub const POSITIONALS: &[PositionalArg] = &[
     },
 ];
 
+const RUN_POSITIONALS: &[PositionalArg] = &[
+    POSITIONALS[0],
+    PositionalArg {
+        arity: PositionalArgArity::Optional,
+        help: "Program to run; optional with --service",
+        ..POSITIONALS[1]
+    },
+    POSITIONALS[2],
+];
+
 fn run(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
     parsed: &ParsedVaggaArgs,
 ) -> Result<u8, VaggaError> {
-    let globals = globals::with_build_mode(globals, parsed);
+    let mut globals = globals::with_build_mode(globals, parsed);
     let writable = parsed.has(WRITABLE.key);
+    if parsed.has(SERVICE.key) {
+        globals.no_prerequisites |= parsed.has(NO_DEPS.key);
+        let command = OneOffCommand {
+            entrypoint: parsed.last(ENTRYPOINT.key),
+            argv: parsed.positionals_from(1),
+            writable,
+            overrides: exec::overrides(parsed),
+        };
+        return one_off::run(project, &globals, parsed.positional(0), &command);
+    }
+    let service_options = [NO_DEPS, ENTRYPOINT, USER, ENV, WORK_DIR, STREAMS];
+    if let Some(option) = service_options.iter().find(|option| parsed.has(option.key)) {
+        return Err(COMMAND.usage_failure(&format!("Option {:?} requires --service", option.names)));
+    }
+    if parsed.positionals_from(1).is_empty() {
+        return Err(COMMAND.usage_failure("Argument command is required"));
+    }
     run::in_container(
         project,
         &globals,

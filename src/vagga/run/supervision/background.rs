@@ -26,7 +26,7 @@ use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
 use crate::vagga::run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 
-use super::control_socket::{ServiceGroupControlSocket, STILL_IN_USE_MESSAGE};
+use super::control_socket::{ServiceGroupControlSocket, NETWORK_MESSAGE, STILL_IN_USE_MESSAGE};
 use super::relay::{OutputRelayProcessHandle, ReplacementOutputStreams};
 use super::terminal::HANDLED_SIGNALS;
 
@@ -343,6 +343,30 @@ impl Drop for BackgroundServiceGroupHandle {
             start.elapsed()
         );
     }
+}
+
+/// Returns the network in which a one-off command reaches the services of `group`, or `None` for the host's.
+pub fn request_network(
+    group: &RegisteredServiceGroup,
+) -> Result<Option<JoinableNetworkNamespaces>, VaggaError> {
+    let request = || {
+        let connection = FdPassingSocket::inherited(group.connect()?.into())?;
+        connection.send(&[NETWORK_MESSAGE], &[])?;
+        loop {
+            poll::wait(&[connection.as_fd()], None)?;
+            let (message, namespaces) = connection.receive()?.ok_or(io::ErrorKind::UnexpectedEof)?;
+            // The group may send its readiness message first.
+            if message.ends_with(&[NETWORK_MESSAGE]) {
+                return network_from_fds(namespaces);
+            }
+        }
+    };
+    request().map_err(|e| {
+        VaggaError::new(format!(
+            "cannot join the network of {:?}: {e}; stop that group and try again",
+            group.name()
+        ))
+    })
 }
 
 /// Builds a `JoinableNetworkNamespaces` value from the file descriptors of the user and network namespaces that a

@@ -8,9 +8,10 @@
 //! | group | [`READY_MESSAGE`], with the namespace descriptors if the network is isolated | All services are ready. |
 //! | client | write shutdown | The client no longer needs the services. |
 //! | group | [`STILL_IN_USE_MESSAGE`] | Other clients need the services, so do not wait for them to exit. |
+//! | both | [`NETWORK_MESSAGE`] | Requests the network for a one-off command. The response has its descriptors. |
 //! | group | connection closed | The group has exited. |
 //!
-//! A client that sends data is making a [control request](super::control) and does not count as a dependent
+//! A client that sends other data is making a [control request](super::control) and does not count as a dependent
 //! command.
 
 use std::io;
@@ -27,6 +28,8 @@ use super::control::PendingControlRequest;
 pub const READY_MESSAGE: u8 = b'r';
 /// Sent to a disconnecting command if the service group that it depended on keeps running for other clients.
 pub const STILL_IN_USE_MESSAGE: u8 = b's';
+/// The request for the namespaces in which a one-off command reaches the services, and its response.
+pub const NETWORK_MESSAGE: u8 = b'n';
 
 /// The control socket of a service group, with its client connections.
 #[derive(Debug)]
@@ -44,6 +47,8 @@ pub struct ServiceGroupControlSocket {
     standalone: bool,
     /// The user and network namespaces of the services.
     network: Option<(OwnedFd, OwnedFd)>,
+    /// The user and network namespaces of the bridge, if the services have their own networks.
+    pub bridge: Option<(OwnedFd, OwnedFd)>,
 }
 
 #[derive(Debug)]
@@ -62,6 +67,7 @@ impl ServiceGroupControlSocket {
             waiting_for_exit: Vec::new(),
             standalone: true,
             network: None,
+            bridge: None,
         }
     }
 
@@ -82,6 +88,7 @@ impl ServiceGroupControlSocket {
             waiting_for_exit: Vec::new(),
             standalone: false,
             network: None,
+            bridge: None,
         }
     }
 
@@ -139,6 +146,11 @@ impl ServiceGroupControlSocket {
         for client in std::mem::take(&mut self.clients) {
             match client.connection.receive() {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => self.clients.push(client),
+                Ok(Some((text, _))) if text == [NETWORK_MESSAGE] => {
+                    let fds = namespace_fds(self.bridge.as_ref().or(self.network.as_ref()));
+                    // An error means that the client has disconnected.
+                    let _ = client.connection.send(&text, &fds);
+                }
                 Ok(Some((text, _))) => self
                     .pending_requests
                     .push(PendingControlRequest::new(client.connection, &text)),
@@ -162,17 +174,17 @@ impl ServiceGroupControlSocket {
     }
 
     fn notify_ready(&mut self) {
-        let network = self.network.as_ref();
-        let fds: Vec<BorrowedFd<'_>> = network
-            .into_iter()
-            .flat_map(|(user, net)| [user.as_fd(), net.as_fd()])
-            .collect();
+        let fds = namespace_fds(self.network.as_ref());
         for user in self.clients.iter_mut().filter(|user| !user.notified_ready) {
             // An error means that the client has disconnected.
             let _ = user.connection.send(&[READY_MESSAGE], &fds);
             user.notified_ready = true;
         }
     }
+}
+
+fn namespace_fds(network: Option<&(OwnedFd, OwnedFd)>) -> Vec<BorrowedFd<'_>> {
+    network.map_or_else(Vec::new, |(user, net)| vec![user.as_fd(), net.as_fd()])
 }
 
 #[cfg(test)]

@@ -66,6 +66,12 @@ pub fn run(
             ids::maps_for(&container.uids, &container.gids)
         });
         let created = namespaces.insert(network.create_namespaces(&maps.collect::<Result<Vec<_>, _>>()?)?);
+        if let Some(control_socket) = &mut control_socket {
+            let bridge = created
+                .bridge_namespaces()
+                .with_action("share the network of the services")?;
+            control_socket.bridge = bridge.user.zip(Some(bridge.net));
+        }
         if !info.keeps_running() {
             _port_forwarder = forward_ports(network.open_ports(), created)?;
         }

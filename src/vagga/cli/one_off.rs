@@ -1,0 +1,111 @@
+//! Implements `vagga _run --service`: selects the service, builds its containers and starts its dependencies.
+
+use super::prerequisites::{self, ProjectCommandInvocation};
+use super::run::{check_use_env, ensure_containers, run_commands, RequestedProjectCommand};
+use crate::vagga::config::{ProjectCommandConfig, VaggaProject};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::run::one_off::{self, ConfiguredService, OneOffCommand};
+use crate::vagga::run::running_groups::RunningServiceGroups;
+use crate::vagga::run::UserCommandArguments;
+use crate::vagga::storage::{base_group_name, ProjectStorage};
+
+/// Runs `command` with the settings of the service `name`, which has the form `[GROUP/]SERVICE`.
+pub fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    name: &str,
+    command: &OneOffCommand<'_>,
+) -> Result<u8, VaggaError> {
+    check_use_env(globals)?;
+    let service = find_service(project, name)?;
+    let task = ProjectCommandInvocation {
+        name: service.group_name.into(),
+        arguments: UserCommandArguments {
+            only: vec![service.name.into()],
+            ..UserCommandArguments::default()
+        },
+    };
+    let storage = ProjectStorage::open(project)?;
+    let containers = prerequisites::containers(&project.config, &task)?;
+    ensure_containers(project, &storage, &containers, globals.build_mode)?;
+    if globals.containers_only {
+        return Ok(0);
+    }
+    if !globals.no_prerequisites {
+        start_dependencies(project, globals, &service)?;
+    }
+    one_off::run(project, &storage, globals, &service, command)
+}
+
+fn find_service<'a>(project: &'a VaggaProject, name: &'a str) -> Result<ConfiguredService<'a>, VaggaError> {
+    let mut matches = project
+        .config
+        .commands
+        .iter()
+        .filter_map(|(group_name, command)| {
+            let ProjectCommandConfig::Supervise(group) = command else {
+                return None;
+            };
+            let name = name.strip_prefix(&format!("{group_name}/")).unwrap_or(name);
+            let config = group.children.get(name)?.info();
+            Some(ConfiguredService {
+                group_name,
+                group,
+                name,
+                config,
+            })
+        });
+    let first = matches.next().ok_or_else(|| {
+        VaggaError::new(format!("no service is named {name:?}"))
+            .with_hint("`vagga GROUP --help` lists the services of a group")
+    })?;
+    match matches.find(|other| base_group_name(other.group_name) != base_group_name(first.group_name)) {
+        Some(other) => Err(VaggaError::new(format!(
+            "several groups have a service {name:?}; write {}/{name} or {}/{name}",
+            first.group_name, other.group_name
+        ))),
+        None => Ok(first),
+    }
+}
+
+/// Starts the dependencies in the background, where they keep running afterwards.
+fn start_dependencies(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    service: &ConfiguredService<'_>,
+) -> Result<(), VaggaError> {
+    let groups = RunningServiceGroups::for_project(project)?;
+    let running = service.running_group(&groups);
+    // Prefer `up` to the group of a Compose profile, so that a later `vagga up` finds the dependencies running.
+    let base_name = base_group_name(service.group_name);
+    let mut dependencies = service.config.after.iter().chain(&service.config.after_start);
+    let is_base_sufficient =
+        dependencies.all(|name| find_service(project, &format!("{base_name}/{name}")).is_ok());
+    let default_group = if is_base_sufficient {
+        base_name
+    } else {
+        service.group_name
+    };
+    let group = running.map_or(default_group, |group| group.name());
+    for (option, names) in [
+        ("-d", &service.config.after_start),
+        ("--wait", &service.config.after),
+    ] {
+        let start = RequestedProjectCommand {
+            name_or_alias: group.into(),
+            args: [&[option.into()], names.as_slice()].concat(),
+        };
+        let is_started = match names.as_slice() {
+            [] => true,
+            _ if service.group.keeps_running() => run_commands(project, globals.clone(), vec![start])? == 0,
+            _ => running.is_some(),
+        };
+        if !is_started {
+            return Err(VaggaError::new(format!(
+                "the dependencies of {:?} are not running ({}); start them with `vagga {group}`, or pass --no-deps",
+                service.name, names.join(", "))));
+        }
+    }
+    Ok(())
+}
