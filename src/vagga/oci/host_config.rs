@@ -28,7 +28,7 @@ pub struct HostRegistryConfig {
     /// The `[[registry]]` entries of `registries.conf`, keyed by image name prefix. A later entry for the
     /// same prefix replaces the earlier one.
     rules: BTreeMap<String, RegistryPrefixRule>,
-    /// The Docker daemon's mirrors, which apply to image names without a host.
+    /// The Docker daemon's mirrors, which apply to Docker Hub and to image names without a host.
     mirrors: Vec<String>,
 }
 
@@ -147,12 +147,12 @@ impl HostRegistryConfig {
 
     fn locations(&self, text: &str, setting: Option<&str>) -> Result<Vec<RegistryImageRef>, VaggaError> {
         if has_registry_host(text) || setting.is_some() {
-            return self.with_mirrors(RegistryImageRef::parse(text, setting)?);
+            return self.with_daemon_mirrors(RegistryImageRef::parse(text, setting)?);
         }
         let end = text.find([':', '@']).unwrap_or(text.len());
         let (short, tag) = text.split_at(end);
         if let Some(full_name) = self.aliases.get(short) {
-            return self.with_mirrors(RegistryImageRef::parse(&format!("{full_name}{tag}"), None)?);
+            return self.with_daemon_mirrors(RegistryImageRef::parse(&format!("{full_name}{tag}"), None)?);
         }
         let mut candidates = Vec::new();
         for mirror in &self.mirrors {
@@ -169,6 +169,16 @@ impl HostRegistryConfig {
         } else {
             Ok(candidates)
         }
+    }
+
+    /// Like `with_mirrors`, but starts with the Docker daemon's mirrors if the image is on Docker Hub.
+    fn with_daemon_mirrors(&self, name: RegistryImageRef) -> Result<Vec<RegistryImageRef>, VaggaError> {
+        let mirrors = self.mirrors.iter().filter(|_| name.registry == DOCKER_HUB);
+        let mut candidates: Vec<_> = mirrors
+            .flat_map(|mirror| relocate(&name, mirror, &name.repository))
+            .collect();
+        candidates.extend(self.with_mirrors(name)?);
+        Ok(candidates)
     }
 
     /// Returns the references under which to look for the image `name`: first on its mirrors, then at its
@@ -391,6 +401,18 @@ mod tests {
         assert!(load_config(&[("main.conf", &rules)])
             .candidates("db", None)
             .is_err());
+    }
+
+    #[test]
+    fn daemon_mirrors_apply_to_aliases_and_full_names_on_docker_hub() {
+        let full_name = format!("{DOCKER_HUB}/library/db");
+        let config = load_config(&[
+            ("main.conf", &format!("[aliases]\ndb = '{full_name}'")),
+            ("daemon.json", r#"{"registry-mirrors":["https://d.example/"]}"#),
+        ]);
+        for name in ["db", &full_name] {
+            assert_eq!(candidate_names(&config, name)[0], "d.example/library/db:latest");
+        }
     }
 
     #[test]
