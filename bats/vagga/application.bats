@@ -418,6 +418,10 @@ YAML
     run -126 vagga --on shop _deploy
     contains "$output" 'uses ${TASTE}'
     echo '  TASTE: sweet' >> shop.deploy.yaml
+    printf '%s\n' 'WORKDIR /app' 'COPY . .' >> Dockerfile
+    run -126 vagga --on shop _deploy
+    contains "$output" 'copies your untracked .env'
+    echo .env > .dockerignore
     # The second deployment has no .env, as in CI.
     for _ in 1 2; do
         run -0 vagga --on shop _deploy

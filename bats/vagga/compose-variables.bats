@@ -64,3 +64,15 @@ YAML
     touch -d '1 hour ago' vagga.yaml
     contains "$(vagga _dump_config 2>&1)" 'compose.yaml is newer'
 }
+
+@test "a second start applies an edited env_file to a running service" {
+    echo 'services: {web: {build: ., network_mode: host, user: "7", env_file: .env, command: sleep 100}}' > compose.yaml
+    chmod 600 .env
+    vagga _import
+    vagga up -d
+    echo WORD=new > .env
+    run vagga up -d
+    run vagga _exec web sh -c 'xargs -0 < /proc/$(pidof sleep)/environ'
+    vagga _down
+    contains "$output" WORD=new
+}

@@ -4,13 +4,16 @@
 //! leaves a marker, which must not reach the release.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
 use super::project_files::DeployedProjectFiles;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::import::variables::UNSET_MARKER;
+use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
 
 /// Returns `project` with the variables of the deploy file and of the deployed files.
 pub fn with_production_variables(
@@ -75,6 +78,29 @@ pub fn check(
             )?;
             pending.extend(container.setup.iter().filter_map(|step| step.container()));
         }
+    }
+    Ok(())
+}
+
+/// Refuses an image whose working directory has a copy of the developer's `.env`, as `COPY . .` leaves it.
+pub fn check_image(
+    project: &VaggaProject,
+    image: &ContainerImage,
+    files: &DeployedProjectFiles,
+) -> Result<(), VaggaError> {
+    let name = Path::new(".env");
+    let private = project.read(name).unwrap_or_default();
+    if project.config.compose.is_none() || private.is_empty() || files.selection.contains(name) {
+        return Ok(());
+    }
+    let startup = ImageStartupConfig::read(&image.dir).with_path("read", &image.dir)?;
+    let path = Path::new("/").join(startup.work_dir).join(name);
+    let copy = ConfinedRootDir::open(image.root())
+        .and_then(|root| root.open_read(&path))
+        .and_then(std::io::read_to_string);
+    if copy.is_ok_and(|copy| copy.as_bytes() == private) {
+        return Err(VaggaError::new(format!("a Dockerfile copies your untracked .env to {path:?}")).with_exit(exit::CONFIG)
+.with_hint("add .env to .dockerignore; to deploy the file, list it under `include` in the deploy file"));
     }
     Ok(())
 }

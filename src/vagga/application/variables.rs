@@ -41,7 +41,10 @@ impl DeployedContainerEnviron {
         let project_file = file.and_then(|path| path.strip_prefix("/work").ok());
         let image_file = file.filter(|_| project_file.is_none());
         match image {
-            Some(image) => environ.values = to_lithos::base_environ(image, image_file)?,
+            Some(image) => {
+                super::compose::check_image(project, image, files)?;
+                environ.values = to_lithos::base_environ(image, image_file)?;
+            }
             None => {
                 environ.values.insert("PATH".into(), String::new());
                 environ.awaits_image =

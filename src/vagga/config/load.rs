@@ -192,7 +192,9 @@ impl LoadedProjectConfig {
             return Ok(());
         };
         let dir = ConfinedRootDir::open(root).with_path("open", root)?;
-        self.compose = compose::translate(&dir, &source.files, variables.host_inputs(settings))
+        let mut host = variables.host_inputs(settings);
+        host.is_in_memory = true;
+        self.compose = compose::translate(&dir, &source.files, host)
             .map_err(|reason| VaggaError::new(reason).with_exit(exit::CONFIG))?;
         if let Some((path, document)) = self.compose_document(root) {
             let config = load_file(document).map_err(|problems| problems_to_failure(&problems))?;

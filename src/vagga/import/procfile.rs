@@ -128,7 +128,8 @@ fn load_dotenv(
     }
     notes.push(ConfigImportWarning::new(
         FILE,
-        "its values were copied here; update them with that file, and do not publish vagga.yaml if they are secrets",
+        "its values were copied here; update them with that file, and do not publish vagga.yaml if they \
+         are secrets",
     ));
     let pairs = assignments.into_iter().filter_map(|a| Some((a.name, a.value?)));
     Ok((None, pairs.collect()))

@@ -22,6 +22,9 @@ pub struct ComposeHostInputs {
     /// The setting `external-volumes`.
     pub external_volumes: BTreeMap<PathBuf, PathBuf>,
     pub home: Option<PathBuf>,
+    /// Whether the translation stays in memory. It then contains the values of every `env_file`, so that an
+    /// edit counts as a change of the service's settings.
+    pub is_in_memory: bool,
     /// Whether variables without a value expand to [`UNSET_MARKER`].
     pub is_deployment: bool,
     /// If set, variable files and override files outside these paths are private to the developer.

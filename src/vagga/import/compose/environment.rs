@@ -17,7 +17,7 @@ pub type EnvAssignmentList = Vec<(String, Option<String>)>;
 /// Returns the path for the container's `environ-file` key, if any, and the environment variables of the
 /// Compose service `item`.
 ///
-/// If the service has a single `env_file` that vagga parses in the same way as Compose, the generated
+/// If the service has a single `env_file` that vagga parses in the same way as Compose, a printed
 /// configuration refers to that file. Otherwise the values are copied into the configuration.
 pub fn translate(
     project: &ConfinedRootDir,
@@ -46,7 +46,8 @@ pub fn translate(
             .map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?;
         // A deployment uses only the names in a private `environ-file`, and works if that file is missing.
         let is_private = host.is_private(&path);
-        if (files.len() == 1 || is_private) && referenced_file.is_none() && parses_identically(&text, &all) {
+        let prefers_reference = is_private || (files.len() == 1 && !host.is_in_memory);
+        if prefers_reference && referenced_file.is_none() && parses_identically(&text, &all) {
             referenced_file = Some(format!("/work/{path}"));
             continue;
         }

@@ -149,9 +149,6 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
             "platform" if item.get("build").is_some() => {
                 note("platform is ignored; the image is built for the host's architecture".into())
             }
-            "networks" if value.pairs().len() > 1 => {
-                note("networks: all services share one network and can reach each other".into())
-            }
             "extra_hosts" if item.get_text("network_mode") == Some("host") => {
                 note("extra_hosts is ignored on the host network; edit /etc/hosts on the host".into())
             }

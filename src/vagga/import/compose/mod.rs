@@ -7,6 +7,7 @@ mod extends;
 mod healthcheck;
 mod keys;
 mod load;
+mod network;
 mod paths;
 mod ports;
 mod secrets;
@@ -217,6 +218,7 @@ fn translate_files(
     dedup_warnings(&mut converted);
     let mut notes = interpolator.notes;
     notes.extend(top_level_warnings(&config));
+    notes.extend(network::isolation_warning(&config));
     let env_path = load::join(dir, ".env").unwrap_or_default();
     if !project.exists(&env_path) {
         notes.extend(environment::find_template(project, &env_path).map(|example| {
@@ -286,7 +288,7 @@ fn render_config(
     }
 }
 
-/// Returns a warning for each unknown top-level key and each unsupported kind of network.
+/// Returns a warning for each unknown top-level key.
 fn top_level_warnings(config: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
     let known = [
         "services", "volumes", "networks", "secrets", "configs", "version", "name", "include",
@@ -295,24 +297,10 @@ fn top_level_warnings(config: &ComposeYamlNode) -> Vec<ConfigImportWarning> {
         .entries()
         .iter()
         .filter(|(key, _)| !known.contains(&key.as_str()) && !key.starts_with("x-"));
-    let networks = config
-        .get("networks")
-        .map(ComposeYamlNode::entries)
-        .unwrap_or_default();
-    let special_networks = networks.iter().filter_map(|(name, network)| {
-        let key = ["external", "internal"]
-            .into_iter()
-            .find(|key| network.get(key).is_some_and(ComposeYamlNode::is_true))?;
-        let text = format!(
-            "networks: {name}: `{key}` is ignored; each project has one network with outbound access"
-        );
-        Some(ConfigImportWarning::new(&network.location, text))
-    });
     unknown
         .map(|(key, item)| {
             ConfigImportWarning::new(&item.location, format!("{key}: unknown top-level key, ignored"))
         })
-        .chain(special_networks)
         .collect()
 }
 

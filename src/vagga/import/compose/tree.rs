@@ -76,7 +76,10 @@ impl ComposeInterpolator<'_> {
                     .iter()
                     .filter(|name| !context.host.withheld.contains(*name))
                 {
-                    context.warn(format!("the variable {name} is not set and was replaced with an empty string; set it in .env"));
+                    context.warn(format!(
+                        "the variable {name} is not set and was replaced with an empty string; set it \
+                         in .env"
+                    ));
                 }
                 ComposeYamlValue::Text(filled.text)
             }

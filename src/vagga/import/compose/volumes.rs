@@ -92,28 +92,29 @@ pub fn translate(
                     GeneratedYamlValue::tagged("Persistent", name)
                 }
             }
-            _ => {
-                match bind_source(&mount.source, host) {
-                    Some(path) => {
-                        let tag = if mount.read_only { "BindRO" } else { "BindRW" };
-                        GeneratedYamlValue::tagged(tag, GeneratedYamlValue::text(path))
-                    }
-                    None if IGNORED_HOST_FILES.contains(&mount.source.as_str()) => continue,
-                    None if mount.source.starts_with('.') => {
-                        note(format!("{} is outside the project and is not mounted; run `vagga _import DIR/FILE` from a \
-                         parent directory that contains it", mount.source));
-                        continue;
-                    }
-                    None => {
-                        note(format!(
-                            "{0} is outside the project and is not mounted; to allow it, add \
-                         `external-volumes: {{NAME: {0}}}` to ~/.vagga.yaml",
-                            mount.source
-                        ));
-                        continue;
-                    }
+            _ => match bind_source(&mount.source, host) {
+                Some(path) => {
+                    let tag = if mount.read_only { "BindRO" } else { "BindRW" };
+                    GeneratedYamlValue::tagged(tag, GeneratedYamlValue::text(path))
                 }
-            }
+                None if IGNORED_HOST_FILES.contains(&mount.source.as_str()) => continue,
+                None if mount.source.starts_with('.') => {
+                    note(format!(
+                        "{} is outside the project and is not mounted; run \
+                             `vagga _import DIR/FILE` from a parent directory that contains it",
+                        mount.source
+                    ));
+                    continue;
+                }
+                None => {
+                    note(format!(
+                        "{0} is outside the project and is not mounted; to allow it, add \
+                         `external-volumes: {{NAME: {0}}}` to ~/.vagga.yaml",
+                        mount.source
+                    ));
+                    continue;
+                }
+            },
         };
         entries.retain(|entry| entry.key != mount.target);
         entries.push(GeneratedYamlMappingEntry::new(mount.target, value));

@@ -109,3 +109,9 @@ fn aliases_and_extra_hosts_become_host_entries() {
         ],
     );
 }
+
+#[test]
+fn separate_networks_get_a_note() {
+    let compose = "networks: {back: {}}\nservices: {a: {image: a}, b: {image: a, networks: [back]}}";
+    assert_translation(&[("compose.yaml", compose)], &["all services share one network"]);
+}

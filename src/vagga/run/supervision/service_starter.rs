@@ -224,6 +224,11 @@ fn internal_hosts<'a>(children: &[(&'a str, &'a ServiceCommandConfig)]) -> Vec<&
                 .filter(|host| host != name),
         );
         all.extend(network.map(|network| network.ip.as_str()));
+        all.extend(
+            network
+                .iter()
+                .flat_map(|network| network.hosts.keys().map(String::as_str)),
+        );
     }
     all
 }
