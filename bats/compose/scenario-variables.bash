@@ -43,10 +43,14 @@ observe 'changed .env' inside app "$report"
 echo FLAVOR=spicy >>.env
 step compose rebuild app
 observe 'changed build argument' inside app "$report"
+# Unlike Compose, vagga reads only the shell variables that the user has allowed.
+[ "$tool" = docker ] || LEVEL=debug expect info compose run -T app sh -c 'echo $APP_LEVEL'
 echo 'allow-environ: [LEVEL, APP_PASSED]' >~/.vagga.yaml
 LEVEL=debug APP_PASSED=yes APP_UNRELATED=no observe 'shell variables' compose run -T app sh -c "$report"
 
-# A colleague edits the Compose file.
+# The developer adds a command to vagga.yaml, and a colleague edits the Compose file.
+echo 'commands: {own: !Command {container: app, run: echo kept}}' >>vagga.yaml
 sed -i 's/APP_PASSED:/APP_ADDED: by a colleague/' compose.yaml
 step compose up -d
 observe 'changed Compose file' inside app "$report"
+[ "$tool" = docker ] || expect kept vagga own

@@ -81,9 +81,10 @@ observe 'exec with USER' inside web "$identity"
 observe 'exec -u postgres' compose exec -T -u postgres db sh -c "$identity"
 observe 'exec -u root' compose exec -T -u root -w /tmp -e COLOR=red web sh -c "$identity; touch /etc/by-root"
 observe 'database files' inside db 'stat -c "%U %a" $PGDATA $PGDATA/PG_VERSION'
-observe 'files of the image user' inside web 'touch generated ~/file node_modules/new && stat -c "%n %U" generated ~ node_modules /etc'
+# The owners of other files are not compared, because vagga swaps root and the user in a service that mounts the project.
+observe 'files of the image user' inside web 'touch generated ~/file node_modules/new && stat -c "%n %U" generated ~/file node_modules/new'
 expect "$(id -u):$(id -g)" stat -c %u:%g app/generated
-expect no succeeds inside web 'touch /etc/by-node'
+expect no succeeds compose exec -T -u postgres db touch /etc/by-postgres
 expect 7 exit_code inside web 'exit 7'
 expect OK compose exec -T cache redis-cli <<<'SET kept yes'
 export -f compose
