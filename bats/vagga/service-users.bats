@@ -43,7 +43,7 @@ up: !Supervise
       volumes: { /app: !BindRW /work, /data: !Persistent data }
       network: { ip: 172.23.0.2 }
       ready: { command: touch /app/checked }
-      run: !Image { command: [sh, -ec, "touch ~/own /data/own started; exec sleep 4251"], hide-project: true }
+      run: !Image { command: [sh, -ec, "touch ~/own /data/own started; exec sleep 4251"], hide-project: true, map-user: true }
     db: !Command
       container: app
       environ: { COLOR: red }
@@ -91,11 +91,11 @@ sh: !Command
   write-mode: transient-hard-link-copy
   work-dir: /new/dir
   volumes: { /app: !BindRW /work, /in: !BindRO /work/missing, /data: !Persistent { name: data, read-only: true } }
-  run: !Image { entrypoint: [sh, -ec], hide-project: true }
+  run: !Image { entrypoint: [sh, -ec], hide-project: true, map-user: true }
 at-work: !Command
   container: app
   volumes: { /work: !BindRW /work/missing }
-  run: !Image { command: [touch, /work/file], hide-project: true }
+  run: !Image { command: [touch, /work/file], hide-project: true, map-user: true }
 YAML
     prints '/new/dir yes' sh 'echo $PWD $FROM_FILE; ls -A /work; ls -A /in; ls -A /app/.vag*; chmod -R u+w /app/.vag*'
     run -1 vagga sh 'touch /data/file'
@@ -163,7 +163,7 @@ up: !Supervise
       network: { ip: 172.23.0.3 }
       environ: { COLOR: red }
       volumes: { /app: !BindRW /work }
-      run: !Image { entrypoint: [sh, -ec], command: ["echo $(id -u) $PWD $COLOR; touch made"] }
+      run: !Image { entrypoint: [sh, -ec], command: ["echo $(id -u) $PWD $COLOR; touch made"], map-user: true }
 up-tools: !Supervise
   mode: keep-running
   children:

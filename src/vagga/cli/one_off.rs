@@ -58,7 +58,7 @@ fn find_service<'a>(project: &'a VaggaProject, name: &'a str) -> Result<Configur
         });
     let first = matches.next().ok_or_else(|| {
         VaggaError::new(format!("no service is named {name:?}"))
-            .with_hint("`vagga GROUP --help` lists the services of a group")
+            .with_hint("check the name against `children` in vagga.yaml, or `services` in the Compose file")
     })?;
     match matches.find(|other| base_group_name(other.group_name) != base_group_name(first.group_name)) {
         Some(other) => Err(VaggaError::new(format!(

@@ -95,6 +95,10 @@ keys! {
         /// Does not mount the project at `/work`. Volumes can still mount project files.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         hide_project: bool,
+        /// Maps a non-root user to your host user if the command mounts a project directory with `!BindRW`, so
+        /// that it can write there.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        map_user: bool,
     }
 }
 

@@ -52,7 +52,7 @@ pub fn share_streams() {
 pub fn keep_file_access() -> Result<(), VaggaError> {
     capability::keep_file_access_across_exec().map_err(|e| {
         fail(format!(
-            "cannot give the image's user access to its files: {e}; set `user-id` in vagga.yaml"
+            "cannot give the image's user access to its files: {e}; run the service as root, or remove `map-user`"
         ))
     })
 }

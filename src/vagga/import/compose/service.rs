@@ -384,9 +384,11 @@ fn image_overrides(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>)
             .filter(|user| !["", ":"].contains(user))
             .map(|user| GeneratedYamlMappingEntry::new("user", GeneratedYamlValue::text(user))),
     );
-    keys.push(GeneratedYamlMappingEntry::new(
-        "hide-project",
-        GeneratedYamlValue::boolean(true),
-    ));
+    for key in ["hide-project", "map-user"] {
+        keys.push(GeneratedYamlMappingEntry::new(
+            key,
+            GeneratedYamlValue::boolean(true),
+        ));
+    }
     GeneratedYamlValue::Map(keys)
 }

@@ -152,12 +152,12 @@ impl InvocationWideSettings<'_> {
             _ => DefaultMountConvention::Vagga,
         };
         let image_volumes = self.image_volumes(container, info, &image)?;
-        let configured_uid = info.user_id;
+        let maps_user = matches!(&info.run, CommandScriptOrArgv::Image(options) if options.map_user);
         let (info, arguments) = image_command::resolve(info, &image, &maps, arguments)?;
         let (info, arguments) = (&info, &arguments[..]);
         let mut ids = command_ids(info, &maps)?;
-        let is_image_user = ids.uid != configured_uid && ids.external.is_none();
-        if is_image_user && image_command::user_needs_project_access(self.project, info, &image, ids.uid) {
+        let can_map_user = maps_user && ids.uid != 0 && ids.external.is_none();
+        if can_map_user && image_command::user_needs_project_access(self.project, info, &image, ids.uid) {
             (ids.external, ids.swaps_with_root) = (Some(0), true);
         }
         // If vagga runs as root, root in the container may be the host's root, which can modify the host

@@ -19,18 +19,18 @@ commands:
     children:
       extra: !Command
         container: extra
-        run: !Image { hide-project: true }
+        run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.2 }
       base: !Command
         container: base
-        run: !Image { command: [own], hide-project: true }
+        run: !Image { command: [own], hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.3 }
         environ: { A: 1, B: 2 }
       web: !Command
         container: base
-        run: !Image { command: [own], hide-project: true }
+        run: !Image { command: [own], hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.4, ports: { 2000: 2000 } }
         environ: { A: 1, B: 3, C: 4 }

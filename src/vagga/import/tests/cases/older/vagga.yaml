@@ -22,14 +22,14 @@ commands:
       # docker-compose.yml:12: labels is not supported; the key was ignored, so check that the service works without it
       app: !Command
         container: app
-        run: !Image { hide-project: true }
+        run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         after-start: [cache]
       # docker-compose.yml:16: volumes_from is not supported; the key was ignored, so check that the service works without it
       # docker-compose.yml:18: read_only is ignored: the root file system is writable, and changes are discarded on exit
       cache: !Command
         container: cache
-        run: !Image { entrypoint: [/bin/serve, "--fast"], hide-project: true }
+        run: !Image { entrypoint: [/bin/serve, "--fast"], hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         work-dir: /srv
         network: { ip: 172.23.0.3, hosts: { redis: 172.23.0.3 } }

@@ -24,14 +24,14 @@ commands:
     children: &services
       db: !Command
         container: db
-        run: !Image { hide-project: true }
+        run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.2 }
         volumes:
           /data: !BindRW /work/base/data
       web: !Command
         container: web
-        run: !Image { hide-project: true }
+        run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.3, ports: { 8000: 80 } }
         environ: { HASH: "$2a$14" }
@@ -47,6 +47,6 @@ commands:
       <<: *services
       tools: !Command
         container: tools-image
-        run: !Image { hide-project: true }
+        run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.4 }

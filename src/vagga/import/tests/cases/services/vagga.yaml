@@ -33,7 +33,10 @@ commands:
       # compose.yaml:41: unknown service key frobnicate; the key was ignored, so check its spelling and indentation
       web: !Command
         container: web
-        run: !Image { command: [npm, run, dev, "--", "--title", "two words"], hide-project: true }
+        run: !Image
+          command: [npm, run, dev, "--", "--title", "two words"]
+          hide-project: true
+          map-user: true
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.2, ports: { 8082: 3000, 9229: 9229, 9090: 9090, 9091: 9091 } }
         environ:
@@ -50,7 +53,7 @@ commands:
       # compose.yaml:47: restart: restarts are not limited
       migrate: !Command
         container: web
-        run: !Image { command: [npm, run, migrate], hide-project: true }
+        run: !Image { command: [npm, run, migrate], hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.3 }
         after-start: [db]
@@ -58,7 +61,7 @@ commands:
         restart: on-failure
       db: !Command
         container: db
-        run: !Image { user: postgres, hide-project: true }
+        run: !Image { user: postgres, hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.4, hosts: { shop-db: 172.23.0.4 } }
         environ: { POSTGRES_USER: shop, POSTGRES_PASSWORD: "it is $ecret" }
@@ -72,7 +75,7 @@ commands:
         stop-timeout: 60s
       worker: !Command
         container: web
-        run: !Image { command: [npm, run, worker], hide-project: true }
+        run: !Image { command: [npm, run, worker], hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.5 }
   up-tools: !Supervise
@@ -82,7 +85,7 @@ commands:
       <<: *services
       adminer: !Command
         container: adminer
-        run: !Image { hide-project: true }
+        run: !Image { hide-project: true, map-user: true }
         write-mode: transient-hard-link-copy
         network: { ip: 172.23.0.6, ports: { 8080: 8080 } }
         after-start: [db]
