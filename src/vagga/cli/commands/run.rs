@@ -15,7 +15,12 @@ const WRITABLE: VaggaCliOptionSpec = flag(
     "Use a writable copy of the container, which is discarded on exit",
 )
 .suggest_first(2);
-const SERVICE: VaggaCliOptionSpec = flag(&["--service"], "Treat CONTAINER as [GROUP/]SERVICE: use that service's settings and start its dependencies. The following options require this one").suggest_first(0);
+const SERVICE: VaggaCliOptionSpec = flag(
+    &["--service"],
+    "Treat CONTAINER as [GROUP/]SERVICE: use that service's settings and start its dependencies. The \
+     following options require this one",
+)
+.suggest_first(0);
 const NO_DEPS: VaggaCliOptionSpec =
     flag(&["--no-deps"], "Do not start the service's dependencies").suggest_first(0);
 const ENTRYPOINT: VaggaCliOptionSpec =
