@@ -6,7 +6,6 @@ import shutil
 import statistics
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 WORK, IMAGE, MODE, SOURCE_FILES = Path(sys.argv[1]), sys.argv[2], sys.argv[3], int(sys.argv[4])
@@ -20,7 +19,7 @@ Sample = dict[str, float]
 
 def run(tool: str, command: str) -> float:
     """Runs a shell command in the tool's project. Returns its duration in seconds, without the change of user."""
-    as_user = [str(WORK / "bats/as"), MODE] if tool == "vagga" else []
+    as_user = [str(WORK / "bats/as"), MODE, "env", "VAGGA_SETTINGS=image-registry: '127.0.0.1:5999'"] if tool == "vagga" else []
     script = f'start=$EPOCHREALTIME; {command} >&2 && echo "[$start, $EPOCHREALTIME]"'
     os.sync()
     result = subprocess.run([*as_user, "bash", "-c", script], cwd=PROJECTS[tool], input="", capture_output=True, text=True, check=False)
