@@ -67,6 +67,7 @@ serial() {
     on gamma rm /usr/local/bin/systemctl
     cluster_set_up
     within 90 serves one
+    within 60 grep -q query "$CLUSTER/gamma/etc/lithos/processes/shop.yaml"
     setup_changes_nothing
 }
 
