@@ -23,7 +23,7 @@ END
 cat >Dockerfile <<'END'
 FROM metadata
 RUN echo $VIA $(id -un) >/home/app/built
-HEALTHCHECK --interval=1s CMD test -e /home/app/built
+HEALTHCHECK --interval=1s CMD test -s /home/app/started
 CMD echo $VIA >/home/app/started; exec sleep 900
 END
 
