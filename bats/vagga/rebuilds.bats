@@ -120,6 +120,23 @@ SH
     done
 }
 
+@test "commands and _clean work during a build that has selected an old directory" {
+    project_of_size 1
+    build_versions 1
+    flock -s .vagga/.roots/c.*/last_use vagga _build --force c
+    mkfifo go
+    echo 'touch /work/started; cat /work/go > /version' > last
+    vagga _build c 3>&- &
+    background=$!
+    eventually test -e started
+    [ "$(timeout 20 vagga --no-version-check _run c cat /version)" = 1 ]
+    vagga _clean --old
+    echo 2 > go
+    wait "$background"
+    background=
+    [ "$(cat .vagga/c/version)" = 2 ]
+}
+
 @test "manual edits of an image are undone by an export, and when its verification expires" {
     project_of_size 1
     for trigger in export expiry; do

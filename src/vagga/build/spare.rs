@@ -9,7 +9,6 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::FileLock;
 use crate::vagga::clean::remove_trees;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
@@ -21,18 +20,17 @@ use crate::vagga::version::ContainerVersionHash;
 /// One spare is enough for a build. The second one replaces an image that a running service holds.
 const MAX_SPARES: usize = 2;
 
-/// A spare that is reserved for one build.
+/// A spare that no process uses.
 pub(super) struct SpareImage {
     dir: PathBuf,
     layers: Vec<BuildLayerId>,
     /// If set, the files of the spare and of its layers were checked recently and are not checked again.
     pub verification: Option<ImageVerification>,
-    _lock: FileLock,
 }
 
 impl SpareImage {
-    /// Reserves the most recently used spare of `container`. If `verify` is set, earlier checks are ignored.
-    pub fn reserve(
+    /// Finds the most recently used spare of `container`. If `verify` is set, earlier checks are ignored.
+    pub fn find(
         storage: &ProjectStorage,
         container: &str,
         ids: &ContainerIdMaps,
@@ -42,8 +40,10 @@ impl SpareImage {
         spares
             .filter(|dir| metadata::same_maps(dir, ids).unwrap_or(false))
             .find_map(|dir| {
+                // No process can start to use a spare. Its lock file may be shared with the current image, so
+                // holding the lock would block commands.
+                drop(storage.lock_unused(&dir).ok()??);
                 Some(SpareImage {
-                    _lock: storage.lock_unused(&dir).ok()??,
                     layers: image_layers::stack(&dir)?,
                     verification: ImageVerification::read_recent(&dir).filter(|_| !verify),
                     dir,
@@ -60,7 +60,11 @@ impl SpareImage {
     /// Returns whether it has files with an owner other than root, or `None` if it has no files to reuse.
     pub fn move_into(&self, build_dir: &Path) -> io::Result<Option<bool>> {
         let taken = build_dir.join("spare");
-        fs::rename(&self.dir, &taken)?;
+        match fs::rename(&self.dir, &taken) {
+            // Another process has taken or removed the spare.
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+            result => result?,
+        }
         let has_non_root_owner = metadata::has_owner_marker(&taken);
         let is_reused = !ImageFlag::LayersOnly.is_set(&taken) && !ImageFlag::LayersOnly.is_set(build_dir);
         if is_reused {

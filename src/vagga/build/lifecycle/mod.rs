@@ -426,7 +426,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         let auto_clean = self.auto_cleans(config);
         spare::collect(storage, name, auto_clean);
         let built = ContainerBuildJob {
-            spare: SpareImage::reserve(storage, name, ids, self.verify_files || !auto_clean),
+            spare: SpareImage::find(storage, name, ids, self.verify_files || !auto_clean),
             ..self.job(name, config, ids, &dir, images)
         }
         .run();
