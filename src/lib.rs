@@ -97,3 +97,11 @@ pub mod programs {
 #[path = "../tests/skip/mod.rs"]
 #[cfg(test)]
 mod skip;
+
+#[path = "../tests/mod.rs"]
+#[cfg(test)]
+mod integration;
+
+// The integration tests share code with the fuzz targets, which import this crate by name.
+#[cfg(test)]
+extern crate self as orchestration;

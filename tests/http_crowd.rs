@@ -3,8 +3,6 @@
 
 #![cfg(feature = "cluster")]
 
-mod skip;
-
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -172,7 +170,7 @@ fn request_costs_three_syscalls_on_each_side() {
         .arg(std::env::current_exe().unwrap())
         .args([
             "--exact",
-            "hundred_requests_workload",
+            "integration::http_crowd::hundred_requests_workload",
             "--ignored",
             "--test-threads=1",
         ])
@@ -180,7 +178,7 @@ fn request_costs_three_syscalls_on_each_side() {
     let text = std::fs::read_to_string(&trace);
     let _ = std::fs::remove_file(&trace);
     let (Ok(run), Ok(text)) = (run, text) else {
-        return skip::skip("strace is not installed");
+        return crate::skip::skip("strace is not installed");
     };
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout));
     let mut parts = text.split("getppid()");

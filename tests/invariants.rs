@@ -8,7 +8,7 @@
 //! * API requests: `bats/verwalter/ctl.bats` and `bats/cantal/peers.bats`.
 //! * Ways to enter a container: `session.bats` and `confinement.bats`.
 
-mod sources;
+use super::sources;
 
 use std::path::Path;
 

@@ -2,7 +2,7 @@
 //! `src/TOOL`) may import each other. Code that both need belongs in a third, lower-level module. Test code
 //! may import any module.
 
-mod sources;
+use super::sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,7 +1,7 @@
 //! Checks that the generated tables in the manual's reference pages match the source.
 //!
 //! Each table follows a comment: `<!-- keys: … -->`, `<!-- commands: … -->` or `<!-- options: PROGRAM -->`.
-//! `UPDATE_DOCS=1 cargo test --test reference_pages` regenerates the tables.
+//! `UPDATE_DOCS=1 cargo test --lib reference_pages` regenerates the tables.
 
 #![cfg(all(
     feature = "vagga",
@@ -189,7 +189,7 @@ fn check_page(name: &str, marker: &str, tables: &dyn Fn(&str) -> String) {
         .find(|(actual_line, expected_line)| actual_line != expected_line);
     assert!(
         current == expected,
-        "{name} differs from the code, regenerate it with `UPDATE_DOCS=1 cargo test --test reference_pages`: {differs:?}",
+        "{name} differs from the code, regenerate it with `UPDATE_DOCS=1 cargo test --lib reference_pages`: {differs:?}",
     );
 }
 

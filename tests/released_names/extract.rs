@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::tokens::SourceToken::{self, Group, Literal, Punct, Word};
-use crate::tokens::{split_at_commas, tokenize, walk};
-use crate::{serde_types, sources, ExposedNameSet};
+use super::tokens::SourceToken::{self, Group, Literal, Punct, Word};
+use super::tokens::{split_at_commas, tokenize, walk};
+use super::{serde_types, sources, ExposedNameSet};
 
 /// The source directories whose string literals belong to the interfaces of other software. Those literals
 /// are not recorded as names that this project must keep stable.

@@ -1,9 +1,9 @@
 //! Computes the serialized names of the types that derive serde's traits, and of the configuration types that
 //! the `keys!` macro declares.
 
-use crate::tokens::SourceToken::{self, Group, Literal, Punct, Word};
-use crate::tokens::{split_at_commas, tokenize};
-use crate::ExposedNameSet;
+use super::tokens::SourceToken::{self, Group, Literal, Punct, Word};
+use super::tokens::{split_at_commas, tokenize};
+use super::ExposedNameSet;
 
 /// The serde-related attributes of a type, field or variant.
 #[derive(Default)]

@@ -1,5 +1,4 @@
-//! Lets a test report that it was skipped because it cannot run on this host. The library's unit tests and
-//! the integration tests share this module.
+//! Lets a test report that it was skipped because it cannot run on this host.
 //!
 //! Rust's test harness counts such a test as passed. The script `.ci/test` reads the skipped tests from the
 //! file `$TEST_SKIPS`, and counts them as skipped instead.

@@ -8,17 +8,11 @@
 //! Edit a `VERSION.txt` list in only two cases: the name was never visible outside its own process, or a type
 //! was split or merged without changing its serialized form. The commit message must say which case applies.
 //!
-//! `RECORD_RELEASE=1.2.0 cargo test --test released_names` records a new release. These tests read the
-//! source as text, so they also run without building the package:
-//!
-//! ```text
-//! CARGO_MANIFEST_DIR=$PWD rustc --edition 2021 --test tests/released_names/main.rs -o target/names && target/names
-//! ```
+//! `RECORD_RELEASE=1.2.0 cargo test --lib released_names` records a new release.
 
 mod extract;
 mod serde_types;
-#[path = "../sources/mod.rs"]
-mod sources;
+use super::sources;
 mod tokens;
 
 use std::collections::BTreeSet;
