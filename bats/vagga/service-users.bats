@@ -15,6 +15,7 @@ FROM scratch
 ADD busybox.tar /
 ENV PATH=/usr/bin:/bin
 RUN printf 'root:x:0:0::/root:/bin/sh\nnode:x:1000:1000::/home/node:/bin/sh\ndb:x:70:70::/data:/bin/sh\n' > /etc/passwd \
+    && echo system:x:71:71::/home/missing:/bin/sh >> /etc/passwd \
     && mkdir -p /home/node /data /app && chown 1000:1000 /home/node /data && chmod 700 /home/node
 USER node
 WORKDIR /app
@@ -92,12 +93,15 @@ sh: !Command
   work-dir: /new/dir
   volumes: { /app: !BindRW /work, /in: !BindRO /work/missing, /data: !Persistent { name: data, read-only: true } }
   run: !Image { entrypoint: [sh, -ec], hide-project: true, map-user: true }
+homeless: !Command { container: app, run: !Image { command: [sh, -c, echo $HOME], user: system, hide-project: true } }
 at-work: !Command
   container: app
   volumes: { /work: !BindRW /work/missing }
   run: !Image { command: [touch, /work/file], hide-project: true, map-user: true }
 YAML
     prints '/new/dir yes' sh 'echo $PWD $FROM_FILE; ls -A /work; ls -A /in; ls -A /app/.vag*; chmod -R u+w /app/.vag*'
+    contains "$stderr" 'user 1000 and root trade places'
+    prints /home/missing homeless
     run -1 vagga sh 'touch /data/file'
     contains "$output" 'Read-only file system'
     vagga at-work

@@ -37,8 +37,9 @@ pub struct CommandHomeDirectory {
     pub is_read_only: bool,
 }
 
-/// Returns the home directory for `uid`. Must be called after entering the container's root.
-pub fn for_user(uid: u32) -> CommandHomeDirectory {
+/// Returns the home directory for `uid`. Must be called after entering the container's root. With
+/// `may_be_missing`, the directory from `/etc/passwd` is used even if it does not exist, as in Docker.
+pub fn for_user(uid: u32, may_be_missing: bool) -> CommandHomeDirectory {
     let fallback = || CommandHomeDirectory {
         path: FALLBACK_HOME.into(),
         is_read_only: false,
@@ -53,7 +54,7 @@ pub fn for_user(uid: u32) -> CommandHomeDirectory {
     let Some(path) = configured.filter(|home: &PathBuf| home.parent().is_some()) else {
         return fallback();
     };
-    let is_read_only = !is_writable(&path);
+    let is_read_only = !is_writable(&path) && (!may_be_missing || path.exists());
     if is_read_only && !has_custom_files(&root, &path) {
         fallback()
     } else {

@@ -159,6 +159,12 @@ impl InvocationWideSettings<'_> {
         let can_map_user = maps_user && ids.uid != 0 && ids.external.is_none();
         if can_map_user && image_command::user_needs_project_access(self.project, info, &image, ids.uid) {
             (ids.external, ids.swaps_with_root) = (Some(0), true);
+            crate::report!(
+                "note: in container {:?}, user {} and root trade places as file owners, so that the user can \
+                 write to the project; if the program checks owners, mount the project read-only",
+                info.container,
+                ids.uid
+            );
         }
         // If vagga runs as root, root in the container may be the host's root, which can modify the host
         // through procfs without any capability.

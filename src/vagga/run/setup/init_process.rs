@@ -265,7 +265,8 @@ fn environment(
 /// Returns the command's home directory. If that directory is read-only, it is made writable with an
 /// in-memory mount, so changes to it are lost on exit.
 fn prepare_home(process: &VaggaProcessSpec) -> PathBuf {
-    let home = home::for_user(process.ids.uid);
+    let hides_project = process.project.is_none();
+    let home = home::for_user(process.ids.uid, process.creates_work_dir && hides_project);
     if home.is_read_only {
         let mut submounts: Vec<&Path> = Vec::new();
         for target in process.plan.ops.iter().map(MountOperation::target) {
