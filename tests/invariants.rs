@@ -171,6 +171,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "for the script that runs then, under a lock",
     ),
     ("vagga/layers/image_layers.rs", "an image that is being built"),
+    ("vagga/network/outbound.rs", "a sysctl"),
     ("vagga/network/setup.rs", "the kernel's own"),
     ("vagga/network/steps.rs", "the kernel's own"),
     ("vagga/oci/export.rs", "a folder that is renamed when it is whole"),

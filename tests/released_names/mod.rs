@@ -211,7 +211,7 @@ fn every_released_name_still_exists() {
         missing.extend(lost.map(|set| format!("{set} is gone")));
         assert!(
             missing.is_empty(),
-            "names in {} are missing from the source; see main.rs in that directory:\n{}",
+            "names in {} are missing from the source; see mod.rs in that directory:\n{}",
             list.display(),
             missing.join("\n")
         );
