@@ -18,6 +18,11 @@ YAML
     echo WORD=hunter2 > .env
 }
 
+teardown() {
+    vagga _stop >/dev/null 2>&1 || true
+    clean_project
+}
+
 @test "edits to .env and the Compose file apply without a new import" {
     vagga _import
     lacks "$(cat vagga.yaml)" hunter2
@@ -71,8 +76,29 @@ YAML
     vagga _import
     vagga up -d
     echo WORD=new > .env
-    run vagga up -d
-    run vagga _exec web sh -c 'xargs -0 < /proc/$(pidof sleep)/environ'
-    vagga _down
+    vagga up -d
+    run -0 vagga _exec web sh -c 'xargs -0 < /proc/$(pidof sleep)/environ'
     contains "$output" WORD=new
+}
+
+@test "a background group can be inspected and stopped while its configuration is invalid" {
+    echo 'services: {web: {build: ., network_mode: host, command: sleep 100}}' > compose.yaml
+    vagga _import
+    vagga up -d
+    echo 'services: [' > compose.yaml
+    contains "$(vagga _ps)" running
+    vagga _exec web true
+    mv vagga.yaml saved.yaml
+    vagga _logs
+    mv saved.yaml vagga.yaml
+    vagga _stop
+    run -126 vagga _ps
+}
+
+@test "a secret from a variable never becomes a build step" {
+    printf '%s\n' 'secrets: {word: {environment: WORD}}' \
+        'services: {web: {build: ., secrets: [{source: word, target: /etc/word}]}}' > compose.yaml
+    run -0 vagga _import --stdout
+    lacks "$output" hunter2
+    contains "$output" 'word was skipped'
 }

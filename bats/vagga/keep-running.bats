@@ -139,6 +139,34 @@ YAML
     run -3 vagga check
 }
 
+@test "a prerequisite group waits for health checks, and fails if a service is unhealthy" {
+    services <<'YAML'
+db: !Command { container: app, healthcheck: { command: test -e /work/healthy, interval: 50ms }, run: sleep 900 }
+unchecked: !Command { container: app, run: sleep 900 }
+finished: !Command { container: app, healthcheck: { command: "true", interval: 1h }, run: "true" }
+YAML
+    run -121 vagga check
+    contains "$output" 'is unhealthy'
+    touch healthy
+    run -0 vagga check
+    grep -qx checked <<<"$output"
+    run -121 vagga _logs
+}
+
+@test "an attached command fails if its group stops" {
+    services <<'YAML'
+db: !Command { container: app, run: sleep 900 }
+task: !Command { container: app, run: echo working; sleep 900 }
+YAML
+    vagga up -d db
+    (vagga up task > log 2>&1 && echo 0 > code || echo $? > code) 3>&- &
+    eventually grep -q working log
+    vagga _stop db
+    vagga _stop
+    eventually test -s code
+    [ "$(cat code)" = 121 ]
+}
+
 @test "tty provides a terminal, and stdin-open keeps the input open" {
     services <<'YAML'
 closed: !Command { container: app, after: [open, terminal], job: true, run: !Image { command: [cat] } }

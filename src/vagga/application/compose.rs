@@ -99,8 +99,10 @@ pub fn check_image(
         .and_then(|root| root.open_read(&path))
         .and_then(std::io::read_to_string);
     if copy.is_ok_and(|copy| copy.as_bytes() == private) {
-        return Err(VaggaError::new(format!("a Dockerfile copies your untracked .env to {path:?}")).with_exit(exit::CONFIG)
-.with_hint("add .env to .dockerignore; to deploy the file, list it under `include` in the deploy file"));
+        let text = format!("a Dockerfile copies your untracked .env to {path:?}");
+        let hint =
+            "add .env to .dockerignore; to deploy the file, list it under `include` in the deploy file";
+        return Err(VaggaError::new(text).with_exit(exit::CONFIG).with_hint(hint));
     }
     Ok(())
 }

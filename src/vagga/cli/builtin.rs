@@ -20,6 +20,8 @@ const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 6] = [
     "_run",
     "_to_lithos",
 ];
+/// The built-in commands that need only the running processes of a project, and not its configuration.
+const CONTROL_COMMANDS: [&str; 4] = ["_exec", "_logs", "_ps", "_stop"];
 
 /// The function that implements a built-in command. It returns the exit code.
 #[derive(Debug, Clone, Copy)]
@@ -155,7 +157,11 @@ impl BuiltinCommand {
                 Err(usage_error(text))
             }
             (BuiltinCommandHandler::Project(handler), VaggaCliParseResult::Success(parsed)) => {
-                let project = dispatch::checked_project(globals)?;
+                let project = if globals.application.is_none() && CONTROL_COMMANDS.contains(&self.name) {
+                    dispatch::project_to_control(globals)?
+                } else {
+                    dispatch::checked_project(globals)?
+                };
                 if globals.application.is_none() && COMMANDS_WITH_COMPOSE_WARNINGS.contains(&self.name) {
                     project.log_compose_warnings();
                 }

@@ -18,11 +18,12 @@ use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGramma
 use super::run::{self, RequestedProjectCommand};
 use super::table::{RUN_MULTI, TOOL, VERSION};
 use crate::vagga::config::compose::ProjectVariableSource;
-use crate::vagga::config::load::load_project_with;
-use crate::vagga::config::{load_orphaned_project, owner, VaggaProject};
+use crate::vagga::config::load::{load_project_with, load_without_config};
+use crate::vagga::config::{load_orphaned_project, lookup, owner, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::log;
 use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::run::running_groups::RunningServiceGroups;
 
 /// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
 pub fn main() -> u8 {
@@ -157,7 +158,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     }
     let is_not_overridden = |builtin: &&BuiltinCommand| {
         let is_project_command =
-            || project().is_ok_and(|project| project.config.command(command_name).is_some());
+            || project_with(&globals).is_ok_and(|project| project.config.command(command_name).is_some());
         !builtin.is_overridable || !is_project_command()
     };
     match BuiltinCommand::find(command_name).filter(is_not_overridden) {
@@ -182,6 +183,31 @@ pub fn checked_project(globals: &VaggaGlobalOptions) -> Result<VaggaProject, Vag
         owner::check(&project)?;
     }
     Ok(project)
+}
+
+/// Like [`checked_project`], but tolerates an invalid or deleted configuration while a service group is running.
+/// A background group has no terminal, so the user could not stop it otherwise.
+pub fn project_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    let with_running_group = || {
+        let dir = current_dir().ok()?;
+        let root = lookup::find(&dir)
+            .ok()
+            .map(|files| files.root)
+            .or_else(|| lookup::find_orphaned_project(&dir))?;
+        let project = load_without_config(root, &env_var).ok()?;
+        // Listing the groups would create the storage.
+        let may_list = project.root.join(".vagga").exists()
+            && (globals.ignore_owner_check || owner::check(&project).is_ok());
+        (may_list && RunningServiceGroups::for_project(&project).ok()?.has_group()).then_some(project)
+    };
+    match checked_project(globals) {
+        Err(failure) if failure.exit == exit::CONFIG => {
+            let project = with_running_group().ok_or(failure)?;
+            ::log::warn!("cannot load the project's configuration; `vagga _check` shows the problem");
+            Ok(project)
+        }
+        result => result,
+    }
 }
 
 /// Returns the project that `_clean --everything` cleans. If the nearest project directory has images but its

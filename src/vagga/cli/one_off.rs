@@ -79,7 +79,7 @@ fn start_dependencies(
     let running = service.running_group(&groups);
     // Prefer `up` to the group of a Compose profile, so that a later `vagga up` finds the dependencies running.
     let base_name = base_group_name(service.group_name);
-    let mut dependencies = service.config.after.iter().chain(&service.config.after_start);
+    let mut dependencies = service.config.dependencies();
     let is_base_sufficient =
         dependencies.all(|name| find_service(project, &format!("{base_name}/{name}")).is_ok());
     let default_group = if is_base_sufficient {

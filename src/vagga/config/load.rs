@@ -83,14 +83,21 @@ pub fn load_orphaned_project(
     cwd: &Path,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<VaggaProject>, VaggaError> {
-    let Some(root) = lookup::find_orphaned_project(cwd) else {
-        return Ok(None);
-    };
-    Ok(Some(VaggaProject {
+    lookup::find_orphaned_project(cwd)
+        .map(|root| load_without_config(root, env))
+        .transpose()
+}
+
+/// Returns the project in `root` with its settings, but without containers and commands.
+pub fn load_without_config(
+    root: PathBuf,
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<VaggaProject, VaggaError> {
+    Ok(VaggaProject {
         settings: settings_files::read(&root, env)?,
         root,
         ..VaggaProject::default()
-    }))
+    })
 }
 
 /// Decodes a single configuration file and checks that this vagga satisfies the file's `minimum-vagga`

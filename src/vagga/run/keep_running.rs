@@ -221,8 +221,15 @@ fn attach(group: &RegisteredServiceGroup, services: Vec<String>) -> Result<u8, V
             let _ = print_colored(&String::from_utf8_lossy(&text));
         }
     }
-    match group
-        .service_statuses()?
+    let statuses = group.service_statuses()?;
+    if statuses.is_empty() {
+        return Err(VaggaError::new(format!(
+            "{0:?} stopped without reporting the result of {1}; start it again with `vagga {0}`",
+            group.name(),
+            services.join(", ")
+        )));
+    }
+    match statuses
         .iter()
         .find(|status| status.is_down && services.contains(&status.name))
     {

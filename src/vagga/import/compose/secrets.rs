@@ -67,6 +67,13 @@ pub fn translate(
                     files.volumes.push(GeneratedYamlMappingEntry::new(target, value));
                 }
                 (ComposeSecretContentOrigin::Text(text), Ok(name)) => in_memory.push((name, text)),
+                (ComposeSecretContentOrigin::Text(_), Err(_)) if kind == "secrets" => {
+                    let text = format!(
+                        "secrets: {name} was skipped, because it would be stored in the image; choose a \
+                         `target` in {SECRETS_DIR}, or use `file`"
+                    );
+                    notes.push(ConfigImportWarning::new(&reference.location, text));
+                }
                 (ComposeSecretContentOrigin::Text(text), Err(_)) => {
                     files.steps.push(GeneratedYamlValue::tagged(
                         "Text",

@@ -35,7 +35,7 @@ use super::terminal::HANDLED_SIGNALS;
 const WAIT_MESSAGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns whether `command` is a service group that can run in the background as a prerequisite. This
-/// requires that every service has a readiness check or is a job (runs once to completion).
+/// requires `mode: keep-running`, or that every service has a readiness check or is a job.
 pub fn can_run_in_background(command: &ProjectCommandConfig) -> bool {
     let all_ready = |group: &ServiceGroupConfig| {
         !group.children.is_empty()
@@ -44,7 +44,7 @@ pub fn can_run_in_background(command: &ProjectCommandConfig) -> bool {
                 .values()
                 .all(|c| c.info().ready.is_some() || c.info().job)
     };
-    matches!(command, ProjectCommandConfig::Supervise(group) if all_ready(group))
+    matches!(command, ProjectCommandConfig::Supervise(group) if group.keeps_running() || all_ready(group))
 }
 
 /// A connection to a background service group. The group keeps running at least until this value is dropped.

@@ -13,6 +13,7 @@ use super::{
     signal_name, LauncherSupervisionMode, ServiceControlRequest, ServiceGroupAction, ServiceGroupStateMachine,
 };
 use crate::vagga::config::command::ServiceGroupStopMode;
+use crate::vagga::failure::exit;
 
 /// Number of consecutive restarts after which a start request no longer waits for a service.
 const CRASH_LOOP_RESTARTS: u32 = 7;
@@ -134,7 +135,25 @@ impl ServiceGroupStateMachine {
         self.start_unblocked(false)
     }
 
-    pub(super) fn on_unhealthy(&mut self, child: usize, reason: &str) -> Vec<ServiceGroupAction> {
+    pub(super) fn on_unhealthy(
+        &mut self,
+        child: usize,
+        reason: &str,
+        now: Instant,
+    ) -> Vec<ServiceGroupAction> {
+        if !self.keeps_running() {
+            // The group runs as a prerequisite. Its command must neither wait forever nor lose a service that it
+            // already uses.
+            let is_awaited = self
+                .members
+                .get(child)
+                .is_some_and(|m| m.health == Some(ServiceHealthcheckState::Starting));
+            return if is_awaited && !self.is_stopping() {
+                self.shut_down(child, reason, exit::LAUNCHER, now)
+            } else {
+                vec![note(child, reason.into())]
+            };
+        }
         let Some(member) = self.members.get_mut(child) else {
             return Vec::new();
         };

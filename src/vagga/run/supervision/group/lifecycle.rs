@@ -295,7 +295,10 @@ impl ServiceGroupStateMachine {
     }
 
     fn mark_exited(&mut self, child: usize, success: bool) {
+        let keeps_running = self.keeps_running();
         if let Some(member) = self.members.get_mut(child) {
+            // A prerequisite group would wait forever for a finished service to become healthy.
+            member.health = member.health.filter(|_| keeps_running);
             member.mark_exited(success);
         }
     }
@@ -308,7 +311,13 @@ impl ServiceGroupStateMachine {
         ))
     }
 
-    fn shut_down(&mut self, child: usize, reason: &str, code: u8, now: Instant) -> Vec<ServiceGroupAction> {
+    pub(super) fn shut_down(
+        &mut self,
+        child: usize,
+        reason: &str,
+        code: u8,
+        now: Instant,
+    ) -> Vec<ServiceGroupAction> {
         self.begin_shutdown(code, libc::SIGTERM, now);
         let line = self.members.get(child).map(|m| {
             let ServiceGroupMember { name, pid, .. } = m;
@@ -362,7 +371,7 @@ impl ServiceGroupStateMachine {
                 let reason = format!("is not ready after {timeout}");
                 if member.rules.restart == ServiceRestartPolicy::never {
                     if keeps_running {
-                        return self.on_unhealthy(child, &reason);
+                        return self.on_unhealthy(child, &reason, now);
                     }
                     return self.shut_down(child, &reason, exit::LAUNCHER, now);
                 }
