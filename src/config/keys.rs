@@ -260,6 +260,7 @@ macro_rules! keys {
     ) => {
         $(#[doc = $about])+
         #[derive(Debug, Clone, PartialEq, serde_derive::Serialize, serde_derive::Deserialize)]
+        #[allow(clippy::large_enum_variant, reason = "a configuration has few values, which are rarely moved")]
         pub enum $name {
             $($(#[doc = $doc])+ $tag $(($type))?,)*
         }

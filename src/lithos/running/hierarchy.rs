@@ -277,6 +277,7 @@ pub(crate) mod samples {
     pub fn process(parent: u32, name: &str, line: &str) -> ScannedProcess {
         ScannedProcess {
             parent,
+            is_group_leader: false,
             name: name.to_string(),
             threads: 2,
             start: 1000,

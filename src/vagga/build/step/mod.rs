@@ -196,6 +196,7 @@ macro_rules! steps {
 
         /// A step in a container's `setup` list, with one variant for each YAML tag.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+        #[allow(clippy::large_enum_variant, reason = "a container has few steps, which are rarely moved")]
         pub enum SetupStep {
             $($tag($step),)*
             $($word_tag,)*
