@@ -107,7 +107,7 @@ import json
 schema = json.load(open("schema.json"))
 assert schema["$schema"].endswith("2020-12/schema")
 text = json.dumps(schema)
-for word in ["prerequisites", "kill-unresponsive-after", "Services that must be ready before this one starts"]:
+for word in ["prerequisites", "kill-unresponsive-after", "Services that must be ready or healthy before this one starts"]:
     assert word in text, word
 PY
 }

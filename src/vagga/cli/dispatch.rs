@@ -17,6 +17,7 @@ use super::output;
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::run::{self, RequestedProjectCommand};
 use super::table::{RUN_MULTI, TOOL, VERSION};
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::config::compose::ProjectVariableSource;
 use crate::vagga::config::load::{load_project_with, load_without_config};
 use crate::vagga::config::{load_orphaned_project, lookup, owner, VaggaProject};
@@ -196,7 +197,9 @@ pub fn project_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, 
             .or_else(|| lookup::find_orphaned_project(&dir))?;
         let project = load_without_config(root, &env_var).ok()?;
         // Listing the groups would create the storage.
-        let may_list = project.root.join(".vagga").exists()
+        let may_list = ConfinedRootDir::open(&project.root)
+            .and_then(|root| root.lstat(".vagga"))
+            .is_ok()
             && (globals.ignore_owner_check || owner::check(&project).is_ok());
         (may_list && RunningServiceGroups::for_project(&project).ok()?.has_group()).then_some(project)
     };

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::export_cache::CachedImageExport;
@@ -248,8 +247,9 @@ impl ReleaseImageExport<'_> {
         };
         // A symlink in the project counts as executable, and so does every path through it.
         let is_executable_project_file = |file: &Path| {
-            let metadata = self.project.root.join(file).symlink_metadata();
-            self.files.contains(file) && metadata.is_ok_and(|m| !m.is_dir() && m.mode() & 0o111 != 0)
+            let stat = ConfinedRootDir::open(&self.project.root).and_then(|project| project.lstat(file));
+            self.files.contains(file)
+                && stat.is_ok_and(|stat| stat.kind() != FileKind::Dir && stat.mode & 0o111 != 0)
         };
         let mut link_targets = path
             .ancestors()

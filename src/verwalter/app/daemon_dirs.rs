@@ -4,8 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-/// The environment file of `verwalter.service`.
-pub const OPTIONS_FILE: &str = "/etc/default/verwalter";
+use crate::verwalter::ctl::setup::OPTIONS_FILE;
 
 /// The values of the daemon's `--config-dir` and `--storage-dir`.
 pub struct VerwalterDaemonDirs {

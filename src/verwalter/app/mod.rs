@@ -4,7 +4,7 @@
 //! because that port is not encrypted.
 
 mod cluster;
-pub(super) mod daemon_dirs;
+mod daemon_dirs;
 mod enter;
 mod flags;
 mod log_reader;

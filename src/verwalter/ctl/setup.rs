@@ -24,13 +24,14 @@ use crate::cluster::{ClusterSecretKey, KEY_FILE};
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::fs::replace;
 use crate::sys::random;
-use crate::verwalter::app::daemon_dirs::OPTIONS_FILE;
 use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
 use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
 use crate::verwalter::secrets_key;
 
+/// The environment file of `verwalter.service`.
+pub const OPTIONS_FILE: &str = "/etc/default/verwalter";
 const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
 const CANTAL_PORT: u16 = 22682;
 /// The cluster name that the `init` command uses. The cluster key is enough to tell clusters apart, but the

@@ -21,7 +21,7 @@ use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::KEY_FILE;
 use crate::secrets::openssh;
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::app::daemon_dirs::OPTIONS_FILE;
+use crate::verwalter::ctl::setup::OPTIONS_FILE;
 use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
