@@ -30,14 +30,6 @@ pub struct DefinitionFilesByName {
     pub containers: BTreeMap<String, PathBuf>,
 }
 
-/// Finds the project that contains the absolute path `cwd` and loads its configuration and settings. `env`
-/// looks up environment variables. Warnings are logged.
-///
-/// If any file is invalid, the error has exit code 126 and lists all problems of the first invalid file.
-pub fn load_project(cwd: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaProject, VaggaError> {
-    load_project_with(cwd, env, ProjectVariableSource::default())
-}
-
 impl VaggaProject {
     /// Reads the project's files again.
     pub fn reload(&self) -> Result<VaggaProject, VaggaError> {
@@ -50,7 +42,10 @@ impl VaggaProject {
     }
 }
 
-/// Like [`load_project`], with other variables for the Compose file.
+/// Finds the project that contains the absolute path `cwd` and loads its configuration and settings. `env`
+/// looks up environment variables. Warnings are logged.
+///
+/// If any file is invalid, the error has exit code 126 and lists all problems of the first invalid file.
 pub fn load_project_with(
     cwd: &Path,
     env: &dyn Fn(&str) -> Option<String>,

@@ -38,7 +38,7 @@ pub use command::{
     ServiceGroupConfig,
 };
 pub use container::VaggaContainerConfig;
-pub use load::{load_file, load_orphaned_project, load_project, DefinitionFilesByName};
+pub use load::{load_file, load_orphaned_project, DefinitionFilesByName};
 pub use project::VaggaProject;
 pub use range::ConfiguredIdRange;
 pub use settings::VaggaSettings;
@@ -97,4 +97,13 @@ impl ProjectConfig {
         let entry = self.commands.get_key_value(name_or_alias).or_else(by_alias);
         entry.map(|(name, command)| (name.as_str(), command))
     }
+}
+
+/// Loads a project without variables from the command line.
+#[cfg(test)]
+pub fn load_project(
+    cwd: &std::path::Path,
+    env: &dyn Fn(&str) -> Option<String>,
+) -> Result<VaggaProject, crate::vagga::failure::VaggaError> {
+    load::load_project_with(cwd, env, compose::ProjectVariableSource::default())
 }

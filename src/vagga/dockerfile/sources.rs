@@ -22,7 +22,6 @@ pub struct ResolvedDockerCopySource {
     pub resolved_path: PathBuf,
     /// The path below the destination directory. It is empty if only a directory's contents are copied.
     pub copied_name: PathBuf,
-    pub is_dir: bool,
     /// Selects the files below a directory.
     pub selection: CompiledFileFilter,
 }
@@ -84,15 +83,12 @@ impl<'a> DockerSourceFinder<'a> {
             let selection = self.selection(&found, Some((&excluded, &copied_name)))?;
             if selection.may_select_source(found.is_dir) {
                 let PartialSourceMatch {
-                    name,
-                    resolved_path,
-                    is_dir,
+                    name, resolved_path, ..
                 } = found;
                 sources.push(ResolvedDockerCopySource {
                     name,
                     resolved_path,
                     copied_name,
-                    is_dir,
                     selection,
                 });
             }
