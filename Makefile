@@ -15,12 +15,25 @@ RUSTC_COMMAND := .ci/sudo/rustc
 else
 RUSTC_COMMAND := $(if $(shell command -v cargo),rustc)
 endif
+NATIVE_CPU := $(shell uname -m)
 # With `sudo make install` there may be no Rust; then it is what has been built.
-HOST    := $(if $(RUSTC_COMMAND),$(shell $(RUSTC_COMMAND) -vV | sed -n 's/^host: //p'),$(patsubst $(TARGET)/%/release/vagga,%,$(wildcard $(TARGET)/*/release/vagga)))
+HOST    := $(if $(RUSTC_COMMAND),$(shell $(RUSTC_COMMAND) -vV | sed -n 's/^host: //p'),$(patsubst $(TARGET)/%/release/vagga,%,$(firstword $(wildcard $(TARGET)/$(NATIVE_CPU)-*/release/vagga $(TARGET)/*/release/vagga))))
+# `ARCH=arm64` or `ARCH=amd64` on the command line cross-compiles. Other build systems export ARCH, so the environment is ignored.
+ifeq ($(origin ARCH),command line)
+override ARCH := $(subst aarch64,arm64,$(subst x86_64,amd64,$(ARCH)))
+CROSS_CPU := $(filter-out $(NATIVE_CPU),$(subst arm64,aarch64,$(subst amd64,x86_64,$(ARCH))))
+endif
+# The programs create their own links, man pages and completions. A recipe that runs one must start it with $(EMULATOR).
+EMULATOR := $(if $(CROSS_CPU),$(or $(shell command -v qemu-$(CROSS_CPU)-static),qemu-$(CROSS_CPU)))
+ifneq ($(CROSS_CPU),)
+$(if $(filter arm64 amd64,$(ARCH)),,$(error cannot build for ARCH=$(ARCH); use ARCH=arm64 or ARCH=amd64))
+HOST    := $(CROSS_CPU)-unknown-linux-gnu
+CROSS_CC ?= $(CROSS_CPU)-linux-gnu-gcc
+endif
 # `make dist`, `make deb` and `make bench` use the Cargo profile `dist`, which is fully optimized and slow to compile.
 PROFILE := release
 OUT     := $(TARGET)/$(HOST)/$(PROFILE)
-STATIC  := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static"
+STATIC  := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static$(if $(CROSS_CPU), -C linker=$(CROSS_CC))"$(if $(CROSS_CPU), TARGET_CC=$(CROSS_CC))
 OPTIONS := --profile $(PROFILE) --locked --target $(HOST) --no-default-features
 CARGO   := $(STATIC) cargo build $(OPTIONS)
 TOOLS   := vagga lithos cantal verwalter
@@ -39,6 +52,12 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 .PHONY: test check test-system test-long test-rust test-bats test-vm
 
 all: build
+
+.PHONY: cross-tools
+cross-tools:
+	@packaging/check-cross-tools "$(ARCH)" "$(HOST)" "$(CROSS_CC)" "$(EMULATOR)"
+
+build $(TOOLS): $(if $(CROSS_CPU),cross-tools)
 
 # One build for all tools compiles once what they share. With them comes the small program that only tests use, so that
 # `make test` need not build again.
@@ -61,7 +80,7 @@ $(TOOLS):
 
 # The other names of the programs that are there.
 links:
-	@[ ! -x $(OUT)/lithos ] || $(OUT)/lithos --link >/dev/null
+	@[ ! -x $(OUT)/lithos ] || $(EMULATOR) $(OUT)/lithos --link >/dev/null
 	@[ ! -x $(OUT)/cantal-agent ] || ln -f $(OUT)/cantal-agent $(OUT)/cantal
 	@[ ! -x $(OUT)/verwalter ] || for name in $(LINKS); do ln -f $(OUT)/verwalter $(OUT)/verwalter_$$name; done
 
@@ -140,21 +159,21 @@ install-files:
 	    $(DESTDIR)$(PREFIX)/share/bash-completion/completions \
 	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
 	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
-	$(OUT)/vagga _man > $(DESTDIR)$(PREFIX)/share/man/man1/vagga.1
-	$(OUT)/vagga _completion bash > $(DESTDIR)$(PREFIX)/share/bash-completion/completions/vagga
-	$(OUT)/vagga _completion zsh > $(DESTDIR)$(PREFIX)/share/zsh/site-functions/_vagga
-	$(OUT)/vagga _completion fish > $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/vagga.fish
+	$(EMULATOR) $(OUT)/vagga _man > $(DESTDIR)$(PREFIX)/share/man/man1/vagga.1
+	$(EMULATOR) $(OUT)/vagga _completion bash > $(DESTDIR)$(PREFIX)/share/bash-completion/completions/vagga
+	$(EMULATOR) $(OUT)/vagga _completion zsh > $(DESTDIR)$(PREFIX)/share/zsh/site-functions/_vagga
+	$(EMULATOR) $(OUT)/vagga _completion fish > $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/vagga.fish
 	install -m 755 $(OUT)/lithos $(CLUSTER:%=$(OUT)/%) $(DESTDIR)$(PREFIX)/bin/
 	ln -f $(DESTDIR)$(PREFIX)/bin/cantal-agent $(DESTDIR)$(PREFIX)/bin/cantal
 	for name in $(LINKS); do ln -f $(DESTDIR)$(PREFIX)/bin/verwalter $(DESTDIR)$(PREFIX)/bin/verwalter_$$name; done
 	bin=$(DESTDIR)$(PREFIX)/bin; share=$(DESTDIR)$(PREFIX)/share; \
-	for tool in lithos $$($$bin/lithos --link) $(CLUSTER); do \
-	    page=$$($$bin/$$tool --man-page) && \
+	for tool in lithos $$($(EMULATOR) $$bin/lithos --link) $(CLUSTER); do \
+	    page=$$($(EMULATOR) $$bin/$$tool --man-page) && \
 	    section=$$(printf '%s\n' "$$page" | sed -n '1s/^.TH [^ ]* \([0-9]\) .*/\1/p') && \
 	    install -d $$share/man/man$$section && printf '%s\n' "$$page" > $$share/man/man$$section/$$tool.$$section && \
-	    $$bin/$$tool --completion bash > $$share/bash-completion/completions/$$tool && \
-	    $$bin/$$tool --completion zsh > $$share/zsh/site-functions/_$$tool && \
-	    $$bin/$$tool --completion fish > $$share/fish/vendor_completions.d/$$tool.fish || exit 1; \
+	    $(EMULATOR) $$bin/$$tool --completion bash > $$share/bash-completion/completions/$$tool && \
+	    $(EMULATOR) $$bin/$$tool --completion zsh > $$share/zsh/site-functions/_$$tool && \
+	    $(EMULATOR) $$bin/$$tool --completion fish > $$share/fish/vendor_completions.d/$$tool.fish || exit 1; \
 	done
 	$(foreach init,$(INIT),$(MAKE) --no-print-directory install-$(init) &&) true
 
