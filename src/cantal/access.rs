@@ -1,11 +1,31 @@
-//! Decides which HTTP clients may read the command lines of processes. Command lines often contain passwords.
+//! Decides which HTTP clients may read at all, and which may read the command lines of processes. Command lines
+//! often contain passwords.
 
 use std::borrow::Cow;
 
+use super::page::serve_web_ui;
 use super::scan::ProcessSnapshot;
 use super::state::MonitoringAgentState;
-use crate::cluster::{auth, ClockReading};
-use crate::http::HttpRequest;
+use crate::cluster::{auth, read_access, ClockReading};
+use crate::http::{HttpRequest, HttpResponse};
+
+/// Enforces `--require-login`. Must be called for every request. Pages and scripts are exempt, because they
+/// contain no data and show the login form.
+pub fn check_read_access(
+    state: &mut MonitoringAgentState,
+    requires_login: bool,
+    request: &HttpRequest,
+    is_local: impl Fn() -> bool,
+    now: ClockReading,
+) -> Result<(), HttpResponse> {
+    if !read_access::is_login_required(requires_login, request)
+        || is_local()
+        || serve_web_ui(request).is_some()
+    {
+        return Ok(());
+    }
+    read_access::authenticate(state.keys.all(), &mut state.challenges, request, now)
+}
 
 /// The level of detail in which an HTTP client may see the process list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use super::access::ProcessListAccessLevel;
+use super::access::{check_read_access, ProcessListAccessLevel};
 use super::alerts::AlertManager;
 use super::api::AgentApiReply;
 use super::carbon::CarbonExporter;
@@ -24,7 +24,8 @@ use super::state::MonitoringAgentState;
 use super::storage::MonitoringAgentStorage;
 use crate::cli::units;
 use crate::cluster::{
-    AuthChallengeIssuer, ClockReading, ClusterKeyring, MachineId, WallAndMonotonicClock, MACHINE_ID, MAC_LEN,
+    read_access, AuthChallengeIssuer, ClockReading, ClusterKeyring, MachineId, WallAndMonotonicClock,
+    MACHINE_ID, MAC_LEN,
 };
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::signals::SignalPipe;
@@ -157,6 +158,7 @@ impl MonitoringAgent {
             next_refresh: now.monotonic + REFRESH_INTERVAL,
             options,
         };
+        read_access::check_option(agent.options.requires_login, &agent.state.keys)?;
         agent.reload();
         agent.start_gossip(now).map_err(|e| match e.kind() {
             io::ErrorKind::AddrInUse => listen_error(agent.options.address)(e),
@@ -413,6 +415,16 @@ impl MonitoringAgent {
         now: ClockReading,
     ) {
         let is_local = || self.server.is_local(client) && !http::is_forwarded(request);
+        if let Err(response) = check_read_access(
+            &mut self.state,
+            self.options.requires_login,
+            request,
+            is_local,
+            now,
+        ) {
+            self.server.respond(client, response);
+            return;
+        }
         if request.path == "/graphql" && request.wants_websocket() {
             let access = ProcessListAccessLevel::for_request(&self.state, request, is_local, now);
             if let Err(response) = http::protect(request, &self.state.allowed_host_names) {
@@ -427,8 +439,8 @@ impl MonitoringAgent {
             AgentApiReply::Immediate(response) => Some(response),
             AgentApiReply::FanOut(form, local_response) => {
                 let local = (self.state.id(), self.state.names[1].clone(), local_response);
-                self.fan_out
-                    .start_query(client, form, self.state.fan_out_targets(now), local, request)
+                let (nodes, key) = (self.state.fan_out_targets(now), self.state.keys.all().first());
+                self.fan_out.start_query(client, form, nodes, local, request, key)
             }
         };
         if let Some(response) = response {

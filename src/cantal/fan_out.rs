@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::{json, Value as Json};
 
+use crate::cluster::{api_client, ClusterSecretKey};
 use crate::http::{
     HttpClient, HttpConnectionId, HttpMethod, HttpRequest, HttpRequestId, HttpResponse, OutgoingHttpRequest,
 };
@@ -103,6 +104,7 @@ impl QueryFanOut {
         nodes: Vec<FanOutTargetNode>,
         local: (String, String, HttpResponse),
         request: &HttpRequest,
+        key: Option<&ClusterSecretKey>,
     ) -> Option<HttpResponse> {
         let (id, name, response) = local;
         if response.status() != 200 {
@@ -127,7 +129,7 @@ impl QueryFanOut {
         let send_to_node = |node: FanOutTargetNode| {
             let call =
                 OutgoingHttpRequest::new(HttpMethod::Post, node.address, path).header("Connection", "close");
-            let call = call
+            let call = api_client::with_read_token(call, key)
                 .body("application/json", body)
                 .max_response_bytes(MAX_NODE_RESPONSE_BYTES)
                 .timeout(wait);

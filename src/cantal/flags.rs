@@ -24,6 +24,8 @@ pub enum CantalAgentFlag {
     ClusterName,
     /// `--cluster-key`
     ClusterKey,
+    /// `--require-login`
+    RequireLogin,
     /// `--join`
     Join,
     /// `--network`
@@ -53,6 +55,7 @@ pub const TOOL: CliProgramSpec<CantalAgentFlag> = CliProgramSpec {
         CliOption::new(CantalAgentFlag::BindLocalhost, &["--bind-localhost"], "Also serve HTTP on 127.0.0.1"),
         CliOption::new(CantalAgentFlag::ClusterName, &["-n", "--cluster-name"], "Name of the cluster to join; agents with the same name discover each other").takes("name"),
         CliOption::new(CantalAgentFlag::ClusterKey, &["--cluster-key"], "File with the cluster key, which authenticates gossip packets and requests that make changes (default /etc/orchestration.key, if it exists)").takes("file"),
+        CliOption::new(CantalAgentFlag::RequireLogin, &["--require-login"], "Require a login, the read token or the cluster key from remote clients even for reading"),
         CliOption::new(
             CantalAgentFlag::Join,
             &["--join"],
@@ -116,6 +119,8 @@ pub struct CantalAgentOptions {
     pub cluster: Option<String>,
     /// Path of the cluster key file, if it differs from the default.
     pub key_file: Option<String>,
+    /// Whether remote clients need a credential even for reading.
+    pub requires_login: bool,
     /// Seed addresses for peer discovery. The list may include this node.
     pub join: Vec<SocketAddr>,
     /// The subnets that cluster traffic is restricted to; empty if it is not restricted.
@@ -209,6 +214,7 @@ impl CantalAgentOptions {
             bind_localhost: parsed.has(CantalAgentFlag::BindLocalhost),
             cluster,
             key_file,
+            requires_login: parsed.has(CantalAgentFlag::RequireLogin),
             join,
             networks,
             names: names(CantalAgentFlag::NodeName, "--node-name")?,

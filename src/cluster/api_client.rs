@@ -11,7 +11,7 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 
 use super::auth::{self, SignedRequestParts};
-use super::ClusterSecretKey;
+use super::{read_access, ClusterSecretKey};
 use crate::http::{HttpClient, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 use crate::sys::time::UnixTime;
@@ -41,6 +41,14 @@ pub fn sign_get(
         "Authorization",
         &auth::sign_request(key, parts, &signature_expiry()),
     )
+}
+
+/// Adds the cluster's read token to a request from one daemon to another, if there is a key.
+pub fn with_read_token(call: OutgoingHttpRequest, key: Option<&ClusterSecretKey>) -> OutgoingHttpRequest {
+    match key {
+        Some(key) => call.header(read_access::READ_TOKEN_HEADER, &read_access::read_token(key)),
+        None => call,
+    }
 }
 
 /// The reason why a request to a daemon failed. Each variant holds the message for the user.
@@ -244,7 +252,7 @@ pub fn error_message(response: &ReceivedHttpResponse) -> String {
 }
 
 /// Percent-encodes every byte of `path` except `/` and unreserved characters.
-fn percent_encode_path(path: &str) -> String {
+pub fn percent_encode_path(path: &str) -> String {
     let escape = |byte: u8| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' | b'~' => {
             char::from(byte).to_string()

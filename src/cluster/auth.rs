@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `Authorization: Cluster CHALLENGE.MAC` | command-line tools | one request, once; the 401 response to the unsigned request supplies the challenge ([`AuthChallengeIssuer`]) |
 //! | `Authorization: Cluster SECONDS.MAC` | command-line tools | requests with the same method, path and body; used for reads, and for writes if the client or daemon is release 0.9 |
-//! | `Cluster-Login: SECONDS.MAC` | the web UI | all requests, for several hours |
+//! | `Cluster-Login: SECONDS.MAC` | the web UI | all requests to both daemons on every node, for several hours |
 //! | `Cluster-Schedule: MAC` | other daemons | one schedule |
 //!
 //! `SECONDS` is the expiry as Unix time. The web UI's login token is not a cookie, because browsers send
@@ -27,7 +27,7 @@ const SCHEDULE_MAC_PURPOSE: &str = "verwalter-fetch";
 /// The scheme prefix in the `Authorization` and `WWW-Authenticate` headers.
 const AUTH_SCHEME: &str = "Cluster ";
 /// The header in which the web UI sends its login token.
-const LOGIN_HEADER: &str = "Cluster-Login";
+pub const LOGIN_HEADER: &str = "Cluster-Login";
 /// The HTTP header with which one verwalter daemon authenticates its request to download the cluster's
 /// schedule from another.
 pub const SCHEDULE_HEADER: &str = "Cluster-Schedule";
@@ -145,15 +145,28 @@ pub fn authenticate_write(
             check_expiry(validity, now)
         }
     });
-    result.map_err(|reason| {
-        let challenge = challenges.issue(now);
-        HttpResponse::error(401, reason).header("WWW-Authenticate", format!("{AUTH_SCHEME}{challenge}"))
-    })
+    result.map_err(|reason| challenge_response(reason, challenges, now))
+}
+
+/// Returns a 401 response with a new challenge.
+pub(super) fn challenge_response(
+    reason: &str,
+    challenges: &mut AuthChallengeIssuer,
+    now: ClockReading,
+) -> HttpResponse {
+    let challenge = challenges.issue(now);
+    HttpResponse::error(401, reason).header("WWW-Authenticate", format!("{AUTH_SCHEME}{challenge}"))
+}
+
+/// Returns whether `request` has a signature or a login token, valid or not.
+pub(super) fn has_signature(request: &HttpRequest) -> bool {
+    let authorization = request.headers.get("authorization").unwrap_or_default();
+    authorization.starts_with(AUTH_SCHEME) || request.headers.get(LOGIN_HEADER).is_some()
 }
 
 /// Verifies the signature of `request` against `keys`. Returns the value that limits the signature's
 /// validity, which is either a single-use challenge or an expiry time. The error is a message for the user.
-fn verify_signature<'a>(
+pub(super) fn verify_signature<'a>(
     keys: &[ClusterSecretKey],
     request: &'a HttpRequest,
 ) -> Result<&'a str, &'static str> {
@@ -187,7 +200,7 @@ fn verify_signature<'a>(
     }
 }
 
-fn check_expiry(expiry: &str, now: ClockReading) -> Result<(), &'static str> {
+pub(super) fn check_expiry(expiry: &str, now: ClockReading) -> Result<(), &'static str> {
     if expiry
         .parse::<u64>()
         .is_ok_and(|expiry| expiry >= now.wall.as_secs())
@@ -213,7 +226,7 @@ impl SignedRequestParts<'_> {
 }
 
 /// Decodes a hexadecimal MAC. Returns an empty vector if `text` is malformed or has the wrong length.
-fn decode_mac(text: &str) -> Vec<u8> {
+pub(super) fn decode_mac(text: &str) -> Vec<u8> {
     let digits = text.as_bytes().chunks(2).map(|pair| {
         let pair = std::str::from_utf8(pair).ok().filter(|pair| pair.len() == 2)?;
         u8::from_str_radix(pair, 16).ok()

@@ -57,6 +57,16 @@ impl AuthChallengeIssuer {
     /// Returns a message for the user if the challenge has expired, was already used or was issued by another
     /// process.
     pub fn redeem(&mut self, challenge: &str, now: ClockReading) -> Result<(), &'static str> {
+        let number = self.check(challenge, now)?;
+        self.used.insert(number);
+        if self.used.len() > MAX_USED_CHALLENGES {
+            self.expired_up_to = self.used.pop_first().unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// Returns the number of `challenge` if it can still be redeemed.
+    pub(super) fn check(&self, challenge: &str, now: ClockReading) -> Result<u64, &'static str> {
         let (number, process) = challenge.split_once('-').unwrap_or_default();
         let number: u64 = number.parse().unwrap_or_default();
         let is_ours = process == self.process_nonce && number <= self.last_issued;
@@ -64,16 +74,13 @@ impl AuthChallengeIssuer {
         if !is_ours || number <= self.expired_up_to || expires_at < now.monotonic {
             return Err("the signed request has expired or was meant for another node; send it again");
         }
-        if !self.used.insert(number) {
+        if self.used.contains(&number) {
             return Err(
                 "the signed request was already used and cannot be replayed; run the command again \
              to send a newly signed request",
             );
         }
-        if self.used.len() > MAX_USED_CHALLENGES {
-            self.expired_up_to = self.used.pop_first().unwrap_or_default();
-        }
-        Ok(())
+        Ok(number)
     }
 }
 

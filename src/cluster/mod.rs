@@ -10,6 +10,7 @@ mod key;
 mod keyring;
 mod machine_id;
 mod random;
+pub mod read_access;
 pub mod subnet;
 
 pub use challenge::AuthChallengeIssuer;

@@ -96,9 +96,16 @@ impl HttpResponse {
 
     /// Creates a response with the given content type and body.
     pub fn bytes(status: u16, content_type: &str, body: impl Into<Vec<u8>>) -> HttpResponse {
+        HttpResponse::new(status)
+            .header("Content-Type", content_type)
+            .with_body(body.into())
+    }
+
+    /// Replaces the body.
+    pub fn with_body(self, body: Vec<u8>) -> HttpResponse {
         HttpResponse {
-            body: HttpResponseBody::Bytes(body.into()),
-            ..HttpResponse::new(status).header("Content-Type", content_type)
+            body: HttpResponseBody::Bytes(body),
+            ..self
         }
     }
 

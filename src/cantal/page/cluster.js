@@ -17,10 +17,10 @@ let said = "";
 /** The last answers, and the worst alerts by the identities of machines, which are asked for more often. */
 let answers = null, alerts = new Map();
 
-const link = (name, address) => (address ? el("a", { href: address === "/" ? address : home(address) }, name) : name);
+const link = (name, address, id) => (address ? el("a", { href: address === "/" ? address : home(address, id) }, name) : name);
 
 function tile(machine) {
-  const head = el("b", {}, link(machine.name, machine.address));
+  const head = el("b", {}, link(machine.name, machine.address, machine.id));
   if (!machine.values) return el("div", { class: "tile silent" }, head, el("span", { class: "bad" }, machine.error));
   const { busy, all, memory, load } = machine.values,
     total = values(all),
@@ -63,7 +63,7 @@ const sheet = table({
   find: row => `${row.id} ${row.hostname} ${row.addresses.join(" ")}`,
   empty: "No other nodes are known yet.",
   columns: [
-    { name: "Node", value: row => row.name, show: row => link(row.name, row.primary_addr) },
+    { name: "Node", value: row => row.name, show: row => link(row.name, row.primary_addr, row.id) },
     { name: "State", value: row => (row.is_alive ? "alive" : row.has_left ? "left" : "unreachable"), show: standing },
     { name: "Address", value: row => row.primary_addr },
     { name: "Round trip", value: row => row.roundtrip, unit: "ms" },
@@ -104,12 +104,13 @@ function draw() {
   const known = new Map(peers.map(peer => [peer.id, peer]));
   const answered = Object.entries(machines).map(([id, machine]) => ({
     ...machine,
+    id,
     alert: alerts.get(id),
     address: id === status.id ? "/" : known.get(id)?.primary_addr,
   }));
   const silent = peers
     .filter(peer => !machines[peer.id] && !peer.has_left)
-    .map(peer => ({ name: peer.name, address: peer.primary_addr, error: "unreachable" }));
+    .map(peer => ({ id: peer.id, name: peer.name, address: peer.primary_addr, error: "unreachable" }));
   const rows = peers.map(peer => ({
     ...peer,
     silent: peer.last_report_direct ? `for ${ago(status.time, peer.last_report_direct)}` : "(never reached)",

@@ -1,5 +1,5 @@
 // Questions of the pages about the history, and what they have in common to draw the answers.
-import { amount, duration, el, post } from "./live.js";
+import { amount, duration, el, nodeUrl, post } from "./live.js";
 import { plot } from "./plot.js";
 
 export const named = expression => ["RegexLike", "metric", expression];
@@ -155,8 +155,8 @@ export function worst(answer) {
   return text ? { mark: marked(severity), text } : null;
 }
 export const marked = severity => (severity === "critical" ? "bad" : "warn");
-/** The first page of another agent. It speaks no TLS, also where this page comes through a proxy that does. */
-export const home = address => (address ? `http://${address}/` : null);
+/** The first page of another agent. */
+export const home = (address, id) => (address ? nodeUrl(id, address) : null);
 
 export const percent = value => amount(value, "%");
 export const speed = value => amount(value, "B/s");

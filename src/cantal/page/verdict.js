@@ -45,7 +45,7 @@ export async function others() {
     addresses = new Map((await get("/v2/peers")).peers.map(peer => [peer.id, peer.primary_addr]));
     fetched = Date.now();
   }
-  return all.map(one => ({ ...one, href: home(addresses.get(one.id)) }));
+  return all.map(one => ({ ...one, href: home(addresses.get(one.id), one.id) }));
 }
 
 export const byName = new Intl.Collator(undefined, { numeric: true }).compare;

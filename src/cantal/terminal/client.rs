@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value as Json;
 
 use crate::cluster::api_client::{DaemonApiClient, DaemonApiError};
-use crate::cluster::{auth, ClusterSecretKey};
+use crate::cluster::{auth, read_access, ClusterSecretKey};
 use crate::sys::time::UnixTime;
 
 /// Timeout for a request to the agent, long enough for history queries.
@@ -44,10 +44,22 @@ impl CantalAgentClient {
 
     /// Returns a login URL that authorizes a browser to make changes. Fails if no cluster key is available.
     pub fn login_url(&self) -> Result<String, String> {
+        Ok(auth::login_url(
+            self.required_key()?,
+            self.address,
+            UnixTime::now(),
+        ))
+    }
+
+    /// Returns the token with which Prometheus and other clients read from a cluster that requires a login.
+    pub fn read_token(&self) -> Result<String, String> {
+        Ok(read_access::read_token(self.required_key()?))
+    }
+
+    fn required_key(&self) -> Result<&ClusterSecretKey, &'static str> {
         let message =
             "no cluster key is available in /etc/orchestration.key; specify one with --cluster-key FILE";
-        let key = self.key.as_ref().ok_or(message)?;
-        Ok(auth::login_url(key, self.address, UnixTime::now()))
+        self.key.as_ref().ok_or(message)
     }
 
     fn remote(&self) -> Result<DaemonApiClient, String> {

@@ -59,7 +59,7 @@ const AGENT_FLAG: CliOption<CantalCliOption> = CliOption::new(
 .takes("addr");
 const JSON_FLAG: CliOption<CantalCliOption> =
     CliOption::new(CantalCliOption::Json, &["--json"], "Print JSON");
-const COMMON_FLAGS: &[CliOption<CantalCliOption>] = &[AGENT_FLAG, JSON_FLAG];
+const COMMON_FLAGS: &[CliOption<CantalCliOption>] = &[AGENT_FLAG, JSON_FLAG, CLUSTER_KEY_FLAG];
 const CLUSTER_KEY_FLAG: CliOption<CantalCliOption> = CliOption::new(
     CantalCliOption::ClusterKey,
     &["--cluster-key"],
@@ -68,6 +68,7 @@ const CLUSTER_KEY_FLAG: CliOption<CantalCliOption> = CliOption::new(
 .takes("file");
 const QUERY_FLAGS: &[CliOption<CantalCliOption>] = &[
     AGENT_FLAG,
+    CLUSTER_KEY_FLAG,
     JSON_FLAG,
     CliOption::new(
         CantalCliOption::Last,
@@ -126,6 +127,7 @@ pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
         CliSubcommandSpec { name: "add-host", about: "Add a node to the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: ADDRESS_ARGS },
         CliSubcommandSpec { name: "remove-host", about: "Remove a stopped or unreachable node from the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: HOST_ARGS },
         CliSubcommandSpec { name: "login", about: "Print a login URL for the web UI, which allows adding and removing nodes for 12 hours", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
+        CliSubcommandSpec { name: "read-token", about: "Print the bearer token with which Prometheus reads from agents that require a login", flags: &[CLUSTER_KEY_FLAG], positionals: &[] },
         CliSubcommandSpec { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: COMMON_FLAGS, positionals: &[] },
         CliSubcommandSpec {
             name: "show",
@@ -244,6 +246,7 @@ fn run(name: &str, agent: &CantalAgentClient, parsed: &ParsedArgs<CantalCliOptio
             agent.post("/v2/peers/remove", &json!({ "host": parsed.positionals.get(1) }))?;
             Ok(0)
         }
+        "read-token" => print_output(&format!("{}\n", agent.read_token()?)),
         "login" => print_output(&format!("{}\n", agent.login_url()?)),
         _ => print_alerts(&agent.get("/v2/alerts")?, json),
     }

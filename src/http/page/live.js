@@ -55,14 +55,53 @@ function renew(old, fresh) {
   show(old, ...fresh.childNodes);
 }
 
-// `cantal login` and `verwalter_ctl login` print an address with a pass, which lets this browser change
-// things for some hours. It is kept where only pages of this very port find it; a cookie would go to all ports.
-const given = new URLSearchParams(globalThis.location?.hash.slice(1)).get("pass");
-if (/^\d+\.[0-9a-f]+$/.test(given)) {
-  localStorage.setItem("pass", given);
-  // That of former releases.
+/**
+ * Stores a login token, or removes it if `token` is null. Returns false if the token is malformed. Only pages
+ * from the same port can read localStorage, whereas a cookie would be sent to every port of the host.
+ */
+export function saveToken(token) {
+  if (token === null) localStorage.removeItem("pass");
+  else if (/^\d+\.[0-9a-f]+$/.test(token)) localStorage.setItem("pass", token);
+  else return false;
+  return true;
+}
+
+/** Stores the token from a link of `cantal login` or `verwalter login`. Returns whether the URL had one. */
+function logInFromUrl() {
+  const given = new URLSearchParams(globalThis.location?.hash.slice(1)).get("pass");
+  if (!given || !saveToken(given)) return false;
+  // Earlier releases stored the token in a cookie.
   document.cookie = "pass=; path=/; max-age=0";
   history.replaceState(null, "", location.pathname + location.search);
+  return true;
+}
+logInFromUrl();
+// A browser does not load the page again if only the fragment of its URL changes.
+globalThis.addEventListener?.("hashchange", () => logInFromUrl() && location.reload());
+
+let wasRejected = false;
+export const hasToken = () => Boolean(pass());
+/** Returns whether the browser has a login token that no daemon has rejected. */
+export const isLoggedIn = () => hasToken() && !wasRejected;
+const loginForm = () => import("./login.js");
+if (hasToken()) loginForm().then(login => login.showButton());
+
+/** Returns an element that asks for a login, in place of content that needs one. */
+export function loginPrompt(text) {
+  return el("p", { class: "quiet" }, `${text} `, el("button", { onclick: async () => (await loginForm()).showDialog() }, "Log in"));
+}
+
+/** The root of verwalter's web UI if verwalter forwards this page from another daemon, or else undefined. */
+const forwarderRoot = /^(.*?\/)v1\/(cantal|leader|node)\//.exec(root)?.[1];
+if (forwarderRoot && root.endsWith("/v1/cantal/")) {
+  document.querySelector("nav").append(el("a", { href: location.origin + forwarderRoot }, "Back to verwalter"));
+}
+
+/** Returns the URL of a page of the cantal agent at `address`. `node` is its host name or machine ID. */
+export function nodeUrl(node, address, path = "/") {
+  // An agent has no TLS, even if this page comes through a proxy that does.
+  if (!forwarderRoot) return `http://${address}${path}`;
+  return `${location.origin}${forwarderRoot}v1/node/${encodeURIComponent(node)}/v1/cantal${path}`;
 }
 
 // A page of verwalter that leads to cantal says where it is, "8379/role/shop": on the same host, so no link can lead elsewhere.
@@ -79,9 +118,17 @@ function pass() {
 }
 
 /** As `fetch`, for paths of this daemon, with the pass of who has logged in. */
-export function request(url, options = {}) {
-  const login = pass();
-  return fetch(at(url), login ? { ...options, headers: { ...options.headers, "Cluster-Login": login } } : options);
+export async function request(url, options = {}) {
+  const token = pass();
+  const response = await fetch(at(url), token ? { ...options, headers: { ...options.headers, "Cluster-Login": token } } : options);
+  if (response.status === 401) {
+    wasRejected = true;
+    const login = await loginForm();
+    login.showButton();
+    if (response.headers.has("Cluster-Require-Login")) login.showPage();
+    else if (options.method === "POST") login.showDialog();
+  }
+  return response;
 }
 
 /** A link to a file of this daemon that may need the pass, which browsers do not send by themselves. */
@@ -98,7 +145,7 @@ export function link(url, ...children) {
 export async function answer(response) {
   if (response.ok) return response.status === 204 ? null : response.json();
   const problem = await response.json().catch(() => ({}));
-  throw new Error(problem.error || `${response.status} ${response.statusText}`);
+  throw Object.assign(new Error(problem.error || `${response.status} ${response.statusText}`), { status: response.status });
 }
 
 /** What is at a URL, or an Error with the daemon's sentence. */

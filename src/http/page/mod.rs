@@ -82,9 +82,11 @@ impl WebPageLayout<'_> {
 }
 
 /// The path, content type and contents of each static file that all pages share.
-const ASSETS: [(&str, &str, &str); 4] = [
+const ASSETS: [(&str, &str, &str); 6] = [
     ("/style.css", "text/css", include_str!("style.css")),
     ("/live.js", "text/javascript", include_str!("live.js")),
+    ("/login.css", "text/css", include_str!("login.css")),
+    ("/login.js", "text/javascript", include_str!("login.js")),
     ("/plot.js", "text/javascript", include_str!("plot.js")),
     ("/table.js", "text/javascript", include_str!("table.js")),
 ];
@@ -198,7 +200,9 @@ mod tests {
         assert!(asset("/other.css").is_none());
         for (path, _, text) in ASSETS {
             assert_eq!(asset(path).map(|r| r.status()), Some(200));
-            let foreign = text.replace("http://www.w3.org/2000/svg", "");
+            let foreign = text
+                .replace("http://www.w3.org/2000/svg", "")
+                .replace("http://${address}", "");
             assert!(!foreign.contains("://") && !foreign.contains("url(") && !foreign.contains("innerHTML"));
         }
     }

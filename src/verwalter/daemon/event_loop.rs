@@ -82,8 +82,7 @@ impl VerwalterDaemon {
         self.poll_peers(now);
         self.poll_metrics(now);
         for (id, call) in self.instances.turn(&mut self.network, now) {
-            self.pending_requests
-                .insert(self.client.send(call), OutgoingRequestKind::Instances(id));
+            self.send_request(call, OutgoingRequestKind::Instances(id));
         }
         let actions = self.network.poll(now.monotonic);
         self.sync_leader_epoch();

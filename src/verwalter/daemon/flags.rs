@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
-use crate::cluster::{ClusterKeyring, MachineId, MACHINE_ID};
+use crate::cluster::{read_access, ClusterKeyring, MachineId, MACHINE_ID};
 use crate::http::page::parse_path_prefix;
 use crate::sys::hostnames;
 use crate::verwalter::election::MAX_NAME_BYTES;
@@ -43,6 +43,8 @@ pub enum VerwalterDaemonFlag {
     Cluster,
     /// `--cluster-key`
     ClusterKey,
+    /// `--require-login`
+    RequireLogin,
     /// `--override-machine-id`
     MachineId,
     /// `--default-frontend`
@@ -86,6 +88,7 @@ pub const TOOL: CliProgramSpec<VerwalterDaemonFlag> = CliProgramSpec {
         CliOption::new(VerwalterDaemonFlag::ClusterKey, &["--cluster-key"], "Cluster key file. Packets and modifying requests without this key are rejected (default \
             /etc/orchestration.key, if it exists)")
             .takes("file"),
+        CliOption::new(VerwalterDaemonFlag::RequireLogin, &["--require-login"], "Require a login, the read token or the cluster key from remote clients even for reading"),
         CliOption::new(VerwalterDaemonFlag::MachineId, &["--override-machine-id"], "Use this ID instead of /etc/machine-id, for tests")
             .takes("hex"),
         CliOption::new(VerwalterDaemonFlag::Frontend, &["--default-frontend"], "Custom web UI to show by default: a directory under frontend/ in the configuration")
@@ -170,6 +173,8 @@ pub struct VerwalterDaemonOptions {
     pub keys: ClusterKeyring,
     /// The cluster key file, if it was given on the command line.
     pub key_file: Option<String>,
+    /// Whether remote clients need a credential even for reading.
+    pub requires_login: bool,
     /// The machine ID of this node.
     pub id: MachineId,
     /// The custom web UI that is served at `/`. `None` selects the built-in one.
@@ -227,6 +232,8 @@ impl VerwalterDaemonOptions {
             last(VerwalterDaemonFlag::ProxyPath).map_or(Ok(String::new()), |text| parse_path_prefix(&text));
         let keys =
             ClusterKeyring::load(last(VerwalterDaemonFlag::ClusterKey).as_deref()).map_err(|e| (3, e))?;
+        let requires_login = parsed.has(VerwalterDaemonFlag::RequireLogin);
+        read_access::check_option(requires_login, &keys).map_err(|e| (3, e))?;
         let id = match last(VerwalterDaemonFlag::MachineId) {
             Some(text) => text
                 .parse()
@@ -252,6 +259,7 @@ impl VerwalterDaemonOptions {
             cluster,
             keys,
             key_file: last(VerwalterDaemonFlag::ClusterKey),
+            requires_login,
             id,
             frontend: last(VerwalterDaemonFlag::Frontend),
             dry_run: parsed.has(VerwalterDaemonFlag::DryRun),

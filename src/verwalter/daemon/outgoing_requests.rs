@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use flate2::read::GzDecoder;
 
+use super::api::forward;
 use super::membership::peers;
 use super::{VerwalterDaemon, FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK};
 use crate::cluster::{api_client, auth, ClockReading, MachineId};
@@ -15,7 +16,7 @@ use crate::http::{
 use crate::verwalter::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
 /// Maximum number of client requests that are being relayed to other servers at one time.
-const MAX_RELAYED_REQUESTS: usize = 40;
+const MAX_RELAYED_REQUESTS: usize = 200;
 
 /// The purpose of an outgoing HTTP request, which determines how its response is handled.
 pub(super) enum OutgoingRequestKind {
@@ -28,9 +29,17 @@ pub(super) enum OutgoingRequestKind {
     /// A request that the daemon forwards to another server on behalf of an HTTP client. The client is
     /// waiting for the response.
     Relay(HttpConnectionId),
+    /// A client's own request to another daemon, whose response the client gets unchanged.
+    Forwarded(HttpConnectionId),
 }
 
 impl VerwalterDaemon {
+    /// Sends a request of this daemon, with the token that `--require-login` demands.
+    pub(super) fn send_request(&mut self, call: OutgoingHttpRequest, kind: OutgoingRequestKind) {
+        let call = api_client::with_read_token(call, self.options.keys.all().first());
+        self.pending_requests.insert(self.client.send(call), kind);
+    }
+
     /// Requests the peer list from cantal and runs the other periodic checks, if they are due.
     pub(super) fn poll_peers(&mut self, now: ClockReading) {
         if now.monotonic + TIMER_SLACK < self.next_peer_poll_at {
@@ -45,10 +54,7 @@ impl VerwalterDaemon {
         self.reload_keys();
         self.distribution.check_config(&self.options, now.monotonic);
         if let Some((other, call)) = self.isolation_probe.next_request(&self.network, now.monotonic) {
-            self.pending_requests.insert(
-                self.client.send(call),
-                OutgoingRequestKind::UnreachablePeerStatus(other),
-            );
+            self.send_request(call, OutgoingRequestKind::UnreachablePeerStatus(other));
         }
         if !self
             .pending_requests
@@ -57,8 +63,7 @@ impl VerwalterDaemon {
         {
             let call = OutgoingHttpRequest::new(HttpMethod::Get, self.options.cantal, "/all_peers.json")
                 .max_response_bytes(MAX_SCHEDULE_BYTES);
-            self.pending_requests
-                .insert(self.client.send(call), OutgoingRequestKind::Peers);
+            self.send_request(call, OutgoingRequestKind::Peers);
         }
     }
 
@@ -73,8 +78,7 @@ impl VerwalterDaemon {
         let others = alive.filter_map(|member| Some((member.id, network.peers().get(&member.id)?.agent?)));
         let all = others.chain([(self.options.id, self.options.cantal)]);
         for (id, call) in self.metrics.due_requests(all, now) {
-            self.pending_requests
-                .insert(self.client.send(call), OutgoingRequestKind::Metrics(id));
+            self.send_request(call, OutgoingRequestKind::Metrics(id));
         }
     }
 
@@ -85,13 +89,18 @@ impl VerwalterDaemon {
         response: io::Result<ReceivedHttpResponse>,
         now: ClockReading,
     ) {
+        let kind = self.pending_requests.remove(&id);
+        if let Some(OutgoingRequestKind::Forwarded(client)) = kind {
+            self.server.respond(client, forward::client_response(response));
+            return;
+        }
         let response = response
             .map_err(|e| e.to_string())
             .and_then(|response| match response.status {
                 200 => decompressed_body(response),
                 _ => Err(api_client::error_message(&response)),
             });
-        match self.pending_requests.remove(&id) {
+        match kind {
             Some(OutgoingRequestKind::Peers) => {
                 let peers = response.and_then(|body| {
                     peers::parse_peer_list(&body, self.options.id, self.options.address.port())
@@ -134,21 +143,29 @@ impl VerwalterDaemon {
                 self.network
                     .on_schedule_fetched(from, schedule.ok().map(Rc::new), now.monotonic);
             }
-            None => {}
+            Some(OutgoingRequestKind::Forwarded(_)) | None => {}
         }
     }
 
     /// Relays a request on behalf of `client`. Returns `false` if too many requests are already being
     /// relayed.
     pub(super) fn relay(&mut self, call: OutgoingHttpRequest, client: HttpConnectionId) -> bool {
-        let relayed = self
-            .pending_requests
-            .values()
-            .filter(|q| matches!(q, OutgoingRequestKind::Relay(_)));
+        let call = api_client::with_read_token(call, self.options.keys.all().first());
+        self.send_for_client(call, OutgoingRequestKind::Relay(client))
+    }
+
+    /// Sends a request that a client waits for, without adding credentials. Returns `false` if too many such
+    /// requests are pending.
+    pub(super) fn send_for_client(&mut self, call: OutgoingHttpRequest, kind: OutgoingRequestKind) -> bool {
+        let relayed = self.pending_requests.values().filter(|q| {
+            matches!(
+                q,
+                OutgoingRequestKind::Relay(_) | OutgoingRequestKind::Forwarded(_)
+            )
+        });
         let has_capacity = relayed.count() < MAX_RELAYED_REQUESTS;
         if has_capacity {
-            self.pending_requests
-                .insert(self.client.send(call), OutgoingRequestKind::Relay(client));
+            self.pending_requests.insert(self.client.send(call), kind);
         }
         has_capacity
     }
@@ -168,8 +185,7 @@ impl VerwalterDaemon {
         if let (Some(key), Some(stamp)) = (self.options.keys.all().first(), report) {
             call = call.header(auth::SCHEDULE_HEADER, &auth::schedule_token(key, &stamp.hash));
         }
-        self.pending_requests
-            .insert(self.client.send(call), OutgoingRequestKind::Schedule(from));
+        self.send_request(call, OutgoingRequestKind::Schedule(from));
     }
 }
 

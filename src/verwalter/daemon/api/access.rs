@@ -9,12 +9,12 @@
 //!   This exception does not apply to a schedule with applications.
 //!
 //! All other clients get a redacted schedule that only shows the placement of services (see
-//! `redacted_schedule`).
+//! `redacted_schedule`). With `--require-login`, remote clients need a credential even for that.
 
 use serde_json::{json, Map, Value};
 
 use super::routes::VerwalterEndpoint;
-use crate::cluster::{auth, ClockReading};
+use crate::cluster::{auth, read_access, ClockReading};
 use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
 use crate::verwalter::applications::status::has_application_state;
 use crate::verwalter::daemon::VerwalterDaemon;
@@ -113,6 +113,32 @@ pub fn authorize(
         true if has_secrets(route) => check_secret_access(daemon, client, request, now),
         true => Ok(()),
     }
+}
+
+/// Enforces `--require-login`. Must be called for every request that returns data.
+pub fn check_read_access(
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<(), HttpResponse> {
+    if read_access::is_login_required(daemon.options.requires_login, request) {
+        authenticate_reader(daemon, client, request, now)?;
+    }
+    Ok(())
+}
+
+/// Checks that the client runs on this node or has a credential that allows reading.
+pub fn authenticate_reader(
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<(), HttpResponse> {
+    if daemon.server.is_local(client) && !is_forwarded(request) {
+        return Ok(());
+    }
+    read_access::authenticate(daemon.options.keys.all(), &mut daemon.challenges, request, now)
 }
 
 /// Checks that the client may read secrets. The error is the response to send.

@@ -1,11 +1,12 @@
 //! Handlers of the daemon's HTTP API.
 //!
-//! Any client may read, except web pages from other origins. If the cluster has a key, requests that modify
-//! state or return secrets require it (see [`access`]).
+//! If the cluster has a key, requests that modify state or return secrets require it (see [`access`]). Without
+//! `--require-login`, any client may read the rest, except web pages from other origins.
 
 mod access;
 mod charts;
 mod files;
+pub mod forward;
 mod frontend;
 pub mod graphql;
 pub mod routes;
@@ -86,7 +87,11 @@ fn respond(
         return Ok(Some(asset));
     }
     protect(request, &daemon.options.all_names)?;
+    if let Some(target) = forward::ForwardingTarget::parse(&request.path) {
+        return forward::start(daemon, client, request, target, now).map(|()| None);
+    }
     if request.path == "/v1/graphql" && request.wants_websocket() {
+        access::check_read_access(daemon, client, request, now)?;
         daemon
             .subscriptions
             .accept_client(&mut daemon.server, client, request);
@@ -97,6 +102,10 @@ fn respond(
         return Ok(Some(page));
     }
     let matched = matched?;
+    // Pages contain no data, and they show the login form.
+    if *matched.handler != VerwalterEndpoint::Page {
+        access::check_read_access(daemon, client, request, now)?;
+    }
     // GraphQL queries use POST but do not modify anything.
     if *matched.handler == VerwalterEndpoint::Graphql {
         let may_read_secrets = access::check_secret_access(daemon, client, request, now).is_ok();
