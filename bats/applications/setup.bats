@@ -92,3 +92,17 @@ serial() {
     run ! workstation verwalter setup --yes root@alpha root@beta
     contains "$output" wireguard-tools
 }
+
+@test "setup requires a login, explains how to log in, and prints missing firewall rules" {
+    cluster_create alpha beta
+    on beta nft 'table inet filter { chain input { type filter hook input priority 0; udp dport 51820 drop; tcp dport 443 drop; }; }'
+    run -1 workstation verwalter setup --yes root@alpha root@beta
+    contains "$output" 'alpha cannot reach beta (10.77.0.12) on UDP 51820'
+    contains "$output" 'this workstation cannot reach beta (10.77.0.12) on TCP 443'
+    grep '^ *nft ' <<<"$output" | on beta sh -e
+    run -0 workstation verwalter setup --yes
+    [[ $output != *'cannot reach'* ]]
+    url=$(workstation sh -c "$(grep 'verwalter login' <<<"$output")")
+    run -22 workstation curl -fs --noproxy '*' "${url%#*}v1/node/beta/v1/status"
+    workstation curl -fs --noproxy '*' -H "Cluster-Login: ${url#*=}" "${url%#*}v1/node/beta/v1/status"
+}

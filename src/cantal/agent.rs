@@ -25,7 +25,7 @@ use super::storage::MonitoringAgentStorage;
 use crate::cli::units;
 use crate::cluster::{
     read_access, AuthChallengeIssuer, ClockReading, ClusterKeyring, MachineId, WallAndMonotonicClock,
-    MACHINE_ID, MAC_LEN,
+    MACHINE_ID, MAC_LEN, PORT_CHECK_PAYLOAD,
 };
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::signals::SignalPipe;
@@ -514,6 +514,7 @@ impl MonitoringAgent {
                     let datagram = buffer.get(..length).unwrap_or_default();
                     match keys.verify(MAC_PURPOSE, datagram) {
                         Some(packet) => gossip.receive(from, packet, now),
+                        None if datagram == PORT_CHECK_PAYLOAD => {}
                         None => unauthenticated_sender = Some(from),
                     }
                 }

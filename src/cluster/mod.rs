@@ -19,3 +19,6 @@ pub use key::{ClusterSecretKey, DEFAULT_KEY_PATH as KEY_FILE, MAC_LEN};
 pub use keyring::{generate_next_key, ClusterKeyring};
 pub use machine_id::{MachineId, MACHINE_ID_PATH as MACHINE_ID};
 pub use random::SeededRng;
+
+/// The content of the UDP packets with which `verwalter check-ports` probes a firewall. The daemons ignore them.
+pub const PORT_CHECK_PAYLOAD: &[u8] = b"orchestration port check";

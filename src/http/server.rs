@@ -259,7 +259,7 @@ impl HttpServer {
     }
 
     /// Returns the peer address and the local address of a connection.
-    fn socket_addresses(&self, id: HttpConnectionId) -> Option<(SocketAddr, SocketAddr)> {
+    pub fn socket_addresses(&self, id: HttpConnectionId) -> Option<(SocketAddr, SocketAddr)> {
         let index = (id.0 & ((1 << TOKEN_GENERATION_SHIFT) - 1)) as usize;
         let slot = self.slots.get(index)?.as_ref().filter(|slot| slot.id == id)?;
         Some((slot.stream.peer_addr().ok()?, slot.stream.local_addr().ok()?))

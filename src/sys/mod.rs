@@ -48,5 +48,6 @@ pub mod stream;
 pub mod time;
 pub mod timex;
 pub mod tty;
+pub mod udp_capture;
 pub mod user;
 mod wait;

@@ -16,6 +16,7 @@ pub mod instances;
 pub mod logs;
 mod multicall;
 mod plan;
+mod port_check;
 mod provision;
 mod remote;
 pub mod render;

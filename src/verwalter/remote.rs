@@ -1,6 +1,6 @@
 //! Address parsing and connection defaults for command line tools that connect to a verwalter daemon.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use crate::cluster::api_client::DaemonApiError;
@@ -14,6 +14,13 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub fn parse_address(text: &str) -> Option<SocketAddr> {
     let ip = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_PORT));
     text.parse().or_else(|_| ip()).ok()
+}
+
+/// Returns the local source address for packets to `to`, without sending a packet.
+pub fn source_address(to: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
+    socket.connect(to).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 /// Returns the message for a failed request, with a hint if the connection failed.

@@ -59,6 +59,10 @@ pub enum VerwalterCtlOption {
     Network,
     /// `--no-accept`
     NoAccept,
+    /// `--no-port-check`
+    NoPortCheck,
+    /// `--require-login`
+    RequireLogin,
 }
 
 const NODE: CliOption<VerwalterCtlOption> = CliOption::new(
@@ -197,6 +201,16 @@ const NO_ACCEPT: CliOption<VerwalterCtlOption> = CliOption::new(
     &["--no-accept"],
     "Do not copy accept.yaml, because this node has its own or accepts no deployments",
 );
+const NO_PORT_CHECK: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::NoPortCheck,
+    &["--no-port-check"],
+    "Join even if a firewall blocks ports between this node and others",
+);
+const REQUIRE_LOGIN: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::RequireLogin,
+    &["--require-login"],
+    "Require a login even for reading status and metrics. join inherits this setting",
+);
 
 const ROLE: PositionalArg = PositionalArg {
     name: "ROLE",
@@ -236,13 +250,13 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "nodes",
             about: "List nodes with their status and roles",
-            flags: &[NODE, JSON],
+            flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[],
         },
         CliSubcommandSpec {
             name: "images",
             about: "List deployed images, the nodes that have them, and why they are retained",
-            flags: &[NODE, JSON],
+            flags: &[NODE, JSON, CLUSTER_KEY],
             positionals: &[PositionalArg { name: "APPLICATION", help: "List only the images of this application", ..OPTIONAL_ROLE }],
         },
         CliSubcommandSpec {
@@ -259,14 +273,20 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "init",
             about: "Create a cluster on this node: write the cluster key and options, and start the daemons",
-            flags: &[OWNER, NETWORK, ZONE],
+            flags: &[OWNER, NETWORK, ZONE, REQUIRE_LOGIN],
             positionals: &[],
         },
         CliSubcommandSpec {
             name: "join",
             about: "Join this node to the cluster whose key is in /etc/orchestration.key, and start the daemons",
-            flags: &[NETWORK, ZONE, NO_ACCEPT],
+            flags: &[NETWORK, ZONE, NO_ACCEPT, NO_PORT_CHECK],
             positionals: &[PositionalArg { name: "ADDRESS", help: "Name or address of any node of the cluster", ..ROLE }],
+        },
+        CliSubcommandSpec {
+            name: "check-ports",
+            about: "Check the ports between this node and all others in both directions, and print the missing firewall rules",
+            flags: &[JSON, CLUSTER_KEY],
+            positionals: &[],
         },
         CliSubcommandSpec {
             name: "events",
@@ -352,7 +372,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         },
         CliSubcommandSpec {
             name: "login",
-            about: "Print a URL that logs a browser in to the web UI for 12 hours, for logs and actions",
+            about: "Print a URL that logs a browser in to the web UIs of the whole cluster for 12 hours",
             flags: &[NODE, CLUSTER_KEY],
             positionals: &[],
         },
@@ -381,7 +401,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
                 ("2", "Invalid usage."),
                 ("10", "status: there are errors. diff, files: there are differences. --dry-run: something \
                     would change. drain: some instances cannot be moved. deploy: the version was rolled \
-                    back, or its job failed."),
+                    back, or its job failed. check-ports: a port is blocked or cannot be checked."),
                 ("11", "deploy: the wait timed out, the rollout was stuck on an error for a minute, or a newer \
                     version superseded this one. deploy --configuration: the scheduler or a role fails, or \
                     a node may still accept a revoked key."),

@@ -47,6 +47,12 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         ["deploy", ref path @ ..] => return deploy::deploy(parsed, path.first().copied()),
         ["init"] => return setup::init(parsed),
         ["join", other] => return setup::join(parsed, other),
+        ["check-ports"] => {
+            return setup::ports::check_ports(
+                load_cluster_key(parsed)?.as_ref(),
+                parsed.has(VerwalterCtlOption::Json),
+            )
+        }
         _ => {}
     }
     let mut client = VerwalterClient::from_args(parsed)?;

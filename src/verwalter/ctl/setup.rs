@@ -2,6 +2,7 @@
 //! Existing files are never overwritten, so both commands can safely be repeated.
 
 pub mod network;
+pub mod ports;
 mod services;
 
 use std::collections::BTreeSet;
@@ -18,7 +19,8 @@ use super::deploy::resolve_addresses;
 use super::flags::{VerwalterCtlOption, TOOL};
 use crate::cli::output::{print, stdout_error};
 use crate::cli::ParsedArgs;
-use crate::cluster::api_client::{error_message, DaemonApiClient};
+use crate::cluster::api_client::{error_message, get_request, DaemonApiClient};
+use crate::cluster::read_access::REQUIRE_LOGIN_HEADER;
 use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::{ClusterSecretKey, KEY_FILE};
 use crate::lithos_config::master::LithosDirectories;
@@ -27,6 +29,7 @@ use crate::sys::random;
 use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
+use crate::verwalter::port_check::PortCheckHost;
 use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
 use crate::verwalter::secrets_key;
 
@@ -60,12 +63,13 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
     }
     let networks = IpSubnet::parse_options(&parsed.values(VerwalterCtlOption::Network))?;
     let local_ip = network::advertised_address(&networks)?;
+    let login_option = login_option(parsed.has(VerwalterCtlOption::RequireLogin));
     let mut files = option_files(
         parsed,
         &networks,
         local_ip.is_some_and(|ip| ip.is_ipv6()),
-        &format!("--cluster-name {DEFAULT_CLUSTER_NAME}"),
-        "",
+        &format!("--cluster-name {DEFAULT_CLUSTER_NAME}{login_option}"),
+        login_option,
     )?;
     files.extend(secrets_key::missing_files(&secrets_key::generate()?)?);
     files.push((ACCEPT_FILE, rules + &default_accept_rules(), 0o644));
@@ -93,6 +97,14 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter join {local_ip}"
     ))?;
     Ok(0)
+}
+
+fn login_option(requires_login: bool) -> &'static str {
+    if requires_login {
+        " --require-login"
+    } else {
+        ""
+    }
 }
 
 /// Returns the default rules in the `accept.yaml` of a cluster's first node.
@@ -140,6 +152,10 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
     };
     let mut files = join_option_files(parsed, &node, networks)?;
     print_contact_summary(&node, networks)?;
+    if !parsed.has(VerwalterCtlOption::NoPortCheck) {
+        let (name, address) = (node.welcome.node.clone(), node.distribution_address.ip());
+        ports::check_before_join(&key, PortCheckHost { name, address })?;
+    }
     if !parsed.has(VerwalterCtlOption::NoAccept) {
         if let Some(encrypted) = &node.welcome.secrets_key {
             let received = secrets_key::import(&key, encrypted)?;
@@ -201,11 +217,12 @@ fn join_option_files(
 ) -> Result<Vec<NodeSetupConfigFile>, String> {
     let agent = SocketAddr::new(node.distribution_address.ip(), CANTAL_PORT);
     let cluster = shell_safe_word("the cluster name", &node.cluster_name)?;
-    let cantal_options = format!("--cluster-name {cluster} --join {agent}");
+    let login_option = login_option(node.requires_login);
+    let cantal_options = format!("--cluster-name {cluster} --join {agent}{login_option}");
     let verwalter_options = match &*node.welcome.cluster {
         "" => String::new(),
         name => format!(" --cluster-name {}", shell_safe_word("the cluster name", name)?),
-    };
+    } + login_option;
     option_files(
         parsed,
         networks,
@@ -265,6 +282,7 @@ struct ClusterJoinContactNode {
     welcome: ClusterJoinSettings,
     cluster_name: String,
     networks: Vec<IpSubnet>,
+    requires_login: bool,
 }
 
 /// Fetches the cluster's settings from the existing node at `distribution_address`. Fails unless that address
@@ -289,15 +307,19 @@ fn contact(
     };
     require_within(requested)?;
     let welcome = fetch_welcome(remote, key, distribution_address)?;
-    let status = remote
-        .get(SocketAddr::new(ip, CANTAL_PORT), "/status.json")
-        .map_err(|reason| {
-            format!(
-                "cannot query cantal on {}: {reason}; check that cantal is running there and that its port \
-             is reachable",
-                welcome.node
-            )
-        })?;
+    let agent = SocketAddr::new(ip, CANTAL_PORT);
+    let query_error = |reason| {
+        format!(
+            "cannot query cantal on {}: {reason}; check that cantal is running there and that its port \
+             is reachable{}",
+            welcome.node,
+            ports::firewall_hint(ip)
+        )
+    };
+    let status = remote.get(agent, "/status.json").map_err(query_error)?;
+    let anonymous = remote
+        .send_and_wait(get_request(agent, "/status.json"))
+        .map_err(query_error)?;
     // Version 0.10 does not report networks.
     let reported = status["networks"].as_array().into_iter().flatten();
     let networks: Vec<IpSubnet> = reported
@@ -316,6 +338,7 @@ fn contact(
         welcome,
         cluster_name: status["cluster_name"].as_str().unwrap_or_default().into(),
         networks,
+        requires_login: anonymous.headers.get(REQUIRE_LOGIN_HEADER).is_some(),
     })
 }
 
@@ -332,7 +355,8 @@ fn fetch_welcome(
         format!(
             "{reason}; check that verwalter is running on that node and that the node was set up with \
              `verwalter init` or `verwalter join` (these commands write /etc/verwalter/accept.yaml, without \
-             which the port stays closed)"
+             which the port stays closed){}",
+            ports::firewall_hint(distribution_address.ip())
         )
     })?;
     if response.status != 200 {

@@ -93,6 +93,7 @@ struct VerwalterDaemon {
     /// The error from the last attempt to reload the cluster keys.
     key_error: Option<String>,
     challenges: AuthChallengeIssuer,
+    port_checks: api::port_checks::ActivePortChecks,
     own_metrics: VerwalterDaemonMetrics,
     started: ClockReading,
     schedule_response_cache: api::ScheduleResponseCache,
@@ -202,6 +203,7 @@ impl VerwalterDaemon {
                      seccomp filter blocks getrandom(2)"
                 ))
             })?,
+            port_checks: api::port_checks::ActivePortChecks::default(),
             own_metrics: VerwalterDaemonMetrics::open(),
             started: now,
             schedule_response_cache: api::ScheduleResponseCache::default(),

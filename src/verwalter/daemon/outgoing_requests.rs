@@ -52,6 +52,7 @@ impl VerwalterDaemon {
         };
         self.next_peer_poll_at = now.monotonic + interval;
         self.reload_keys();
+        self.port_checks.close_expired(now.monotonic);
         self.distribution.check_config(&self.options, now.monotonic);
         if let Some((other, call)) = self.isolation_probe.next_request(&self.network, now.monotonic) {
             self.send_request(call, OutgoingRequestKind::UnreachablePeerStatus(other));

@@ -3,6 +3,7 @@
 //! `setup` and `new` run on the owner's workstation. `prepare` runs on a node.
 
 mod cluster_dir;
+mod firewall;
 pub mod new;
 pub mod prepare;
 mod sandbox;

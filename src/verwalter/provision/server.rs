@@ -12,6 +12,8 @@ use super::prepare::REQUIRED_PROGRAMS;
 use super::ssh::{quote, SshConnection};
 use crate::cluster::subnet::is_public;
 use crate::verwalter::ctl::setup::network::is_host_only;
+use crate::verwalter::ctl::setup::ports::PortCheckResult;
+use crate::verwalter::port_check::{NodePort, NODE_PORTS};
 
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
 /// restarted, so it also marks an interrupted upgrade.
@@ -31,17 +33,6 @@ if systemctl is-active --quiet verwalter; then
     done
 fi
 if systemctl is-active --quiet cantal; then systemctl try-restart cantal; fi"#;
-/// Each port that a node needs, with the prefix of the process name that may already use it.
-const PORTS: [(&str, u16, &str); 8] = [
-    ("tcp", 80, "caddy"),
-    ("tcp", 443, "caddy"),
-    ("tcp", 8379, "verwalter"),
-    ("udp", 8379, "verwalter"),
-    ("tcp", 8380, "verwalter"),
-    ("tcp", 22682, "cantal"),
-    ("udp", 22682, "cantal"),
-    ("udp", 51820, "wireguard"),
-];
 
 /// An executable on the workstation that every node needs.
 pub struct LocalNodeProgram {
@@ -71,6 +62,15 @@ impl LocalNodeProgram {
             .map(find)
             .collect()
     }
+}
+
+/// Returns whether a `line` of `ss -Hlntup` describes a socket on `port`.
+fn is_socket_on(line: &str, port: NodePort) -> bool {
+    let mut words = line.split_whitespace();
+    words.next() == Some(port.protocol.name())
+        && words
+            .nth(3)
+            .is_some_and(|local| local.ends_with(&format!(":{}", port.number)))
 }
 
 /// A server that `setup` has reached.
@@ -156,27 +156,39 @@ impl SetupServer {
 
     /// Fails if a `line` of `ss -Hlntup` shows another program on a port that the node needs.
     fn check_socket(&self, line: &str) -> Result<(), String> {
-        let words: Vec<&str> = line.split_whitespace().collect();
         let process = line.split('"').nth(1).unwrap_or("another program");
-        for (protocol, port, owner) in PORTS {
-            let is_used = words.first() == Some(&protocol)
-                && words
-                    .get(4)
-                    .is_some_and(|local| local.ends_with(&format!(":{port}")));
+        for (port, owner) in NODE_PORTS {
             let is_ours = match owner {
                 // The kernel's WireGuard socket belongs to no process.
                 "wireguard" => self.has("wireguard"),
                 "verwalter" if self.is_member() => true,
                 _ => process.starts_with(owner),
             };
-            if is_used && !is_ours {
+            if is_socket_on(line, port) && !is_ours {
                 return Err(format!(
-                    "{process} uses {} port {port}, which {owner} needs; stop it or move it to another port",
-                    protocol.to_uppercase()
+                    "{process} uses {} port {}, which {owner} needs; stop it or move it to another port",
+                    port.protocol.name().to_uppercase(),
+                    port.number
                 ));
             }
         }
         Ok(())
+    }
+
+    pub fn is_listening(&self, port: NodePort) -> bool {
+        self.values("socket").any(|line| is_socket_on(line, port))
+    }
+
+    /// Checks the ports between this server and the other nodes.
+    pub fn check_ports(&self) -> Result<PortCheckResult, String> {
+        let script = format!("{}/verwalter check-ports --json || [ $? = 10 ]", self.bin());
+        serde_json::from_str(&self.ssh.run(&script)?)
+            .map_err(|e| format!("invalid output of check-ports: {e}"))
+    }
+
+    /// Returns the server's own address of the SSH connection.
+    pub fn connected_address(&self) -> Option<IpAddr> {
+        self.value("connection")?.split(' ').nth(2)?.parse().ok()
     }
 
     fn missing_packages(&self) -> Vec<&'static str> {
@@ -200,9 +212,7 @@ impl SetupServer {
     /// Returns the addresses to try for joining this node. Private ones come first, because the traffic between
     /// nodes is not encrypted.
     pub fn join_addresses(&self) -> Vec<IpAddr> {
-        let connected = self
-            .value("connection")
-            .and_then(|text| text.split(' ').nth(2)?.parse().ok());
+        let connected = self.connected_address();
         let mut ips = self.ips();
         ips.extend(connected.filter(|ip: &IpAddr| !ips.contains(ip) && !ip.is_loopback()));
         ips.sort_by_key(|ip| (is_public(*ip), Some(*ip) != connected, ip.is_ipv6()));

@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
 use super::server::{LocalNodeProgram, SetupServer};
 use super::ssh::{is_destination, quote};
-use super::{print_line, vagga_settings, write_file};
+use super::{firewall, print_line, vagga_settings, write_file};
 use crate::cli::output::{print, print_stderr};
 use crate::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
@@ -135,7 +135,10 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         confirm()?;
     }
     setup.apply(&pending)?;
-    let leader = setup.verify()?;
+    let leader = setup.verify();
+    // A blocked port is the most likely reason why the verification fails.
+    firewall::check(&setup.servers)?;
+    let leader = leader?;
     let mut has_changed = !pending.is_empty() || setup.inventory != recorded;
     match vagga_settings::update(&setup.inventory, &recorded.addresses()) {
         Ok(Some(path)) => {
@@ -371,7 +374,10 @@ impl ClusterSetup {
             .iter()
             .map(|network| format!(" --network {network}"))
             .collect();
-        server.verwalter(&format!("init --owner /dev/stdin{networks}"), &owner)?;
+        server.verwalter(
+            &format!("init --require-login --owner /dev/stdin{networks}"),
+            &owner,
+        )?;
         print_line(&format!("{}: created the cluster", server.name));
         Ok(())
     }
@@ -427,8 +433,8 @@ impl ClusterSetup {
                         format!("{} reports {}", server.name, leader.as_deref().unwrap_or("none"))
                     });
                     return Err(format!(
-                        "the nodes have no common leader ({}); check that most nodes are up, that TCP and UDP \
-                         ports 8379 and 22682 are open between them, and `verwalter status` on each",
+                        "the nodes have no common leader ({}); check that most nodes are up, and run \
+                         `verwalter status` on each",
                         Vec::from_iter(views).join(", ")
                     ));
                 }
@@ -450,12 +456,9 @@ impl ClusterSetup {
             return;
         }
         print_line(&format!(
-            "\nKeep {}/ in git. If you use a firewall, open these ports:\n  \
-             to everyone:        TCP 80 and 443\n  \
-             to deployers:       TCP 22 and 8380\n  \
-             between the nodes:  TCP 8379, 8380 and 22682; UDP 8379, 22682 and 51820\n\
-             Next, create an application: verwalter new APP --domain DOMAIN",
-            self.directory.display()
+            "\nKeep {}/ in git.\n{}\nNext, create an application: verwalter new APP --domain DOMAIN",
+            self.directory.display(),
+            firewall::login_instructions(&self.servers[0])
         ));
     }
 }
@@ -518,7 +521,7 @@ fn join(server: &SetupServer, member: &SetupServer) -> Result<(), String> {
         }
     }
     Err(format!(
-        "cannot join {}; check that its TCP ports 8380 and 22682 are open to this server{}",
+        "cannot join {} at any of its addresses{}",
         member.name,
         errors.concat()
     ))

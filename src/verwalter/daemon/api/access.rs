@@ -73,6 +73,7 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         // These routes use POST, and every POST request already requires the cluster key.
         VerwalterEndpoint::Action
         | VerwalterEndpoint::ForceRenderAll
+        | VerwalterEndpoint::PortCheck
         | VerwalterEndpoint::Query
         | VerwalterEndpoint::Render
         | VerwalterEndpoint::Restore

@@ -9,6 +9,7 @@ mod files;
 pub mod forward;
 mod frontend;
 pub mod graphql;
+pub mod port_checks;
 pub mod routes;
 mod status;
 
@@ -196,6 +197,9 @@ fn dispatch(
             serve_external_log(daemon, matched.param("name"), matched.param("path"))?
         }
         VerwalterEndpoint::Backup => serve_schedule_backup(daemon, matched.param("name"), request)?,
+        VerwalterEndpoint::PortCheck => daemon
+            .port_checks
+            .respond(&daemon.server, client, now.monotonic)?,
         VerwalterEndpoint::LeaderRedirect => redirect_to_leader(daemon)?,
         VerwalterEndpoint::ForceRenderAll => run_action(daemon, |daemon| {
             daemon.active_schedule.force(now.monotonic);

@@ -69,6 +69,8 @@ pub enum VerwalterEndpoint {
     Rollback,
     /// `/v1/leader-redirect-by-node-name`
     LeaderRedirect,
+    /// `/v1/port_check`
+    PortCheck,
     /// `/v1/graphql`
     Graphql,
     /// `/v1/api`
@@ -298,6 +300,13 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
         "Redirects to the web UI of the leader.",
         "308",
         VerwalterEndpoint::LeaderRedirect,
+    ),
+    HttpRoute::post(
+        "/v1/port_check",
+        "Probes the cluster's ports at the client's address, for `verwalter check-ports`.",
+        "",
+        "JSON",
+        VerwalterEndpoint::PortCheck,
     ),
     HttpRoute::post(
         "/v1/graphql",

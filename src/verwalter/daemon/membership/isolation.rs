@@ -4,7 +4,7 @@
 //! packets do not arrive. The responses are not authenticated, which is acceptable because they only affect a
 //! status message.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serde_derive::Deserialize;
@@ -14,6 +14,7 @@ use super::network::ClusterProtocolDriver;
 use crate::http::{HttpMethod, OutgoingHttpRequest};
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::instances::ClusterProblem;
+use crate::verwalter::remote::source_address;
 
 /// Interval between two status requests.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -85,13 +86,6 @@ impl NodeIsolationProbe {
             .filter(|(_, at)| now < *at + DIAGNOSIS_TTL)?;
         Some(message.clone())
     }
-}
-
-/// Returns the local source address for packets to `to`, without sending a packet.
-fn source_address(to: SocketAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
-    socket.connect(to).ok()?;
-    Some(socket.local_addr().ok()?.ip())
 }
 
 fn diagnose(status: &IsolationProbeResponse, peer: SocketAddr, local_ip: Option<IpAddr>) -> Option<String> {

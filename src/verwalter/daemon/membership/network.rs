@@ -10,7 +10,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 
 use super::last_vote::ElectionVoteFile;
 use super::peers::{CantalPeerList, ClusterPeerTable, DiscoveredPeer};
-use crate::cluster::{ClusterKeyring, MachineId, SeededRng};
+use crate::cluster::{ClusterKeyring, MachineId, SeededRng, PORT_CHECK_PAYLOAD};
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::random;
 use crate::sys::time::MonotonicTime;
@@ -350,10 +350,11 @@ impl ClusterProtocolDriver {
                 Err(_) => continue,
             };
             let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-            match self
-                .gate
-                .accept(buffer.get(..size).unwrap_or_default(), from.ip(), now)
-            {
+            let datagram = buffer.get(..size).unwrap_or_default();
+            if datagram == PORT_CHECK_PAYLOAD {
+                continue;
+            }
+            match self.gate.accept(datagram, from.ip(), now) {
                 Ok(packet) => self.handle_packet(&packet, from, now),
                 Err(warning) => warning.iter().for_each(|text| log::warn!("{text}")),
             }
