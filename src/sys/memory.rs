@@ -3,6 +3,12 @@
 use std::io;
 use std::ptr;
 
+/// Returns the size of a memory page in bytes. ARM64 kernels use pages of 4, 16 or 64 KiB.
+pub fn page_size() -> usize {
+    // SAFETY: the call takes only an integer argument.
+    usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(MAX_PAGE_BYTES)
+}
+
 /// Releases free heap memory (malloc_trim(3)) and drops the program's code pages from the page table
 /// (`MADV_DONTNEED` in madvise(2)). Code that runs again is faulted back in from the page cache, 16 pages at
 /// a time.
@@ -72,7 +78,7 @@ pub fn trim_stack() {
     /// Stack space that is kept for this function and its callees.
     const RESERVED_BYTES: usize = 4 << 10;
     let stack_marker = 0u8;
-    let end = (ptr::from_ref(&stack_marker) as usize & !4095) - RESERVED_BYTES;
+    let end = (ptr::from_ref(&stack_marker) as usize - RESERVED_BYTES) & !(page_size() - 1);
     let start = end - STACK_TRIM_BYTES;
     // SAFETY: both calls take no arguments and cannot fail.
     let is_main_thread = unsafe { libc::gettid() == libc::getpid() };
@@ -91,7 +97,7 @@ mod tests {
     fn code_range_covers_only_read_only_executable_mappings() {
         let (start, length) = code_range();
         let this = code_range_covers_only_read_only_executable_mappings as fn() as usize;
-        assert!(start % 4096 == 0 && (start..start + length + MAX_PAGE_BYTES).contains(&this));
+        assert!(start % page_size() == 0 && (start..start + length + MAX_PAGE_BYTES).contains(&this));
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
         let mut within = 0;
         for line in maps.lines() {

@@ -53,11 +53,7 @@ impl UserNamespaceIdMap {
     /// Returns whether the map is within the kernel's limits of 340 lines and less than one page of text
     /// (user_namespaces(7)).
     pub fn fits_kernel_limits(&self) -> bool {
-        let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE)
-            .ok()
-            .flatten();
-        let page = page.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(4096);
-        self.0.len() <= 340 && self.to_string().len() < page
+        self.0.len() <= 340 && self.to_string().len() < super::memory::page_size()
     }
 
     /// Splits this map's ranges at the range boundaries of `parent`, the map of the parent namespace. The

@@ -11,11 +11,9 @@ use crate::container::{BindMountSource, MountOperation};
 use crate::lithos::knot::planning::spec::ContainerUidGidSettings;
 use crate::lithos::knot::setup::decryption::NamedPlaintextSecret;
 use crate::lithos::policy::SECRETS_DIR;
+use crate::sys::memory::page_size;
 use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRootDir;
-
-/// The allocation unit of tmpfs.
-const PAGE_BYTES: usize = 4096;
 
 /// Creates a detached tmpfs that contains `secrets`. Returns its descriptor and the operation that mounts it.
 /// The descriptor must stay open until then.
@@ -32,7 +30,8 @@ pub fn create(
         ));
     };
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-    let options = format!("mode=500,size={},uid={uid},gid={gid}", tmpfs_size(secrets));
+    let size = tmpfs_size(secrets.iter().map(|(_, value)| value.len()), page_size());
+    let options = format!("mode=500,size={size},uid={uid},gid={gid}");
     let tree = mount::detached_filesystem("tmpfs", flags, OsStr::new(&options))?;
     let top = ConfinedRootDir::from_fd(tree.try_clone()?, SECRETS_DIR.into());
     for (name, value) in secrets {
@@ -52,7 +51,19 @@ pub fn create(
 
 /// Returns the tmpfs size in bytes: whole pages for each secret, plus one page because a size of 0 means
 /// unlimited.
-fn tmpfs_size(secrets: &[NamedPlaintextSecret]) -> usize {
-    let pages = secrets.iter().map(|(_, value)| value.len().div_ceil(PAGE_BYTES));
-    (pages.sum::<usize>() + 1) * PAGE_BYTES
+fn tmpfs_size(file_sizes: impl Iterator<Item = usize>, page_bytes: usize) -> usize {
+    let pages = file_sizes.map(|size| size.div_ceil(page_bytes));
+    (pages.sum::<usize>() + 1) * page_bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_secret_gets_whole_pages_of_any_size() {
+        for (page_bytes, pages) in [(4 << 10, 8), (16 << 10, 5), (64 << 10, 4)] {
+            assert_eq!(tmpfs_size([3, 3, 20_000].into_iter(), page_bytes), pages * page_bytes);
+        }
+    }
 }

@@ -16,12 +16,13 @@ use nix::sys::stat::{fchmod, Mode};
 
 use crate::lithos::knot::supervision::logger::ContainerLogger;
 use crate::lithos::log::lines::OutputLineSplitter;
+use crate::sys::memory::page_size;
 use crate::sys::process::pipe;
 
 /// Size of a single read from a pipe.
 const CHUNK_BYTES: usize = 16_384;
-/// Number of reads of `CHUNK_BYTES` that it takes to empty a full pipe. See pipe(7).
-const CHUNKS_PER_PIPE: usize = 4;
+/// The default capacity of a pipe. See pipe(7).
+const PIPE_CAPACITY_PAGES: usize = 16;
 /// Permissions of the output pipes. Every user in the container may open them, because servers often switch
 /// users after starting.
 pub const OUTPUT_PIPE_MODE: Mode = Mode::from_bits_truncate(0o666);
@@ -63,7 +64,7 @@ impl ServiceOutputPipe {
     #[inline(never)]
     fn drain(&mut self, report: &mut ContainerLogger) -> bool {
         let mut chunk = [0; CHUNK_BYTES];
-        for round in 0..CHUNKS_PER_PIPE {
+        for round in 0..PIPE_CAPACITY_PAGES * page_size() / CHUNK_BYTES {
             // Treat `EAGAIN` and read errors as no data.
             let count = self.read.read(&mut chunk).unwrap_or(0);
             if let Some(bytes) = chunk.get(..count).filter(|bytes| !bytes.is_empty()) {

@@ -16,7 +16,7 @@ use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 
 /// A failure message quotes this much of the end of the command's output.
 const MAX_QUOTED_BYTES: usize = 300;
-/// The default capacity of a pipe. Reading no more per poll keeps endless output from blocking the event loop.
+/// The most output that one poll reads, so that endless output cannot block the event loop.
 const MAX_READ_BYTES: u64 = 64 << 10;
 
 /// One run of a health check command. Dropping it kills the command's process group.
