@@ -344,6 +344,33 @@ stop() { kill "$SERVER"; wait "$SERVER" 2>/dev/null || true; }
 
 # Older kernels: paths are followed by hand.
 # bats test_tags=refused
+@test "a prebuilt image for another architecture is used only if its URL contains the version" {
+    write_project <<'YAML'
+containers:
+  fixed:
+    image-cache-url: ./riscv.tar
+    setup: [ !Tar { url: ./busybox.tar } ]
+  foreign:
+    image-cache-url: ./${short_hash}.tar
+    setup: [ !Tar { url: ./riscv.tar } ]
+YAML
+    mkdir -p riscv/bin
+    { printf '\177ELF\2\1'; head -c 12 /dev/zero; printf '\363\0'; } > riscv/bin/sh
+    tar -C riscv --owner=0 --group=0 -cf riscv.tar .
+    run vagga _build fixed
+    [ "$status" -eq 0 ]
+    contains "$output" "cannot use the prebuilt image: it is built for riscv64, but this host is $(uname -m)"
+    [ -e .vagga/fixed/bin/busybox ]
+
+    cp riscv.tar "$(vagga _version_hash -s foreign).tar"
+    run vagga _build foreign
+    [ "$status" -eq 0 ]
+    contains "$output" 'Unpacking image'
+    lacks "$output" 'cannot use'
+    vagga _export_oci foreign
+    grep -q '"architecture":"riscv64"' foreign.oci/index.json
+}
+
 @test "a hostile archive writes nothing outside and leaves no image" {
     pushed
     mkdir evil && cd evil && echo bad > f
@@ -411,6 +438,7 @@ YAML
     done
     gpgconf --kill all
     grep -q "^container: c" img/c.*.asc
+    grep -q "^architecture: $(uname -m)" img/c.*.asc
     vagga _clean --everything; rm log
     refused() {
         rm -f log

@@ -4,6 +4,8 @@
 //! vagga names exported images by their ID. Programs that copy, verify or compare images read the same
 //! formats.
 
+#[cfg(any(feature = "vagga", feature = "verwalter"))]
+pub mod architecture;
 mod blake3;
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub mod content_digest;

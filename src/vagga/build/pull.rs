@@ -14,6 +14,7 @@ use super::job::ContainerBuildJob;
 use super::progress::BuildProgressReporter;
 use super::reproducibility;
 use crate::config::document::symlink_escape_message;
+use crate::image::architecture;
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::archive::{
@@ -133,6 +134,12 @@ impl ContainerBuildJob<'_> {
         progress.start_step(&format!("Unpacking image {url}"));
         let archive = self.fetch_image(url, short_hash, &trust, &mut progress)?;
         self.unpack(archive)?;
+        // A URL with the version is specific to the host's architecture. A foreign image at such a URL was
+        // requested by the container's build steps.
+        if !url.contains(short_hash) {
+            let root = ConfinedRootDir::open(self.dir.join("root")).with_path("open", self.dir)?;
+            manifest::check_architecture(architecture::of_base_system(&root)).map_err(VaggaError::new)?;
+        }
         progress.finish_step();
         timings.mark("Unpack image");
         self.index(&mut timings)?;

@@ -1,5 +1,5 @@
-//! The manifest of an image that is packed as a tar archive. It records the container name, the version and
-//! the archive's digest.
+//! The manifest of an image that is packed as a tar archive. It records the container name, the version,
+//! the archive's digest and the architecture of the build host.
 //!
 //! A downloaded archive is accepted if a trusted key has signed its manifest. Including the container name
 //! and version prevents a server from substituting a different signed archive.
@@ -7,6 +7,7 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
+use crate::image::architecture::HOST_ARCHITECTURE;
 use crate::vagga::signature::{verify, OpenPgpKeyring, OpenPgpVerifier};
 
 /// The first line of every manifest.
@@ -27,15 +28,22 @@ pub struct PackedImageManifest {
     pub sha256: String,
     /// Archive size in bytes.
     pub size: u64,
+    /// The CPU architecture of the build host. This field is last, because vagga 0.10.0 does not write it and
+    /// ignores additional lines.
+    pub architecture: Option<String>,
 }
 
 impl PackedImageManifest {
     /// Serializes the manifest.
     pub fn to_text(&self) -> String {
-        format!(
+        let mut text = format!(
             "{HEADER}\ncontainer: {}\nversion: {}\nsha256: {}\nsize: {}\n",
             self.container, self.short_hash, self.sha256, self.size
-        )
+        );
+        if let Some(architecture) = &self.architecture {
+            text += &format!("architecture: {architecture}\n");
+        }
+        text
     }
 
     /// Parses a serialized manifest. Errors are one-line messages.
@@ -73,6 +81,7 @@ impl PackedImageManifest {
                  _push_image` again with a push-image-script that signs the generated manifest without \
                  editing it"
             })?,
+            architecture: field("architecture").ok(),
         })
     }
 
@@ -101,8 +110,9 @@ impl PackedImageManifest {
         PackedImageManifest::parse(&text)
     }
 
-    /// Checks that the manifest is for the requested container and version.
+    /// Checks that the manifest is for the requested container and version, and for this host's architecture.
     pub fn check(&self, container: &str, short_hash: &str) -> Result<(), String> {
+        check_architecture(self.architecture.as_deref())?;
         if self.container == container && self.short_hash == short_hash {
             Ok(())
         } else {
@@ -112,6 +122,17 @@ impl PackedImageManifest {
                 self.container, self.short_hash
             ))
         }
+    }
+}
+
+/// Fails if the `architecture` of a prebuilt image is known and differs from the host's.
+pub fn check_architecture(architecture: Option<&str>) -> Result<(), String> {
+    match architecture {
+        Some(other) if other != HOST_ARCHITECTURE => Err(format!(
+            "it is built for {other}, but this host is {HOST_ARCHITECTURE}; use ${{short_hash}} in \
+             `image-cache-url`, and push the image from a host of each architecture"
+        )),
+        _ => Ok(()),
     }
 }
 
@@ -134,6 +155,7 @@ mod tests {
             short_hash: "0123abcd".into(),
             sha256: "ab".repeat(32),
             size: 17,
+            architecture: Some(HOST_ARCHITECTURE.into()),
         };
         assert_eq!(PackedImageManifest::parse(m.to_text().as_bytes()), Ok(m.clone()));
         assert_eq!(
@@ -160,6 +182,18 @@ mod tests {
                 "{bad}"
             );
         }
+    }
+
+    #[test]
+    fn the_architecture_is_optional_but_must_match() {
+        let check = |last_line: &str| {
+            let text = format!("{HEADER}\ncontainer: a\nversion: b\nsha256: c\nsize: 1\n{last_line}");
+            PackedImageManifest::parse(text.as_bytes())?.check("a", "b")
+        };
+        assert_eq!(check(""), Ok(()));
+        assert!(check("architecture: riscv64\n")
+            .unwrap_err()
+            .contains("built for riscv64"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use super::manifest::PackedImageManifest;
 use super::pack::{pack, PackedImageCompression};
+use crate::image::architecture::HOST_ARCHITECTURE;
 use crate::sys::fs::lock_waiting;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::fetch::digest::sha256_of;
@@ -81,6 +82,7 @@ fn manifest(image: &ContainerImage, archive: &Path) -> Result<PackedImageManifes
         short_hash: version.get(hash_start..).unwrap_or_default().to_string(),
         sha256: sha256_of(archive).map_err(read_error)?,
         size: fs::metadata(archive).map_err(read_error)?.len(),
+        architecture: Some(HOST_ARCHITECTURE.into()),
     })
 }
 

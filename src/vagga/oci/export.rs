@@ -14,6 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::image::{OciManifest, OciRootFs, OciRuntimeDefaults, REF_NAME_ANNOTATION};
 use super::{OciDescriptor, OciDigest, OciImageConfig, OciImageIndex, OciPlatform};
+use crate::image::architecture;
 use crate::sys::fs::remove_tree;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
@@ -116,7 +117,8 @@ impl OciExportParams<'_> {
             layers.push(layer);
             diff_ids.push(diff_id.to_string());
         }
-        let platform = OciPlatform::host();
+        let platform = architecture::of_base_system(&ConfinedRootDir::open(self.image.root())?)
+            .map_or_else(OciPlatform::host, OciPlatform::linux);
         let configuration = OciImageConfig {
             architecture: platform.architecture.clone(),
             os: platform.os.clone(),

@@ -60,9 +60,14 @@ pub struct OciPlatform {
 impl OciPlatform {
     /// Returns the platform that this program was compiled for.
     pub fn host() -> OciPlatform {
+        OciPlatform::linux(std::env::consts::ARCH)
+    }
+
+    /// Returns the Linux platform for an `architecture` as `uname -m` prints it.
+    pub fn linux(architecture: &str) -> OciPlatform {
         OciPlatform {
             os: "linux".into(),
-            architecture: go_architecture(std::env::consts::ARCH).into(),
+            architecture: go_architecture(architecture).into(),
             variant: None,
         }
     }

@@ -32,6 +32,7 @@ use super::failure::{exit, VaggaError};
 use super::ids::ContainerIdMaps;
 use super::storage::ProjectStorage;
 use crate::cli::output::print_raw;
+use crate::image::architecture::HOST_ARCHITECTURE;
 
 pub use cache::VersionHashCache;
 pub use encode::{parse_json, strip_work_prefix, VersionHashInputEncoder};
@@ -208,6 +209,11 @@ fn encode(encoder: &mut VersionHashInputEncoder, container: &str) -> Result<(), 
     })?;
     encoder.ranges("uids", &config.uids);
     encoder.ranges("gids", &config.gids);
+    // Hosts of different architectures may share an image cache or a project directory. The field is omitted
+    // on x86-64, so that existing versions stay valid there.
+    if HOST_ARCHITECTURE != "x86_64" {
+        encoder.field("architecture", HOST_ARCHITECTURE);
+    }
     encoder.boundary();
     for step in &config.setup {
         encoder.steps(std::slice::from_ref(step))?;

@@ -54,7 +54,7 @@ fn base_system_steps_match_vectors() {
         codename: some("noble"),
         version: None,
         url: None,
-        arch: "amd64".into(),
+        arch: None,
         keep_chfn_command: false,
         eatmydata: true,
         keyring: None,

@@ -6,7 +6,7 @@ use super::apt::hash_trust;
 use super::ubuntu::{finish, with_locales};
 use crate::vagga::archive::ArchiveUnpackOptions;
 use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
-use crate::vagga::build::debian::mirror::AptDistroFamily;
+use crate::vagga::build::debian::mirror::{native_arch, AptDistroFamily};
 use crate::vagga::build::debian::release_quirks;
 use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::build::step::archives::unpack;
@@ -23,8 +23,9 @@ keys! {
         version: Option<String>,
         /// URL of a root file system archive to unpack instead of installing packages.
         url: Option<String>,
-        /// CPU architecture.
-        arch: String = "amd64",
+        /// CPU architecture. Defaults to the host's architecture.
+        #[serde(serialize_with = "serialize_arch")]
+        arch: Option<String>,
         /// Keeps the real `chfn` command. By default, it is replaced with a no-op.
         keep_chfn_command: bool,
         /// Skips disk syncs (fsync) during the build.
@@ -43,7 +44,7 @@ impl BuildStep for UbuntuReleaseStep {
         e.opt("codename", &self.codename);
         e.opt("version", &self.version);
         e.opt("url", &self.url);
-        e.field("arch", &self.arch);
+        e.field("arch", arch_or_native(&self.arch));
         e.field("keep_chfn_command", self.keep_chfn_command);
         hash_trust(e, self.keyring.as_deref(), self.trusted)
     }
@@ -93,7 +94,7 @@ impl UbuntuReleaseStep {
             }
         };
         let mut release = DebianBootstrapSpec::new(AptDistroFamily::Ubuntu, &codename);
-        release.arch = self.arch.clone();
+        release.arch = arch_or_native(&self.arch).into();
         release.eatmydata = self.eatmydata;
         release.keyring = self.keyring.clone();
         release.trusted = self.trusted;
@@ -120,6 +121,15 @@ impl UbuntuReleaseStep {
         }
         finish(b, self.keep_chfn_command)
     }
+}
+
+fn arch_or_native(arch: &Option<String>) -> &str {
+    arch.as_deref().unwrap_or(native_arch())
+}
+
+/// Layer cache keys include the serialized step, and existing keys contain the default value instead of null.
+fn serialize_arch<S: serde::Serializer>(arch: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(arch_or_native(arch))
 }
 
 fn codename_of(version: &str) -> Result<&'static str, VaggaError> {
