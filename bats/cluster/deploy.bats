@@ -27,6 +27,14 @@ teardown() { carriers_end; }
     run -1 spread image --version v30000000
     [[ $output == *'v30000000 already exists with different content (signed by ops at '* ]]
 
+    # An image for another CPU architecture is refused before the upload.
+    mkdir riscv
+    { printf '\177ELF\2\1'; head -c 12 /dev/zero; printf '\363\0'; } > riscv/program
+    chmod +x riscv/program
+    run -1 spread riscv
+    [[ $output == *"is built for riscv64 and cannot run on 3 of 3 nodes (alpha is $(uname -m)); build and deploy it on"* ]]
+    [[ $output != *uploading* ]]
+
     # What has not changed is there once.
     run -0 spread image --version v40000000
     [[ $output == *' uploading 2B to alpha'* ]]

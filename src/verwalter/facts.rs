@@ -1,13 +1,15 @@
-//! The zone and resources that a node reports to its peers. Schedulers use them to place instances.
+//! The zone, resources and CPU architecture that a node reports to its peers. Schedulers use them to place instances.
 
 use nix::unistd::{sysconf, SysconfVar};
 use serde_derive::Serialize;
 
+use crate::image::architecture::HOST_ARCHITECTURE;
+
 /// Maximum length of a zone name, chosen so that every election packet fits in its size limit.
 pub const MAX_ZONE_BYTES: usize = 32;
 
-/// A node's availability zone, memory size and CPU count. A node that runs an older version of verwalter
-/// reports none of these values, so its zone is empty and its resources are unknown.
+/// A node's availability zone, memory size, CPU count and architecture. A node that runs an older version of
+/// verwalter may omit these values, so its zone is empty and its resources are unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct NodeZoneAndCapacity {
     /// The node's availability zone, such as a rack or a data center. Empty if the operator has not set one.
@@ -19,6 +21,9 @@ pub struct NodeZoneAndCapacity {
     /// The number of online CPUs, or 0 if unknown.
     #[serde(skip_serializing_if = "is_unknown")]
     pub cpus: u32,
+    /// The CPU architecture, such as `x86_64` or `aarch64`. Empty if unknown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub architecture: String,
 }
 
 fn is_unknown(number: &u32) -> bool {
@@ -34,6 +39,7 @@ impl NodeZoneAndCapacity {
             zone,
             memory: u32::try_from(bytes >> 20).unwrap_or_default(),
             cpus: u32::try_from(query(SysconfVar::_NPROCESSORS_ONLN)).unwrap_or_default(),
+            architecture: HOST_ARCHITECTURE.into(),
         }
     }
 }

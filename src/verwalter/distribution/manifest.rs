@@ -9,7 +9,7 @@
 //! verwalter 0.10.0 reads only format 1.
 
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
@@ -50,6 +50,9 @@ pub struct ReleaseManifest {
     pub version: String,
     /// The images of the release. A valid manifest has at least one.
     pub images: Vec<ReleaseManifestImageRef>,
+    /// The CPU architecture of each image, by image name. An image is omitted if its architecture is unknown.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub architectures: BTreeMap<String, String>,
     /// Variables that are passed to the scheduler.
     pub variables: Map<String, Value>,
     /// For a configuration deployment, the top-level directories in the uploaded image. On each node, each of
@@ -417,6 +420,7 @@ pub(super) mod tests {
                 id,
                 signature: None,
             }],
+            architectures: BTreeMap::new(),
             variables: json!({"image": "shop.3f9a12c4d5e6", "n": [1, {"a": "b c"}]})
                 .as_object()
                 .cloned()

@@ -26,6 +26,8 @@ pub struct NodeReleaseAnnouncement {
     pub node: String,
     /// The node's zone. May be empty.
     pub zone: String,
+    /// The node's CPU architecture. Empty if the node runs verwalter 0.10.0.
+    pub architecture: String,
     /// Applications whose images the node accepts.
     #[serde(rename = "takes")]
     pub accepted_applications: BTreeSet<String>,
@@ -107,6 +109,9 @@ pub struct DeployPreflightResponse {
     /// The addresses of the other nodes that accept the application.
     #[serde(rename = "others")]
     pub other_nodes: BTreeMap<String, SocketAddr>,
+    /// The CPU architecture of each node that accepts the application, or an empty string if it is unknown.
+    /// verwalter 0.10.0 does not send this field.
+    pub architectures: BTreeMap<String, String>,
     /// The UID and GID maps from the application's lithos sandbox file.
     pub ids: SandboxIdMaps,
     /// The newest release of the application that the node has.

@@ -44,7 +44,7 @@ pub struct ElectionPacket {
     /// The sender's name in schedules. It is empty if the name is too long or the sender runs an older
     /// release.
     pub hostname: String,
-    /// The sender's zone, memory and CPU count.
+    /// The sender's zone, memory, CPU count and architecture.
     pub facts: NodeZoneAndCapacity,
 }
 
@@ -184,6 +184,9 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &ElectionPacket, cluster: &str) 
     }
     write_number(e, "memory", packet.facts.memory)?;
     write_number(e, "cpus", packet.facts.cpus)?;
+    if !packet.facts.architecture.is_empty() {
+        e.str("arch")?.str(&packet.facts.architecture)?;
+    }
     if !cluster.is_empty() {
         e.str("cluster")?.str(cluster)?;
     }
@@ -227,6 +230,7 @@ struct RawElectionPacket<'a> {
     zone: &'a str,
     memory: u32,
     cpus: u32,
+    architecture: &'a str,
 }
 
 impl<'a> RawElectionPacket<'a> {
@@ -251,6 +255,7 @@ impl<'a> RawElectionPacket<'a> {
                 "zone" => fields.zone = d.str().ok()?,
                 "memory" => fields.memory = d.u32().ok()?,
                 "cpus" => fields.cpus = d.u32().ok()?,
+                "arch" => fields.architecture = d.str().ok()?,
                 _ => d.skip().ok()?,
             }
             Some(())
@@ -296,6 +301,7 @@ impl<'a> RawElectionPacket<'a> {
                 zone: self.zone.to_string(),
                 memory: self.memory,
                 cpus: self.cpus,
+                architecture: self.architecture.to_string(),
             },
         })
     }

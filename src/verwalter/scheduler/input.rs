@@ -8,7 +8,7 @@
 //! * `partition`: the numbers of `known` and `reachable` nodes, including this one. If no peer has ever
 //!   responded, `unanswered` counts the configured peer addresses.
 //! * `images`: for each image, the fraction (0 to 1) that each node has received.
-//! * `errors`, `applied`, `instances`, `zone`, `memory` and `cpus` for this node and each peer.
+//! * `errors`, `applied`, `instances`, `zone`, `memory`, `cpus` and `architecture` for this node and each peer.
 //! * `role_errors` and `unapplied_roles` for the same nodes. See [`NodeRoleHealthFields`].
 //! * `releases` and `persistent`. See `DeployedReleaseCatalog`.
 //! * `applications`, and `jobs`, `services` and `wireguard` for each node. See `applications::input`.

@@ -37,7 +37,12 @@ fn apply_attribute(mut facts: NodeZoneAndCapacity, word: &String) -> Result<Node
         "zone" => facts.zone = value.into(),
         "memory" => facts.memory = number()?,
         "cpus" => facts.cpus = number()?,
-        _ => return Err(format!("{word}: expected zone=NAME, memory=MIB or cpus=NUMBER")),
+        "architecture" => facts.architecture = value.into(),
+        _ => {
+            return Err(format!(
+                "{word}: expected zone=NAME, memory=MIB, cpus=NUMBER or architecture=NAME"
+            ))
+        }
     }
     Ok(facts)
 }
@@ -57,7 +62,12 @@ mod tests {
             zone: zone.into(),
             memory,
             cpus,
+            architecture: String::new(),
         };
+        assert_eq!(
+            parse_line("a architecture=aarch64").unwrap()[0].1.architecture,
+            "aarch64"
+        );
         let east = facts("east", 0, 0);
         let expected = [("a1", east.clone()), ("a2", east), ("b", facts("", 4096, 2))];
         assert_eq!(nodes, expected.map(|(name, facts)| (name.to_string(), facts)));

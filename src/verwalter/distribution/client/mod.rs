@@ -6,11 +6,13 @@
 //! | `payload` | builds the image index and the manifest for the receiving node |
 //! | `redeploy` | rollbacks and restarts, which repeat an earlier release |
 //! | `applications` | checks the applications of a configuration before it is sent |
+//! | `architecture` | checks that the nodes' CPU architecture matches the images |
 //! | `upload`, `progress` | the upload requests and their progress bar |
 //! | `outcome` | turns the rollout status into output lines and an exit code |
 //! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
 
 mod applications;
+mod architecture;
 mod omitted;
 mod outcome;
 mod payload;
@@ -216,6 +218,9 @@ fn prepare_files(
     let (release, images) = files.prepare_for_node(options, key, preflight)?;
     if release.manifest.format > 1 && preflight.outdated_nodes.is_none() {
         return Err(applications::outdated_error(&preflight.node));
+    }
+    for warning in architecture::check_nodes(&release, preflight)? {
+        print_stderr(&format!("{warning}\n"));
     }
     Ok((release, images))
 }

@@ -1,13 +1,14 @@
 //! Prepares the data of a deployment. The files are scanned only once. The file owners (UIDs and GIDs), the
 //! image name and the signatures depend on the receiving node, and are computed for that node.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
-use super::{read_key, DeployOptions};
+use super::{architecture, read_key, DeployOptions};
 use crate::application::process::PROCESSES_VARIABLE;
 use crate::cli::output::print_stderr;
 use crate::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
@@ -37,6 +38,7 @@ struct ScannedLocalImage {
     /// The image's files and blocks. The files still have their local UIDs and GIDs, which have not been
     /// mapped to the IDs of the receiving node yet.
     layout: ImageBlockLayout,
+    architecture: Option<&'static str>,
     /// The content of the `.sig` file next to the image, if there is one. The signature covers the image with
     /// its local UIDs and GIDs, before the ID maps of the lithos sandbox are applied.
     signature: Option<String>,
@@ -97,6 +99,7 @@ impl ScannedLocalImage {
         Ok(ScannedLocalImage {
             key: key.into(),
             path: path.into(),
+            architecture: architecture::of_image(path, &layout).filter(|_| !is_configuration),
             layout,
             signature: if is_configuration || options.sign_key.is_some() {
                 None
@@ -180,6 +183,7 @@ impl ScannedReleaseFiles {
         let has_processes = !options.release_images.is_empty() && variables.contains_key(PROCESSES_VARIABLE);
         let (mut images, mut uploads) = (Vec::<ReleaseManifestImageRef>::new(), Vec::new());
         let mut names = Vec::new();
+        let mut architectures = BTreeMap::new();
         for scanned in &self.images {
             let mut layout = scanned.layout.clone();
             if is_image && scanned.signature.is_none() && !layout.is_single_file() {
@@ -190,6 +194,9 @@ impl ScannedReleaseFiles {
             names.push((&*scanned.key, name.clone()));
             if images.iter().any(|image| image.id == layout.id) {
                 continue;
+            }
+            if let Some(architecture) = scanned.architecture {
+                architectures.insert(name.clone(), architecture.into());
             }
             let sign =
                 || ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), &layout.content_digest());
@@ -232,6 +239,7 @@ impl ScannedReleaseFiles {
             application: options.application.clone(),
             version: version.clone(),
             images,
+            architectures,
             variables,
             directories: self.directories.clone(),
             ids,

@@ -13,6 +13,7 @@ use super::{configuration, reports, ImageDistributionProcess};
 use crate::cli::units;
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
+use crate::image::architecture::HOST_ARCHITECTURE;
 use crate::image::description::MAX_DESCRIPTION_BYTES;
 use crate::image::layout::ImageBlockLayout;
 use crate::lithos_config::host_resources::SandboxHostPaths;
@@ -89,8 +90,14 @@ pub(super) fn handle_preflight(
     process.applications.refresh();
     let sandbox = process.store.sandbox(&process.rules, application);
     let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
-    let peers = process.exchange.announcements().chain(unreachable);
-    let outdated = peers.filter(|announcement| announcement.is_outdated());
+    let peers: Vec<_> = process.exchange.announcements().chain(unreachable).collect();
+    let outdated = peers.iter().filter(|announcement| announcement.is_outdated());
+    // This node's own announcement may not list a sandbox that was installed a moment ago.
+    let architectures = peers
+        .iter()
+        .filter(|announcement| announcement.accepted_applications.contains(application))
+        .map(|announcement| (announcement.node.clone(), announcement.architecture.clone()))
+        .chain([(process.settings.hostname.clone(), HOST_ARCHITECTURE.into())]);
     let data_directories = |name: &String| {
         let path = LithosDirectories::of_this_host().sandbox_file(name);
         let directories =
@@ -130,6 +137,7 @@ pub(super) fn handle_preflight(
     Ok(HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
         other_nodes: others.collect(),
+        architectures: architectures.collect(),
         newest: newest.map(|release| release.manifest.clone()),
         has_newest_failed: newest.is_some_and(|newest| failed == Some(&newest.manifest.version)),
         outdated_nodes: Some(outdated.map(|announcement| announcement.node.clone()).collect()),

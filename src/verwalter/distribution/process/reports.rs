@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::ImageDistributionProcess;
 use crate::application::process::PROCESSES_VARIABLE;
 use crate::cluster::ClockReading;
+use crate::image::architecture::HOST_ARCHITECTURE;
 use crate::verwalter::applications::status::ApplicationStatus;
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::distribution::application_sandboxes::ApplicationSettingsByName;
@@ -80,6 +81,7 @@ pub(super) fn build_announcement(
     let mut announcement = NodeReleaseAnnouncement {
         node: process.settings.hostname.clone(),
         zone: process.settings.zone.clone(),
+        architecture: HOST_ARCHITECTURE.into(),
         accepted_applications: store.accepted_applications.clone(),
         versions,
         format_2_versions,

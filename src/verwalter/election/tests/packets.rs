@@ -72,6 +72,11 @@ fn packets() -> Vec<ElectionPacket> {
             zone: "z".repeat([0, MAX_ZONE_BYTES][n % 2]),
             memory: [0, u32::MAX][n % 2],
             cpus: [0, u32::MAX][n % 2],
+            architecture: if n == 0 {
+                String::new()
+            } else {
+                "loongarch64".into()
+            },
         },
     };
     bodies.into_iter().enumerate().map(packet).collect()

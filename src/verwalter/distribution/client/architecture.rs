@@ -1,0 +1,97 @@
+//! Compares the CPU architecture of a release's images with that of the nodes before anything is uploaded.
+
+use std::path::Path;
+
+use crate::image::architecture;
+use crate::image::layout::{ImageBlockLayout, ImageFileKind};
+use crate::sys::path::ConfinedRootDir;
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::verwalter::distribution::messages::DeployPreflightResponse;
+
+/// Returns the architecture of the image at `path`. It is unknown for a squashfs or erofs file.
+pub fn of_image(path: &Path, layout: &ImageBlockLayout) -> Option<&'static str> {
+    let executables = layout.entries.iter().filter(|entry| {
+        matches!(entry.kind, ImageFileKind::File { .. }) && entry.attributes.mode & 0o111 != 0
+    });
+    let root = ConfinedRootDir::open(path).ok()?;
+    architecture::detect(&root, executables.map(|entry| entry.path.as_path()))
+}
+
+/// Fails if an image cannot run on the nodes that may be scheduled to run it.
+///
+/// The built-in scheduler places an application on any node, so all nodes must match. A custom scheduler can
+/// select nodes by architecture, so one matching node is enough, and the others cause the returned warnings.
+pub fn check_nodes(
+    release: &SignedReleaseManifest,
+    preflight: &DeployPreflightResponse,
+) -> Result<Vec<String>, String> {
+    let nodes = &preflight.architectures;
+    let mut warnings = Vec::new();
+    for (image, required) in &release.manifest.architectures {
+        let mismatches: Vec<_> = nodes
+            .iter()
+            .filter(|(_, actual)| !actual.is_empty() && *actual != required)
+            .collect();
+        let Some((node, actual)) = mismatches.first() else {
+            continue;
+        };
+        let problem = format!(
+            "image {image} is built for {required} and cannot run on {} of {} nodes ({node} is {actual})",
+            mismatches.len(),
+            nodes.len()
+        );
+        if mismatches.len() == nodes.len() {
+            return Err(format!(
+                "{problem}; build and deploy it on a host with the nodes' architecture, such as a CI runner"
+            ));
+        }
+        if release.processes().is_some() {
+            return Err(format!(
+                "{problem}; an application needs the same architecture on all nodes, so remove the other \
+                 nodes from the cluster"
+            ));
+        }
+        warnings.push(format!(
+            "warning: {problem}; the scheduler must select nodes by their `architecture`"
+        ));
+    }
+    Ok(warnings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verwalter::distribution::application_release::tests::application_manifest;
+    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
+    use crate::verwalter::distribution::manifest::ReleaseManifest;
+
+    fn check_arm_image(mut manifest: ReleaseManifest, nodes: &[&str]) -> Result<Vec<String>, String> {
+        manifest.architectures = [(manifest.images[0].name.clone(), "aarch64".into())].into();
+        let names = ["alpha", "beta"].map(String::from).into_iter();
+        let preflight = DeployPreflightResponse {
+            architectures: names.zip(nodes.iter().map(|name| name.to_string())).collect(),
+            ..DeployPreflightResponse::default()
+        };
+        let release = SignedReleaseManifest::new(manifest, &keys()[0]).unwrap();
+        check_nodes(&release, &preflight)
+    }
+
+    #[test]
+    fn a_custom_scheduler_needs_one_node_that_may_match() {
+        let check = |nodes| check_arm_image(sample_manifest("v1"), nodes);
+        assert_eq!(check(&[]), Ok(Vec::new()));
+        assert_eq!(check(&["aarch64", ""]), Ok(Vec::new()));
+        assert!(check(&["aarch64", "x86_64"]).unwrap()[0].contains("1 of 2 nodes (beta is x86_64)"));
+        assert_eq!(check(&["", "x86_64"]).unwrap().len(), 1);
+        assert!(check(&["x86_64", "x86_64"]).unwrap_err().contains("CI runner"));
+    }
+
+    #[test]
+    fn an_application_needs_all_nodes_to_match() {
+        let check = |nodes| check_arm_image(application_manifest("v1", serde_json::json!({})), nodes);
+        assert_eq!(check(&["aarch64", "aarch64"]), Ok(Vec::new()));
+        assert!(check(&["aarch64", "x86_64"])
+            .unwrap_err()
+            .contains("on all nodes"));
+    }
+}
