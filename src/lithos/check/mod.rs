@@ -24,8 +24,7 @@ use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use super::knot::planning::load::LoadedContainerConfig;
 use super::knot::setup::decryption;
 use super::policy::{BridgeAddress, BridgeAddressRegistry, SandboxesByLogFile};
-use super::tree::{self, StartBlockingContainer};
-use super::{image, policy};
+use super::{image, policy, tree};
 use crate::cli::output::{print, print_stderr};
 use crate::cli::ParsedArgs;
 use crate::daemon::syslog;
@@ -230,17 +229,15 @@ fn warn_about_blocked_starts(
     let master = std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf());
     // If the caller lacks permission to see the running containers, report nothing about them.
     let preview = tree::preview_reload(&master, alternates).unwrap_or_default();
-    for (
-        name,
-        StartBlockingContainer {
-            name: other,
-            resource: what,
-        },
-    ) in preview.blocked_by
+    for (name, blocker) in preview
+        .blocked_by
+        .iter()
+        .filter(|(_, blocker)| !blocker.is_dependency)
     {
         report.warning(&format!(
-            "{name} will start after {other} exits, because both use {what}; no action is needed if a \
-             short downtime is acceptable"
+            "{name} will start after {} {}; no action is needed if a short downtime is acceptable",
+            blocker.name,
+            blocker.awaited_event()
         ));
     }
 }
@@ -339,6 +336,9 @@ fn check_sandbox(
         addresses: &mut claims.addresses,
     };
     for (process, entry) in &processes {
+        for violation in policy::check_dependencies(&processes, process) {
+            report.error(format!("{name}/{process}: {violation}"));
+        }
         checker.check_entry(process, entry, report);
     }
 }

@@ -30,6 +30,8 @@ keys! {
         revision: Option<String>,
         /// Number of instances (replicas) to run.
         instances: u32 as COUNT = 1,
+        /// Daemons of this file that must be ready before this entry starts. If they stop together with this entry, they stop after it.
+        after: Vec<String>,
         /// Values for the template variables of the container file.
         variables: BTreeMap<String, String>,
         /// IP addresses of the instances in a `bridged-network`. A command takes the first one that no other command is using.

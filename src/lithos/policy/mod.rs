@@ -5,6 +5,7 @@
 //! not run even if `lithos_check` was skipped. This module performs no I/O.
 
 mod addresses;
+mod dependencies;
 mod environ;
 mod health;
 mod ids;
@@ -27,6 +28,7 @@ use crate::lithos::instance::{
 };
 
 pub use addresses::{BridgeAddress, BridgeAddressRegistry};
+pub use dependencies::{check_dependencies, transitive_dependencies};
 pub use health::{
     check_world_writable_health_file, declared_readiness_warning, is_lithos_owned_port, readiness_warning,
 };

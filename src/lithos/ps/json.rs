@@ -24,7 +24,7 @@ struct SupervisorJson {
     /// The names of configured instances that are not running. Omitted if the configuration cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<Vec<String>>,
-    /// Maps each instance that cannot start yet to the container that must exit before it can start.
+    /// Maps each instance that cannot start yet to the container or dependency that it waits for.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     waits: BTreeMap<String, String>,
     /// A map from each instance in a crash loop to the cause of its crashes.
@@ -84,7 +84,11 @@ pub fn render(trees: &[(&RunningSupervisor, &LithosSupervisorStatus)], boot_time
         missing: status
             .missing_instances()
             .map(|names| names.into_iter().map(String::from).collect()),
-        waits: status.blocked_by().clone(),
+        waits: status
+            .blocked_by()
+            .iter()
+            .map(|(name, blocker)| (name.clone(), blocker.name.clone()))
+            .collect(),
         crashes: status.crashes().clone(),
         jobs: status.jobs().clone(),
     };

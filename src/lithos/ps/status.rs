@@ -12,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::lithos::running::{sort_containers, RunningContainer, RunningSupervisor};
-use crate::lithos::tree::{self, ContainerReloadAction};
+use crate::lithos::tree::{self, ContainerReloadAction, StartBlockingContainer};
 use crate::metrics::job::{self, JobStatus, JobStatusMap};
 use crate::metrics::values::MetricValue;
 use crate::metrics::{instance, reader, MetricLabels};
@@ -31,9 +31,8 @@ pub struct LithosSupervisorStatus {
     reload_actions: Option<BTreeMap<String, ContainerReloadAction>>,
     /// The configuration files edited after each container started, keyed by `SANDBOX/PROCESS.N`.
     edited_files: BTreeMap<String, Vec<&'static str>>,
-    /// A map from each blocked instance (`SANDBOX/PROCESS.N`) to the container that must exit before the
-    /// instance can start.
-    blocked_by: BTreeMap<String, String>,
+    /// A map from each blocked instance (`SANDBOX/PROCESS.N`) to the container or dependency that it waits for.
+    blocked_by: BTreeMap<String, StartBlockingContainer>,
 }
 
 /// The difference between a running container and the current configuration.
@@ -77,10 +76,7 @@ impl LithosSupervisorStatus {
                 .unwrap_or_default(),
             reload_actions: verdicts,
             edited_files: edited,
-            blocked_by: waits
-                .into_iter()
-                .map(|(name, blocker)| (name, blocker.name))
-                .collect(),
+            blocked_by: waits,
         }
     }
 
@@ -154,9 +150,8 @@ impl LithosSupervisorStatus {
         knots
     }
 
-    /// Returns a map from each blocked instance to the container that must exit before the instance can
-    /// start.
-    pub fn blocked_by(&self) -> &BTreeMap<String, String> {
+    /// Returns a map from each blocked instance to the container or dependency that it waits for.
+    pub fn blocked_by(&self) -> &BTreeMap<String, StartBlockingContainer> {
         &self.blocked_by
     }
 
@@ -183,7 +178,14 @@ impl LithosSupervisorStatus {
                 ("blog/php.0".into(), ContainerReloadAction::Keep),
             ])),
             edited_files: BTreeMap::from([("blog/php.0".into(), vec!["container file", "sandbox file"])]),
-            blocked_by: BTreeMap::from([("shop/web.1".into(), "blog/php.0".into())]),
+            blocked_by: BTreeMap::from([(
+                "shop/web.1".into(),
+                StartBlockingContainer {
+                    name: "blog/php.0".into(),
+                    resource: "/srv".into(),
+                    is_dependency: false,
+                },
+            )]),
         }
     }
 }

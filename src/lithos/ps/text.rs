@@ -203,7 +203,10 @@ fn write_instance(
     let end = &job.map_or_else(|| end.to_string(), |job| format!(" {job}{end}"));
     if knot.pid == 0 {
         let label = match status.blocked_by().get(&name) {
-            Some(other) => format!("<waiting for {other} to exit>"),
+            Some(blocker) if blocker.is_dependency => {
+                format!("<waiting for {} to become ready>", blocker.name)
+            }
+            Some(blocker) => format!("<waiting for {} to exit>", blocker.name),
             None => "<not running>".to_string(),
         };
         let _ = writeln!(text, "{} {name} {}{end}", colors.red("(-)"), colors.red(&label));

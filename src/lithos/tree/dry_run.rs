@@ -26,7 +26,7 @@ pub struct ConfigReloadPreview {
     pub actions: BTreeMap<String, ContainerReloadAction>,
     /// For each container that would keep running, the configuration files edited since its start.
     pub edited: BTreeMap<String, Vec<&'static str>>,
-    /// For each instance that cannot start yet, the container that must exit first. Keyed by
+    /// For each instance that cannot start yet, the container that it waits for. Keyed by
     /// `SANDBOX/PROCESS.N`.
     pub blocked_by: BTreeMap<String, StartBlockingContainer>,
 }
@@ -101,9 +101,7 @@ pub fn output_lines(loaded: &LoadedMasterConfigFile) -> Result<Vec<String>, Stri
             .get(name)
             .map(|files| format!(" (edited: {}; takes effect at the next start)", files.join(", ")));
         let waits = preview.blocked_by.get(name);
-        let waits = waits.map(|StartBlockingContainer { name, resource: what }| {
-            format!(" (after {name} exits, because both use {what})")
-        });
+        let waits = waits.map(|blocker| format!(" (after {} {})", blocker.name, blocker.awaited_event()));
         let note = waits.or(edited).unwrap_or_default();
         format!("{} {name}{note}", action_label(*verdict))
     });

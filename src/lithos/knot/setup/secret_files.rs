@@ -63,7 +63,10 @@ mod tests {
     #[test]
     fn each_secret_gets_whole_pages_of_any_size() {
         for (page_bytes, pages) in [(4 << 10, 8), (16 << 10, 5), (64 << 10, 4)] {
-            assert_eq!(tmpfs_size([3, 3, 20_000].into_iter(), page_bytes), pages * page_bytes);
+            assert_eq!(
+                tmpfs_size([3, 3, 20_000].into_iter(), page_bytes),
+                pages * page_bytes
+            );
         }
     }
 }

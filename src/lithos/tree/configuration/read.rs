@@ -167,9 +167,14 @@ pub fn read_with_progress(
 }
 
 /// Returns the desired state of an entry that must not run now. A job stays a job, so that its result is kept.
-fn without_instances(entry: &ConfiguredProcess) -> DesiredDaemonConfig {
+fn without_instances(sandbox: &str, entry: &ConfiguredProcess) -> DesiredDaemonConfig {
     DesiredDaemonConfig {
         is_job: entry.kind == ConfiguredProcessKind::Job,
+        after: entry
+            .after
+            .iter()
+            .map(|process| format!("{sandbox}/{process}"))
+            .collect(),
         ..DesiredDaemonConfig::default()
     }
 }
@@ -245,7 +250,15 @@ impl ConfigFilesReader<'_> {
                      and waits for verwalter to confirm this node after the boot; if it does not start \
                      soon, check `verwalter status`"
                 ));
-                return (process.clone(), ConfigReadResult::Good(without_instances(entry)));
+                return (
+                    process.clone(),
+                    ConfigReadResult::Good(without_instances(name, entry)),
+                );
+            }
+            if let Err(reason) = policy::ensure_no_violations(policy::check_dependencies(&processes, process))
+            {
+                let problem = self.record_problem(format!("{name}/{process}: {reason}"));
+                return (process.clone(), ConfigReadResult::Broken(problem));
             }
             (
                 process.clone(),
@@ -293,7 +306,7 @@ impl ConfigFilesReader<'_> {
     ) -> ConfigReadResult<DesiredDaemonConfig> {
         // A processes file entry with zero instances runs nothing, so its image does not have to exist.
         if entry.instances == 0 {
-            return ConfigReadResult::Good(without_instances(entry));
+            return ConfigReadResult::Good(without_instances(sandbox_name, entry));
         }
         (self.on_progress)(sandbox_name);
         match self.build_instances(sandbox_name, sandbox, process, entry) {
@@ -338,7 +351,7 @@ impl ConfigFilesReader<'_> {
                 .collect::<Result<_, String>>()?,
             max_unavailable: rolling.then_some(entry.max_unavailable as usize),
             instances,
-            is_job: entry.kind == ConfiguredProcessKind::Job,
+            ..without_instances(sandbox_name, entry)
         })
     }
 

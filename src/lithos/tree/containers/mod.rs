@@ -158,7 +158,7 @@ impl ContainerManager {
         }
     }
 
-    /// Logs that `instance` must wait for another container to exit.
+    /// Logs that `instance` must wait for another container.
     ///
     /// If both containers are in the same sandbox, this also duplicates the listening sockets that `instance`
     /// needs from the other container's process. The current `lithos_tree` process may not hold those
@@ -169,9 +169,9 @@ impl ContainerManager {
         blocker: &StartBlockingContainer,
         journal: &DaemonLogger,
     ) {
-        let StartBlockingContainer { name, resource: what } = blocker;
+        let (name, event) = (&blocker.name, blocker.awaited_event());
         journal.info(&format!(
-            "Container {:?} will start after {name:?} exits, because both use {what}",
+            "Container {:?} will start after {name:?} {event}",
             instance.name
         ));
         let sandbox = |name: &str| name.split_once('/').map(|(sandbox, _)| sandbox.to_string());

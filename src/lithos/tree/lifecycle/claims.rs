@@ -20,6 +20,7 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::dependencies::find_unready_dependency;
 use super::desired::{split_name, DesiredContainerInstance};
 use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
 use super::slot::SupervisedContainerInstance;
@@ -90,14 +91,28 @@ impl ClaimedDirsAndAddress {
     }
 }
 
-/// A container that must exit before another container can start, and the resource that both use.
+/// The reason why a container cannot start yet: another container must release a resource, or a dependency
+/// must become ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartBlockingContainer {
-    /// The name of the blocking container, `SANDBOX/PROCESS.N`.
+    /// The name of the blocking container, `SANDBOX/PROCESS.N`, or of the dependency, `SANDBOX/PROCESS`.
     pub name: String,
     /// A human-readable description of the shared resource.
     #[serde(rename = "what")]
     pub resource: String,
+    /// Whether the blocker is listed under `after`. `resource` is then empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_dependency: bool,
+}
+
+impl StartBlockingContainer {
+    /// Describes the event that ends the wait, as a phrase that follows the blocker's name.
+    pub fn awaited_event(&self) -> String {
+        match self.is_dependency {
+            true => "is ready".into(),
+            false => format!("exits, because both use {}", self.resource),
+        }
+    }
 }
 
 /// Returns the persistent directories and IP address that the container instance `slot` will release when it
@@ -168,7 +183,11 @@ pub fn find_blocker(
             Err(()) => return None,
         };
         let name = format!("{other}.{index}");
-        Some(StartBlockingContainer { name, resource })
+        Some(StartBlockingContainer {
+            name,
+            resource,
+            is_dependency: false,
+        })
     })
 }
 
@@ -188,7 +207,8 @@ impl ContainerSupervisionStateMachine {
                 if !is_absent {
                     return None;
                 }
-                let blocker = find_blocker(&self.groups, key, instance, slot);
+                let blocker = find_unready_dependency(&self.groups, key, entry)
+                    .or_else(|| find_blocker(&self.groups, key, instance, slot));
                 Some((instance.name.clone(), blocker?))
             })
         });
@@ -199,15 +219,24 @@ impl ContainerSupervisionStateMachine {
     ///
     /// In a rolling update, an old instance keeps its directories and IP address until its replacement is
     /// ready. The updates of two services deadlock if the new instance of each needs a resource that the old
-    /// instance of the other still holds.
+    /// instance of the other still holds, or if one needs the resource and the other waits for its readiness.
     pub(super) fn break_deadlocks(&mut self) -> Vec<ContainerSupervisorAction> {
         let waits = self.slots().filter_map(|(key, _, slot)| {
-            let (other, index) = split_name(&slot.blocked_by.as_ref()?.name)?;
+            let blocker = slot
+                .blocked_by
+                .as_ref()
+                .filter(|blocker| !blocker.is_dependency)?;
+            let (other, index) = split_name(&blocker.name)?;
             let stays = !self.slot(other, index)?.is_stopping();
             stays.then(|| (key.to_string(), other.to_string(), index))
         });
         let waits: Vec<(String, String, u32)> = waits.collect();
-        let waiting: BTreeSet<&String> = waits.iter().map(|(key, _, _)| key).collect();
+        let mut waiting: BTreeSet<String> = waits.iter().map(|(key, _, _)| key.clone()).collect();
+        waiting.extend(self.slots().filter_map(|(key, _, slot)| {
+            let blocker = slot.blocked_by.as_ref().filter(|blocker| blocker.is_dependency)?;
+            let is_blocked = waits.iter().any(|(waiter, _, _)| *waiter == blocker.name);
+            is_blocked.then(|| key.to_string())
+        }));
         let mut actions = Vec::new();
         for (_, other, index) in waits.iter().filter(|(_, other, _)| waiting.contains(other)) {
             let slot = self
@@ -260,7 +289,7 @@ mod tests {
                 instances: vec![build_instance(0)],
                 surge_instances: if rolling { vec![build_instance(1)] } else { vec![] },
                 max_unavailable: rolling.then_some(0),
-                is_job: false,
+                ..DesiredDaemonConfig::default()
             };
             all.insert(process.into(), ConfigReadResult::Good(entry));
         }

@@ -150,6 +150,9 @@ pub struct DesiredDaemonConfig {
     /// Whether the entry runs once instead of being restarted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
+    /// The `SANDBOX/PROCESS` keys of the daemons that start before this entry and stop after it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
 }
 
 /// The result of reading one part of the configuration.

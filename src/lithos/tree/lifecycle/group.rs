@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_derive::{Deserialize, Serialize};
 
 use super::claims;
+use super::dependencies::find_unready_dependency;
 use super::desired::{DesiredContainerInstance, DesiredDaemonConfig};
 use super::rollout;
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
@@ -33,6 +34,9 @@ pub struct DaemonInstanceGroup {
     pub desired: DesiredDaemonConfigStatus,
     /// The state of each instance, keyed by index.
     pub slots: BTreeMap<u32, SupervisedContainerInstance>,
+    /// The last dependencies of a removed entry, which still determine the stop order of its containers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    dependencies_before_removal: Vec<String>,
 }
 
 impl DaemonInstanceGroup {
@@ -41,6 +45,7 @@ impl DaemonInstanceGroup {
         DaemonInstanceGroup {
             desired: DesiredDaemonConfigStatus::Unknown,
             slots: BTreeMap::new(),
+            dependencies_before_removal: Vec::new(),
         }
     }
 
@@ -50,6 +55,17 @@ impl DaemonInstanceGroup {
             DesiredDaemonConfigStatus::Is(entry) => Some(entry),
             DesiredDaemonConfigStatus::Unknown | DesiredDaemonConfigStatus::Removed => None,
         }
+    }
+
+    /// Returns the `SANDBOX/PROCESS` keys of the daemons that the entry lists under `after`.
+    pub fn dependencies(&self) -> &[String] {
+        self.entry()
+            .map_or(&self.dependencies_before_removal, |entry| &entry.after)
+    }
+
+    pub fn set_removed(&mut self) {
+        self.dependencies_before_removal = self.dependencies().to_vec();
+        self.desired = DesiredDaemonConfigStatus::Removed;
     }
 
     /// Returns whether the entry is configured as a job.
@@ -207,7 +223,8 @@ impl DaemonInstanceGroup {
             let Some(instance) = entry.instance(*index).filter(|_| due) else {
                 continue;
             };
-            let blocker = claims::find_blocker(others, key, instance, Some(slot));
+            let blocker = find_unready_dependency(others, key, entry)
+                .or_else(|| claims::find_blocker(others, key, instance, Some(slot)));
             let blocker_changed = blocker != slot.blocked_by;
             slot.blocked_by.clone_from(&blocker);
             if let Some(blocker) = blocker {

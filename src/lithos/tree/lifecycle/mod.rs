@@ -16,6 +16,7 @@ mod adopted;
 mod backoff;
 mod claims;
 pub mod counters;
+mod dependencies;
 mod desired;
 mod exit_history;
 mod group;
@@ -29,7 +30,7 @@ mod slot;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
@@ -45,7 +46,7 @@ pub use desired::{
     DesiredContainerInstance, DesiredDaemonConfig, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
     SandboxConfigReadResults,
 };
-use group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
+use group::DaemonInstanceGroup;
 pub use preview::ContainerReloadAction;
 use slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 
@@ -122,12 +123,12 @@ pub struct RunningContainerRecordFields<'a> {
 pub enum ContainerSupervisorAction {
     /// Start a container with its listening sockets.
     Start(DesiredContainerInstance),
-    /// Log that a container cannot start until another container exits, and keep the waiting container's
-    /// listening sockets open.
+    /// Log that a container cannot start until another container exits or is ready, and keep the waiting
+    /// container's listening sockets open.
     Wait {
         /// The instance whose start is deferred.
         instance: DesiredContainerInstance,
-        /// The container that must exit first.
+        /// The container that must exit or become ready first.
         blocker: StartBlockingContainer,
     },
     /// Send a stop signal to the container's `lithos_knot`, then call `record_stop_request`.
@@ -155,6 +156,9 @@ pub struct ContainerSupervisionStateMachine {
     /// from the recorded runs and the running jobs after `exec`.
     #[serde(skip)]
     started_jobs: BTreeMap<String, String>,
+    /// The stopping containers that have not received their stop request, because a dependent must exit first.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    deferred_stops: BTreeSet<String>,
     stopping: bool,
     random: u64,
     /// The counters that are published as metrics.
@@ -170,6 +174,7 @@ impl ContainerSupervisionStateMachine {
         ContainerSupervisionStateMachine {
             groups: BTreeMap::new(),
             started_jobs: BTreeMap::new(),
+            deferred_stops: BTreeSet::new(),
             stopping: false,
             random: seed,
             counters: SupervisorCounters::default(),
@@ -191,7 +196,7 @@ impl ContainerSupervisionStateMachine {
         self.update_desired_state(readings, now);
         let mut actions = self.repeat_stop_requests();
         actions.extend(self.reconcile_all(now));
-        actions
+        self.order_stops(actions)
     }
 
     /// Updates the desired state from `readings` without starting or stopping anything.
@@ -204,7 +209,7 @@ impl ContainerSupervisionStateMachine {
         for (key, group) in &mut self.groups {
             match look_up_entry(readings, key) {
                 DaemonConfigLookupResult::Unreadable => {}
-                DaemonConfigLookupResult::Removed => group.desired = DesiredDaemonConfigStatus::Removed,
+                DaemonConfigLookupResult::Removed => group.set_removed(),
                 DaemonConfigLookupResult::Configured(entry) => group.set_desired(entry, now),
             }
         }
@@ -263,10 +268,12 @@ impl ContainerSupervisionStateMachine {
             actions.retain(|action| *action != clean);
             actions.insert(0, clean);
         }
+        let actions = self.order_stops(actions);
         self.finish_if_shut_down(actions)
     }
 
-    /// Processes expired timers. Returns the actions that start due containers and kill overdue ones.
+    /// Processes expired timers. Returns the actions that start due containers and kill overdue ones, and the
+    /// starts and stops that were waiting for another container. The caller must call this after every event.
     pub fn tick(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let mut actions = self.kill_overdue(now);
         let mut due = Vec::new();
@@ -282,7 +289,8 @@ impl ContainerSupervisionStateMachine {
         if self.slots().any(|(_, _, slot)| slot.blocked_by.is_some()) {
             actions.extend(self.break_deadlocks());
         }
-        actions
+        actions.extend(self.take_deferred_stops());
+        self.order_stops(actions)
     }
 
     /// Begins the shutdown, which stops all containers and cannot be cancelled. A repeated call sends another
@@ -296,6 +304,7 @@ impl ContainerSupervisionStateMachine {
             self.repeat_stop_requests()
         };
         actions.extend(self.reconcile_all(now));
+        let actions = self.order_stops(actions);
         self.finish_if_shut_down(actions)
     }
 

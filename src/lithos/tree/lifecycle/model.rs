@@ -111,7 +111,7 @@ fn entry(key: &str, (version, instances): SimulatedDaemonConfig) -> DesiredDaemo
         instances: (0..instances).map(instance).collect(),
         surge_instances: (instances..instances + spares).map(instance).collect(),
         max_unavailable: rolling.then_some((version % 4 / 2) as usize),
-        is_job: false,
+        ..DesiredDaemonConfig::default()
     }
 }
 

@@ -1,0 +1,86 @@
+//! Validates the `after` key, which orders the starts and stops of the entries in one processes file.
+
+use std::collections::BTreeSet;
+
+use super::SandboxPolicyViolation;
+use crate::lithos::config::{ConfiguredProcessKind, ProcessesFileConfig};
+
+/// Returns the direct and indirect dependencies of the entry `name`. The result contains `name` if the entry
+/// is part of a cycle.
+pub fn transitive_dependencies<'a>(
+    name: &str,
+    direct_dependencies: impl Fn(&str) -> &'a [String],
+) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    let mut pending = Vec::from_iter(direct_dependencies(name));
+    while let Some(dependency) = pending.pop() {
+        if found.insert(dependency.as_str()) {
+            pending.extend(direct_dependencies(dependency));
+        }
+    }
+    found
+}
+
+/// Checks the `after` key of the entry `name`.
+pub fn check_dependencies(processes: &ProcessesFileConfig, name: &str) -> Vec<SandboxPolicyViolation> {
+    let after = |name: &str| {
+        processes
+            .get(name)
+            .map_or(&[][..], |entry| entry.after.as_slice())
+    };
+    let kind = |name: &str| processes.get(name).map(|entry| entry.kind);
+    let problem = |dependency: &String| {
+        match kind(dependency) {
+        _ if kind(name) == Some(ConfiguredProcessKind::Command) => {
+            Some("a command starts as soon as `lithos cmd` runs it; remove this key".to_string())
+        }
+        None => Some(format!(
+            "this processes file has no entry {dependency:?}; its entries are: {}",
+            Vec::from_iter(processes.keys().map(String::as_str)).join(", ")
+        )),
+        Some(ConfiguredProcessKind::Command | ConfiguredProcessKind::Job) => Some(format!(
+            "{dependency:?} is not a daemon, so it never becomes ready; remove it from the list"
+        )),
+        Some(_) if transitive_dependencies(dependency, after).contains(name) => Some(format!(
+            "dependency cycle: {name:?} waits for {dependency:?}, which in turn waits for {name:?}; remove one \
+             dependency of the cycle"
+        )),
+        Some(_) => None,
+    }
+    };
+    let problems = after(name).iter().filter_map(problem);
+    problems
+        .map(|text| SandboxPolicyViolation::new("after", text))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_unknown_names_other_kinds_and_cycles() {
+        let entries = [
+            ("db", "", ""),
+            ("web", "after: [db, a]", ""),
+            ("migrate", "kind: Job, after: [db]", ""),
+            ("typo", "after: [bd]", "no entry \"bd\""),
+            ("late", "after: [migrate]", "not a daemon"),
+            ("shell", "kind: Command, after: [db]", "remove this key"),
+            ("itself", "after: [itself]", "cycle"),
+            ("a", "after: [db, b]", "cycle: \"a\" waits for \"b\""),
+            ("b", "after: [c]", "cycle"),
+            ("c", "after: [a]", "cycle"),
+        ];
+        let text = entries.map(|(name, keys, _)| format!("{name}: {{image: i, config: /c, {keys}}}\n"));
+        let processes: ProcessesFileConfig =
+            crate::lithos::config::parse("p", text.concat().as_bytes()).unwrap();
+        for (name, _, expected) in entries {
+            let message = super::super::join_violations(&check_dependencies(&processes, name));
+            assert!(
+                message.contains(expected) && message.is_empty() == expected.is_empty(),
+                "{name}: {message}"
+            );
+        }
+    }
+}
