@@ -144,16 +144,17 @@ commands:
   all: !Supervise
     children:
       a: !Command { container: app, work-dir: /, restart: on-failure, network: { ip: 172.23.0.1 }, run: [sleep, "1"] }
-      b: !Command { container: app, work-dir: /, restart: always, after: [a], run: [sleep, "1"] }
+      b: !Command { container: app, work-dir: /, restart: always, after: [a, c], run: [sleep, "1"] }
       c: !BridgeCommand { container: app, run: [sleep, "1"] }
 YAML
     run --separate-stderr vagga _to_lithos -o out app
     [ "$status" -eq 0 ] || { echo "$stderr"; false; }
     for note in 'opt: options is ignored' 'opt: isolate-network is ignored' 'name: pass-tcp-socket: lithos does not resolve the hostname "example.org"' \
-        'all-a: restart on-failure is ignored' 'all-a: network is ignored' 'all-b: after is ignored' 'all-c: not exported, because lithos does not support !BridgeCommand'; do
+        'all-a: restart on-failure is ignored' 'all-a: network is ignored' 'all-b: after is ignored for "c"' 'all-c: not exported, because lithos does not support !BridgeCommand'; do
         contains "$stderr" "$note"
     done
     [ "$(grep -cE "warning: (opt|name|all-.): " <<< "$stderr")" = 7 ] || { echo "$stderr"; false; }
+    contains "$(cat out/processes/app.yaml)" 'after: ["all-a"]'
     cd out/images/app.*/config
     contains "$(cat all-a.yaml)" '/opt: !Tmpfs {size: 1, mode: 0o0}'
     for file in *.yaml; do lithos_check --check-container "$file"; done

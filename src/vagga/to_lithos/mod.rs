@@ -207,6 +207,7 @@ fn process_with_init_commands<'a>(
         kind: command.kind,
         info,
         group: command.group,
+        service: command.service,
         argv: volume_init::wrap_with_init_commands(&init_commands, argv_for(info)?),
         ready_argv: check_argv(info.ready.as_ref().and_then(|check| check.command.as_ref()))?,
         health_argv: check_argv(info.health.as_ref().and_then(|check| check.command.as_ref()))?,
@@ -376,7 +377,7 @@ impl LithosExportWriter<'_> {
         let name = format!("{}.{}", self.name, self.write_image(&unnamed)?);
         let named = images.join(&name);
         fs::rename(&unnamed, &named).map_err(|e| path_error(&named, &e))?;
-        let processes = processes_file(&self.output.entries, &name);
+        let processes = processes_file(&self.output, &name);
         for (sub, text) in [("sandboxes", &self.output.sandbox), ("processes", &processes)] {
             let path = dir.join(sub).join(format!("{}.yaml", self.name));
             fs::write(&path, text).map_err(|e| path_error(&path, &e))?;

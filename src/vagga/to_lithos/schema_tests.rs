@@ -92,8 +92,8 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!Command.health.failures", Translated, "#child", "health: { tcp: 81, failures: 1 }"),
     ("!Command.job", Reported, "#child", "job: true"),
     ("!Command.restart", Reported, "#child", "restart: on-failure"),
-    ("!Command.after", Reported, "#child", "after: [db]"),
-    ("!Command.after_start", Reported, "#child", "after-start: [db]"),
+    ("!Command.after", Translated, "#child", "after: [db]"),
+    ("!Command.after_start", Translated, "#child", "after-start: [db]"),
     ("!Command.stop_signal", Translated, "#child", "stop-signal: SIGINT"),
     ("!Command.stop_timeout", Translated, "#child", "stop-timeout: 1m"),
     ("!Command.tty", Reported, "#child", "tty: true"),
@@ -175,6 +175,7 @@ fn export(text: &str) -> GeneratedLithosConfig {
             kind: candidate.kind,
             info: candidate.info,
             group: candidate.group,
+            service: candidate.service,
             ready_argv: Vec::new(),
             health_argv: Vec::from_iter(
                 candidate

@@ -61,6 +61,8 @@ pub struct ProcessExportedToLithos<'a> {
     pub info: &'a ContainerCommandConfig,
     /// The service group, if this process is a service.
     pub group: Option<&'a ServiceGroupConfig>,
+    /// The name of the service within `group`.
+    pub service: Option<&'a str>,
     /// The command line. The first element is an absolute path.
     pub argv: Vec<String>,
     /// The command line of the readiness check. It is empty unless a `command` check is exported.
@@ -100,6 +102,8 @@ pub struct GeneratedLithosConfig {
     /// Name and kind (daemon or command) of each process, for the lithos file that lists the processes to
     /// run.
     pub entries: Vec<(String, ExportedProcessKind)>,
+    /// The value of `after` for each daemon that has exported dependencies.
+    pub dependencies: BTreeMap<String, Vec<String>>,
     /// Directories that must exist in the image as mount points.
     pub mount_points: BTreeSet<PathBuf>,
     /// One-line warnings about behavior that differs in production.
@@ -126,18 +130,50 @@ pub fn translate(input: &LithosExportContainer) -> GeneratedLithosConfig {
         let config = container_file(input, process, &mut requirements, &mut out);
         out.configs.insert(process.name.clone(), config);
         out.entries.push((process.name.clone(), process.kind));
+        if !input.is_release {
+            add_dependencies(input, process, &mut out);
+        }
     }
     out.sandbox = sandbox_file(input, &requirements);
     out
+}
+
+/// Translates `after` and `after-start`. lithos orders only daemons that share a processes file.
+fn add_dependencies(
+    input: &LithosExportContainer,
+    process: &ProcessExportedToLithos,
+    out: &mut GeneratedLithosConfig,
+) {
+    let is_sibling_daemon = |other: &&ProcessExportedToLithos| {
+        other.kind == ExportedProcessKind::Daemon
+            && other
+                .group
+                .zip(process.group)
+                .is_some_and(|(a, b)| std::ptr::eq(a, b))
+    };
+    for service in process.info.dependencies() {
+        let mut daemons = input.processes.iter().filter(is_sibling_daemon);
+        match daemons.find(|other| other.service == Some(service.as_str())) {
+            Some(daemon) if process.kind == ExportedProcessKind::Daemon => {
+                let after = out.dependencies.entry(process.name.clone()).or_default();
+                after.push(daemon.name.clone());
+            }
+            _ => out.notes.push(format!(
+                "{}: after is ignored for {service:?}: lithos orders only the daemons of one export, so the \
+                 process must retry until that dependency is up",
+                process.name
+            )),
+        }
+    }
 }
 
 /// Returns the contents of the lithos processes file, which lists the processes to run.
 ///
 /// This file contains the image name, which includes a hash of the process configuration files. It can
 /// therefore only be generated after those files.
-pub fn processes_file(entries: &[(String, ExportedProcessKind)], image: &str) -> String {
-    let entries = entries.iter().map(|(name, kind)| {
-        let keys = [
+pub fn processes_file(config: &GeneratedLithosConfig, image: &str) -> String {
+    let entries = config.entries.iter().map(|(name, kind)| {
+        let mut keys = vec![
             ("kind", GeneratedYamlValue::plain(kind.as_str())),
             ("image", GeneratedYamlValue::text(image)),
             (
@@ -145,6 +181,8 @@ pub fn processes_file(entries: &[(String, ExportedProcessKind)], image: &str) ->
                 GeneratedYamlValue::text(format!("{CONFIG_DIR}/{name}.yaml")),
             ),
         ];
+        let after = config.dependencies.get(name);
+        keys.extend(after.map(|names| ("after", GeneratedYamlValue::texts(names.iter().cloned()))));
         (name.clone(), GeneratedYamlValue::map(keys))
     });
     render_compact_document(&entries.collect::<Vec<_>>())
@@ -297,11 +335,6 @@ fn release_only_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator
             info.network.is_some(),
             "network is ignored: the process has no IP address of its own, so make it listen on the port \
              that clients use",
-        ),
-        (
-            info.dependencies().next().is_some(),
-            "after is ignored: lithos starts all processes at once, so the process must retry until its \
-             dependencies are up",
         ),
         (
             process.kind == ExportedProcessKind::Daemon && info.restart == ServiceRestartPolicy::on_failure,
