@@ -32,7 +32,7 @@ pub struct RunningContainer {
     /// that argument is missing.
     pub instance: String,
     /// The direct children of `lithos_knot`. A healthy container has exactly one, because a health check
-    /// command counts as part of the service.
+    /// command or a program of `lithos exec` counts as part of the service.
     pub main_processes: Vec<ProcessTreeCpuMemory>,
 }
 
@@ -193,10 +193,11 @@ fn parse_container(
     let heads = heads
         .iter()
         .filter(|head| all.get(head).is_some_and(|p| p.name != KNOT_PROCESS_NAME));
-    // A health check command is younger than the service and leads a process group, which an orphan rarely does.
+    // Health check commands, the programs of `lithos exec` and their orphans are outside the service's process group.
     let service = heads.clone().min_by_key(|head| all.get(head).map(|p| p.start));
+    let group = |pid: &u32| all.get(pid).map(|p| p.process_group);
     let (checks, heads): (Vec<u32>, Vec<u32>) =
-        heads.partition(|head| Some(*head) != service && all.get(head).is_some_and(|p| p.is_group_leader));
+        heads.partition(|head| group(head) != service.and_then(group));
     let usage = |head: &u32| {
         let attached = if Some(head) == service { &checks[..] } else { &[] };
         subtree_usage(all, children, *head, attached)
@@ -277,7 +278,7 @@ pub(crate) mod samples {
     pub fn process(parent: u32, name: &str, line: &str) -> ScannedProcess {
         ScannedProcess {
             parent,
-            is_group_leader: false,
+            process_group: 0,
             name: name.to_string(),
             threads: 2,
             start: 1000,

@@ -20,7 +20,7 @@ pub const KNOT_PROCESS_NAME: &str = "lithos_knot";
 pub struct ScannedProcess {
     /// The parent's PID.
     pub parent: u32,
-    pub is_group_leader: bool,
+    pub process_group: u32,
     /// The kernel process name (`comm`), at most 15 bytes.
     pub name: String,
     /// The number of threads.
@@ -119,7 +119,7 @@ impl ScannedProcess {
     fn new(stat: &ProcPidStatFields<'_>) -> ScannedProcess {
         ScannedProcess {
             parent: stat.parent_pid,
-            is_group_leader: stat.process_group == stat.pid,
+            process_group: stat.process_group,
             name: String::from_utf8_lossy(stat.name).into_owned(),
             threads: stat.threads,
             start: stat.start_ticks,
