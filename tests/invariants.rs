@@ -57,6 +57,10 @@ const DIRECT_OUTPUT_ALLOWLIST: ExemptFiles = &[
         "lithos/knot/supervision/command_output.rs",
         "descriptors for the program of a container",
     ),
+    (
+        "lithos/service/exec_streams.rs",
+        "relays the terminal or the binary output of a program that the operator runs",
+    ),
     ("test_tools/refuse_syscalls.rs", "a program of the tests"),
     ("vagga/build/guest.rs", "the descriptor is the output of a step"),
     (

@@ -6,6 +6,7 @@
 //! | restarts | the state machine in [`tree`] decides, `lithos_tree` starts a `lithos_knot`, and [`knot`] sets up the container and supervises its process |
 //! | configuration reloads | `tree/configuration` |
 //! | rules that restrict containers | [`policy`], which `lithos_check`, `lithos_tree` and `lithos_knot` all use |
+//! | `lithos logs`, `lithos restart` and `lithos exec` | [`service`] |
 //! | the other programs | the module with the same name |
 
 pub mod check;
@@ -27,5 +28,6 @@ pub mod options;
 pub mod policy;
 pub mod ps;
 pub mod running;
+pub mod service;
 pub mod switch;
 pub mod tree;

@@ -21,6 +21,24 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         main: super::ps::main,
     },
     MulticallSubcommand {
+        name: "logs",
+        about: "Print or follow the output of a service",
+        tool: || super::service::flags::LOGS.untyped(),
+        main: super::service::logs::main,
+    },
+    MulticallSubcommand {
+        name: "restart",
+        about: "Restart a service and wait until it is ready",
+        tool: || super::service::flags::RESTART.untyped(),
+        main: super::service::restart::main,
+    },
+    MulticallSubcommand {
+        name: "exec",
+        about: "Run a program in a running container",
+        tool: || super::service::flags::EXEC.untyped(),
+        main: super::service::exec::main,
+    },
+    MulticallSubcommand {
         name: "check",
         about: "Validate the configuration and images",
         tool: || super::check::flags::TOOL.untyped(),
@@ -90,7 +108,8 @@ const TOOL: CliProgramSpec<()> = CliProgramSpec {
         ],
         lists: &[],
         see_also: &[
-            "lithos_ps(8)", "lithos_check(8)", "lithos_switch(8)", "lithos_cmd(8)", "lithos_clean(8)", "lithos_crypt(1)",
+            "lithos_ps(8)", "lithos_logs(8)", "lithos_restart(8)", "lithos_exec(8)",
+            "lithos_check(8)", "lithos_switch(8)", "lithos_cmd(8)", "lithos_clean(8)", "lithos_crypt(1)",
             "lithos_mkdev(8)", "lithos_tree(8)", "lithos_knot(8)",
         ],
     },

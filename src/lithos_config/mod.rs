@@ -10,6 +10,7 @@ pub mod ids;
 pub mod images;
 pub mod log_markers;
 pub mod master;
+pub mod output_log;
 pub mod sandboxes;
 
 use std::path::Path;

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::mem;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use nix::sys::termios::{tcgetattr, tcsetattr, LocalFlags, OutputFlags, SetArg};
 
@@ -18,6 +18,25 @@ pub fn is_terminal(fd: BorrowedFd<'_>) -> bool {
 pub fn any_stdio_is_terminal() -> bool {
     // SAFETY: integer argument only.
     (0..=2).any(|fd| unsafe { libc::isatty(fd) == 1 })
+}
+
+/// Makes `fd` the controlling terminal of this process, which must lead a session that has none.
+pub fn make_controlling(fd: BorrowedFd<'_>) -> io::Result<()> {
+    // SAFETY: integer arguments only.
+    check_errno(unsafe { libc::ioctl(fd.as_raw_fd(), libc::TIOCSCTTY, 0) })
+}
+
+/// Unlocks and opens the slave of the pseudo-terminal `master`, without looking up a path (`TIOCGPTPEER`,
+/// Linux 4.13). Fails with `ENOTTY` if `master` is another kind of file.
+pub fn open_slave(master: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    // SAFETY: integer argument only.
+    check_errno(unsafe { libc::unlockpt(master.as_raw_fd()) })?;
+    let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
+    // SAFETY: integer arguments only.
+    let fd = unsafe { libc::ioctl(master.as_raw_fd(), libc::TIOCGPTPEER, flags) };
+    check_errno(fd)?;
+    // SAFETY: the ioctl has just returned this descriptor, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
 /// Returns the terminal's foreground process group. Fails with `ENOTTY` if `fd` is not the controlling

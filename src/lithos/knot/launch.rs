@@ -435,6 +435,7 @@ impl ContainerLauncher {
         }
         let runtime_state = message::RunningContainerStatusRecord {
             logs: self.log_receiver.as_ref().map(ReopenedLogFdReceiver::logs),
+            exec_uid: self.spec.ids.outside_uid(self.spec.ids.uid),
             ..self.spec.supervision.initial_runtime_state()
         };
         let record = ExitRecordWriter::new(
@@ -511,6 +512,7 @@ impl ContainerLauncher {
                 channel,
                 oom_monitor: counter.map(OomKillMonitor::new),
                 has_other_processes: false,
+                exec_sessions: Vec::new(),
             },
         }
     }

@@ -165,7 +165,26 @@ pub struct RunningContainerStatusRecord {
     /// because a cgroup is reused when its container restarts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub earlier_oom_kills: Option<u64>,
+    /// The host UID of the service, which owns the terminals of `lithos exec`. `None` if the container's init
+    /// is too old to accept a [`ContainerExecRequest`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exec_uid: Option<u32>,
 }
+
+/// The request of `lithos exec`, which init receives on the same socket as reopened log files.
+///
+/// The packet carries four descriptors: a socket to the client, and the program's stdin, stdout and stderr. On
+/// that socket, the client sends signal numbers as single bytes, and init sends one [`ContainerExecResult`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ContainerExecRequest {
+    pub program: String,
+    pub arguments: Vec<String>,
+    /// The value of `TERM` if the standard streams are a terminal.
+    pub terminal: Option<String>,
+}
+
+/// The exit code of a program of `lithos exec`, or the reason why it could not start.
+pub type ContainerExecResult = Result<u8, String>;
 
 impl RunningContainerStatusRecord {
     /// Parses the last line of a container's `.exit` file. Returns `None` if the container has exited, or if
@@ -297,6 +316,7 @@ mod tests {
             stops_until: None,
             logs: None,
             earlier_oom_kills: None,
+            exec_uid: None,
         };
         assert_eq!(
             state.to_line(),

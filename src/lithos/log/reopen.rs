@@ -6,11 +6,11 @@
 //!
 //! `lithos_knot` holds both ends of a socket pair for this purpose, so `lithos_tree` needs no state per
 //! container. To send a file, `lithos_tree` duplicates one end with pidfd_getfd(2), which only the host's
-//! root can do.
+//! root can do. `lithos exec` sends its requests in the same way.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -86,14 +86,16 @@ impl ReopenedLogFdReceiver {
         [self.receiver.as_fd(), self.sender.as_fd()]
     }
 
-    /// Returns the reopened log files that have arrived.
-    pub fn receive(&self) -> Vec<(ContainerLogKind, File)> {
-        let Ok(Some((text, fds))) = self.receiver.receive() else {
-            return Vec::new();
-        };
-        let kinds: Vec<ContainerLogKind> = serde_json::from_slice(&text).unwrap_or_default();
-        kinds.into_iter().zip(fds.into_iter().map(File::from)).collect()
+    /// Returns the next packet with its descriptors.
+    pub fn receive(&self) -> Option<(Vec<u8>, Vec<OwnedFd>)> {
+        self.receiver.receive().ok()?
     }
+}
+
+/// Returns the reopened log files in a received packet.
+pub fn parse_log_files(packet: &[u8], fds: Vec<OwnedFd>) -> Vec<(ContainerLogKind, File)> {
+    let kinds: Vec<ContainerLogKind> = serde_json::from_slice(packet).unwrap_or_default();
+    kinds.into_iter().zip(fds.into_iter().map(File::from)).collect()
 }
 
 /// Makes the `lithos_knot` process `pid` switch to new log files if its logs were deleted or renamed. For
@@ -179,7 +181,8 @@ mod tests {
             // denied.
             Err(e) => return assert_eq!(e.raw_os_error(), Some(libc::EPERM), "{e}"),
         }
-        let mut new = receiver.receive();
+        let (packet, fds) = receiver.receive().unwrap();
+        let mut new = parse_log_files(&packet, fds);
         assert_eq!(new.len(), 1, "what it has already does not come");
         let (kind, mut file) = new.remove(0);
         file.write_all(b"again").unwrap();

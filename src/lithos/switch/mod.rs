@@ -3,7 +3,7 @@
 
 pub(super) mod flags;
 mod removal;
-mod wait_ready;
+pub(super) mod wait_ready;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -39,7 +39,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time to wait for another `lithos_switch` to release the sandbox's lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default of `--timeout`, which limits how long `--wait` waits for the containers.
-const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The exit code if the processes file was replaced but `lithos_tree` did not apply it.
 const EXIT_NOT_APPLIED: i32 = 3;
 

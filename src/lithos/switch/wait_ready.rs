@@ -1,4 +1,5 @@
 //! Implements `lithos_switch --wait`, which waits until a sandbox's containers match its new processes file.
+//! `lithos restart` waits for the restarted containers in the same way.
 //!
 //! Progress is determined from the running processes and from the records that `lithos_tree` keeps of its
 //! containers. The report that `lithos_tree` writes after a reload is not used for this.
@@ -15,15 +16,16 @@ use crate::lithos::instance;
 use crate::lithos::running::KNOT_PROCESS_NAME;
 use crate::lithos::tree::configuration::last_good;
 use crate::lithos::tree::containers::records::ContainerRecordStore;
-use crate::lithos::tree::lifecycle::{DesiredDaemonConfig, DiscoveredContainer};
+use crate::lithos::tree::lifecycle::{DesiredContainerInstance, DesiredDaemonConfig, DiscoveredContainer};
 use crate::lithos::tree::takeover::adoption::{scan_containers, RunningContainerSearchResult};
+use crate::metrics::instance::InstanceStateMetric;
 use crate::metrics::values::MetricValue;
 use crate::metrics::{self, reader};
 use crate::sys::poll::wait;
 use crate::sys::time::MonotonicTime;
 
 /// The exit code if the processes file was replaced but the containers did not reach the configured state.
-const EXIT_NOT_READY: i32 = 4;
+pub const EXIT_NOT_READY: i32 = 4;
 /// The interval between progress checks. A process exit triggers an earlier check.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -34,6 +36,8 @@ pub struct SandboxConfigRolloutWaiter {
     pub sandbox: String,
     /// The JSON configuration of each daemon instance that should be running, keyed by `SANDBOX/PROCESS.N`.
     desired: BTreeMap<String, String>,
+    /// The containers that a restart may stop or start. `None` if the whole sandbox is being switched.
+    restarted: Option<BTreeSet<String>>,
     runtime: PathBuf,
     master: PathBuf,
     timeout: Duration,
@@ -71,42 +75,60 @@ impl SandboxConfigRolloutWaiter {
         SandboxConfigRolloutWaiter {
             sandbox: sandbox.to_string(),
             desired: desired.collect(),
+            restarted: None,
             runtime: runtime.to_path_buf(),
             master: std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf()),
             timeout,
         }
     }
 
+    /// Makes this waiter, which must have no processes, wait for the replacement of `instances`. `involved`
+    /// names these instances and the surge instances of their entry.
+    pub fn for_restart(mut self, instances: &[&DesiredContainerInstance], involved: &[String]) -> Self {
+        let desired = instances
+            .iter()
+            .map(|instance| (instance.name.clone(), instance.json.clone()));
+        self.desired = desired.collect();
+        self.restarted = Some(involved.iter().cloned().collect());
+        self
+    }
+
+    /// Like `wait_until_ready`, but prints the error and returns the exit code for `lithos_switch`.
+    pub fn wait(&self, tree: &OwnedFd, since: MonotonicTime) -> i32 {
+        self.wait_until_ready(tree, since)
+            .map_or_else(|reason| report_not_ready(&reason), |()| 0)
+    }
+
     /// Waits until the containers match the processes file, the timeout expires or `lithos_tree` exits.
-    /// Returns the exit code for `lithos_switch`.
     ///
     /// `since` is the time at which `lithos_tree` started reading the file.
-    pub fn wait(&self, tree: &OwnedFd, since: MonotonicTime) -> i32 {
+    pub fn wait_until_ready(&self, tree: &OwnedFd, since: MonotonicTime) -> Result<(), String> {
         let deadline = Instant::now().checked_add(self.timeout);
         loop {
             let findings = self.find_containers();
             let active_config =
                 match last_good::read(&self.runtime) {
                     Ok(active_config) if self.is_active(&active_config) => active_config,
-                    Ok(_) => return report_not_ready(
+                    Ok(_) => return Err(
                         "the supervisor has since loaded a different configuration, probably from another \
-                         deployment; check the containers with lithos ps",
+                         deployment; check the containers with lithos ps"
+                            .into(),
                     ),
                     Err(e) => {
-                        return report_not_ready(&format!(
+                        return Err(format!(
                             "the supervisor's active configuration cannot be read: {e}; check the \
                          containers with lithos ps"
                         ))
                     }
                 };
             let missing = match self.progress(&findings, &active_config, since) {
-                SandboxConfigRolloutProgress::Done => return 0,
-                SandboxConfigRolloutProgress::Failed(reason) => return report_not_ready(&reason),
+                SandboxConfigRolloutProgress::Done => return Ok(()),
+                SandboxConfigRolloutProgress::Failed(reason) => return Err(reason),
                 SandboxConfigRolloutProgress::Pending(missing) => missing,
             };
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 let (timeout, missing) = (self.timeout, missing.join(", "));
-                return report_not_ready(&format!("the wait timed out after {timeout:?}: {missing}"));
+                return Err(format!("the wait timed out after {timeout:?}: {missing}"));
             }
             let outdated = findings
                 .adopted
@@ -121,11 +143,11 @@ impl SandboxConfigRolloutWaiter {
                 Some(deadline.map_or(next_poll, |deadline| next_poll.min(deadline))),
             ) {
                 Ok(ended) if ended.first() == Some(&true) => {
-                    return report_not_ready(&format!("the supervisor exited while {}", missing.join(", ")))
+                    return Err(format!("the supervisor exited while {}", missing.join(", ")))
                 }
                 Ok(_) => {}
                 Err(e) => {
-                    return report_not_ready(&format!(
+                    return Err(format!(
                         "the state of the containers cannot be determined: {e}; check them with lithos \
                          ps"
                     ))
@@ -169,12 +191,12 @@ impl SandboxConfigRolloutWaiter {
             .values()
             .filter(|entry| !entry.is_job)
             .flat_map(|entry| &entry.instances);
-        let sandbox_instances = instances.filter(|instance| self.is_in_sandbox(&instance.name));
-        let sandbox_instances: BTreeMap<&str, &str> = sandbox_instances
+        let watched_instances = instances.filter(|instance| self.is_watched(&instance.name));
+        let watched_instances: BTreeMap<&str, &str> = watched_instances
             .map(|container| (container.name.as_str(), container.json.as_str()))
             .collect();
         let desired = self.desired.iter();
-        sandbox_instances
+        watched_instances
             == desired
                 .map(|(name, json)| (name.as_str(), json.as_str()))
                 .collect()
@@ -191,18 +213,28 @@ impl SandboxConfigRolloutWaiter {
                 "the running containers cannot be listed: {reason}"
             ));
         }
+        let states = self.instance_states();
+        // A restart resets the restart counts, so any count belongs to a new container.
+        let has_failed = |(_, state): &(&String, &InstanceStateMetric)| state.restarts > 0;
+        if let Some((name, state)) = states
+            .iter()
+            .find(has_failed)
+            .filter(|_| self.restarted.is_some())
+        {
+            return SandboxConfigRolloutProgress::Failed(format!(
+                "{name} failed ({state}); see `lithos logs {name}`"
+            ));
+        }
+        // A worker that exits normally after each short run may never be seen running.
+        let completed = states.into_iter().filter(|(_, state)| state.has_completed_run());
+        let completed = completed.map(|(name, _)| name).collect();
         let found: Vec<&DiscoveredContainer> = findings
             .adopted
             .iter()
             .map(|container| &container.container)
             .collect();
-        let mut missing = match self.evaluate(
-            &found,
-            active_config,
-            &self.completed_workers(),
-            since,
-            MonotonicTime::now(),
-        ) {
+        let mut missing = match self.evaluate(&found, active_config, &completed, since, MonotonicTime::now())
+        {
             SandboxConfigRolloutProgress::Pending(missing) => missing,
             SandboxConfigRolloutProgress::Done => Vec::new(),
             failed @ SandboxConfigRolloutProgress::Failed(_) => return failed,
@@ -210,13 +242,10 @@ impl SandboxConfigRolloutWaiter {
         let in_setup = findings.in_setup.iter().filter(|(name, json)| {
             // A container's name is briefly unknown (empty) early in its setup. Such a container might belong
             // to this sandbox.
-            name.is_empty() || self.is_in_sandbox(name) && self.desired.get(name) != Some(json)
+            name.is_empty() || self.is_watched(name) && self.desired.get(name) != Some(json)
         });
         missing.extend(in_setup.map(|(name, _)| format!("{name} is still being set up")));
-        let strays = findings
-            .strays
-            .iter()
-            .filter(|(_, name)| self.is_in_sandbox(name));
+        let strays = findings.strays.iter().filter(|(_, name)| self.is_watched(name));
         missing
             .extend(strays.map(|(pid, name)| format!("{name} (pid {pid}) is running without a supervisor")));
         if missing.is_empty() {
@@ -226,29 +255,31 @@ impl SandboxConfigRolloutWaiter {
         }
     }
 
-    /// Returns the names of the instances whose process has finished its work and exited normally at least
-    /// once. Such a process exits and is restarted by design. If its runs are short, it may never be seen
-    /// running.
-    fn completed_workers(&self) -> BTreeSet<String> {
+    /// Returns the status of each watched instance from the metrics of `lithos_tree`.
+    fn instance_states(&self) -> BTreeMap<String, InstanceStateMetric> {
         let published = reader::read(&self.runtime.join("metrics")).unwrap_or_default();
-        let completed = |(description, value): (String, MetricValue)| {
+        let parse = |(description, value): (String, MetricValue)| {
             let MetricValue::State(_, text) = value else {
                 return None;
             };
-            metrics::instance::parse(&text).filter(|state| state.has_completed_run())?;
             let mut description: BTreeMap<String, String> = serde_json::from_str(&description).ok()?;
-            description.remove("state")
+            let name = description.remove("state").filter(|name| self.is_watched(name))?;
+            Some((name, metrics::instance::parse(&text)?))
         };
-        published.into_iter().filter_map(completed).collect()
+        published.into_iter().filter_map(parse).collect()
     }
 
-    fn is_in_sandbox(&self, name: &str) -> bool {
-        name.split_once('/')
-            .is_some_and(|(sandbox, _)| sandbox == self.sandbox)
+    fn is_watched(&self, name: &str) -> bool {
+        match &self.restarted {
+            Some(restarted) => restarted.contains(name),
+            None => name
+                .split_once('/')
+                .is_some_and(|(sandbox, _)| sandbox == self.sandbox),
+        }
     }
 
     fn should_exit(&self, found: &DiscoveredContainer) -> bool {
-        self.is_in_sandbox(&found.name) && self.desired.get(&found.name) != Some(&found.json)
+        self.is_watched(&found.name) && self.desired.get(&found.name) != Some(&found.json)
     }
 
     /// Compares the running containers with the desired instances and the supervisor's active configuration.
@@ -261,10 +292,7 @@ impl SandboxConfigRolloutWaiter {
         now: MonotonicTime,
     ) -> SandboxConfigRolloutProgress {
         let mut missing = Vec::new();
-        for container in found
-            .iter()
-            .filter(|container| self.is_in_sandbox(&container.name))
-        {
+        for container in found.iter().filter(|container| self.is_watched(&container.name)) {
             let name = &container.name;
             let entry = name.rsplit_once('.').and_then(|(key, index)| {
                 let entry = active_config.get(key)?;
@@ -275,7 +303,7 @@ impl SandboxConfigRolloutWaiter {
             // that the image name currently resolves to.
             let is_outdated =
                 !is_new && entry.is_some_and(|entry| !entry.matches(&container.json, container.image));
-            if self.should_exit(container) || is_outdated {
+            if self.should_exit(container) || is_outdated || !is_new && self.restarted.is_some() {
                 missing.push(format!("{name} has not exited"));
                 continue;
             }

@@ -23,7 +23,7 @@ pub fn reload(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), String> {
     let loaded =
         options::load(parsed, None).map_err(|e| format!("cannot reload, nothing was changed: {e}"))?;
     let runtime_dir = &loaded.master.runtime_dir;
-    let tree = running_tree(runtime_dir)?;
+    let tree = running_tree(runtime_dir).map_err(|e| format!("cannot reload: {e}"))?;
     let (requested_at, previous) = (MonotonicTime::now(), report::read(runtime_dir));
     // Wait before signalling, so that the reload report gets a later timestamp than this request.
     std::thread::sleep(Duration::from_millis(2));
@@ -47,7 +47,8 @@ pub fn reload(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<(), String> {
     ))
 }
 
-fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
+/// Returns a pidfd of the running supervisor.
+pub fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
     let path = runtime_dir.join("master.pid");
     // systemd sets `MAINPID` to the PID of the running `lithos_tree`. It is the fallback if the PID file is
     // not found, which happens if the `runtime-dir` setting in `master.yaml` has just been changed.
@@ -61,7 +62,7 @@ fn running_tree(runtime_dir: &Path) -> Result<OwnedFd, String> {
     let mut candidates = pid_file::read(&path).into_iter().chain(main_pid);
     candidates.find_map(open).ok_or_else(|| {
         format!(
-            "cannot reload: {} does not contain the PID of a running {TREE_PROCESS_NAME}; start the supervisor, or if it \
+            "{} does not contain the PID of a running {TREE_PROCESS_NAME}; start the supervisor, or if it \
              is already running, check runtime-dir in the master file",
             path.display()
         )

@@ -13,10 +13,12 @@ pub mod lifecycle;
 mod metrics;
 pub(super) mod options;
 mod output_logs;
+pub mod restart_requests;
 mod supervisor;
 pub mod takeover;
 
 use configuration::read::ProcessesFileOverrides;
+pub use control::running_tree;
 pub use dry_run::ConfigReloadPreview;
 pub use lifecycle::{ContainerReloadAction, StartBlockingContainer};
 use options::{LithosTreeFlag, TOOL};

@@ -1,30 +1,17 @@
 //! Reads an application's output log on a node, from its last lines or from a cursor, and follows rotation.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
+use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use super::protocol::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
-use crate::verwalter::applications::output_log::{self, ApplicationLogLine};
-
-/// Only this many bytes at the end of a log are searched for old lines, which bounds memory use.
-const MAX_READ_BYTES: u64 = 16 << 20;
-/// Number of bytes that are read twice, to detect that lithos has removed the start of the file.
-const OVERLAP_BYTES: usize = 1024;
-/// Time that lithos gets to finish a rotation: to name the rotated copy, or to give the writers the new file.
-const ROTATION_DELAY: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 1000 });
+use crate::lithos_config::output_log::OutputLogFollower;
+use crate::verwalter::applications::output_log::ApplicationLogLine;
 
 pub struct ApplicationLogReader {
-    path: PathBuf,
+    log: OutputLogFollower,
     application: String,
     query: ApplicationLogQuery,
-    /// The inode of the log and the offset up to which it was read. `None` while there is no log.
-    position: Option<(u64, u64)>,
-    /// The last bytes of the log before that offset.
-    overlap: Vec<u8>,
     /// The start of a line whose newline has not been read yet.
     partial_line: Vec<u8>,
 }
@@ -32,11 +19,9 @@ pub struct ApplicationLogReader {
 impl ApplicationLogReader {
     pub fn new(path: PathBuf, application: &str, query: ApplicationLogQuery) -> ApplicationLogReader {
         ApplicationLogReader {
-            path,
+            log: OutputLogFollower::new(path),
             application: application.into(),
             query,
-            position: None,
-            overlap: Vec::new(),
             partial_line: Vec::new(),
         }
     }
@@ -48,19 +33,11 @@ impl ApplicationLogReader {
 
     /// Returns the lines that match the query and have not been returned before.
     pub fn read(&mut self) -> io::Result<VecDeque<ApplicationLogMessage>> {
-        if self.position.is_some() {
-            if let Some(bytes) = self.read_appended()? {
-                let text = self.take_complete_lines(&bytes);
-                return Ok(self.messages(text.lines()));
-            }
-            std::thread::sleep(ROTATION_DELAY);
+        if let Some(bytes) = self.log.read_appended()? {
+            let text = self.take_complete_lines(&bytes);
+            return Ok(self.messages(text.lines()));
         }
-        let (bytes, file) = output_log::read_end(&self.path, MAX_READ_BYTES)?;
-        self.position = match file {
-            Some(mut file) => Some((file.metadata()?.ino(), file.stream_position()?)),
-            None => None,
-        };
-        self.keep_overlap(&bytes);
+        let bytes = self.log.read_end()?;
         self.partial_line.clear();
         let text = self.take_complete_lines(&bytes);
         let Some(cursor) = self
@@ -81,28 +58,6 @@ impl ApplicationLogReader {
             None if cursor.count == 0 => Ok(VecDeque::new()),
             _ => Ok(self.messages_after_gap(&text, cursor)),
         }
-    }
-
-    /// Returns the bytes that were appended since the last read, or `None` if the log has been rotated.
-    fn read_appended(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let (Some((inode, offset)), Ok(mut file)) = (self.position, File::open(&self.path)) else {
-            return Ok(None);
-        };
-        file.seek(SeekFrom::Start(offset - self.overlap.len() as u64))?;
-        let mut bytes = Vec::new();
-        (&file).take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
-        if file.metadata()?.ino() != inode || !bytes.starts_with(&self.overlap) {
-            return Ok(None);
-        }
-        let appended = bytes[self.overlap.len()..].to_vec();
-        self.position = Some((inode, offset + appended.len() as u64));
-        self.keep_overlap(&bytes);
-        Ok(Some(appended))
-    }
-
-    fn keep_overlap(&mut self, bytes: &[u8]) {
-        let offset = self.position.map_or(0, |(_, offset)| offset as usize);
-        self.overlap = bytes[bytes.len().saturating_sub(OVERLAP_BYTES.min(offset))..].into();
     }
 
     fn take_complete_lines(&mut self, bytes: &[u8]) -> String {
@@ -161,7 +116,7 @@ impl ApplicationLogReader {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::fs::{self, File};
     use std::io::Write;
     use std::path::Path;
 

@@ -1,14 +1,13 @@
 //! Reads an application's output log, which lithos writes with `output-format: prefix`.
 
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
 use crate::application::process::scheduled_run_name;
 use crate::lithos_config::log_markers::{START_FAILURE_MARKER, START_MARKER};
 use crate::lithos_config::master::LithosDirectories;
+pub use crate::lithos_config::output_log::read_end;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
 
@@ -71,45 +70,6 @@ pub fn path(application: &str) -> PathBuf {
     LithosDirectories::of_this_host()
         .stdio_logs
         .join(format!("{application}.log"))
-}
-
-/// Returns the path of a rotated copy of `log`.
-fn rotated_path(log: &Path, suffix: &str) -> PathBuf {
-    log.with_extension(format!("log.{suffix}"))
-}
-
-/// Reads at most `max_bytes` from the end of `log`, continuing backwards into its rotated copies. Also returns
-/// the log, positioned after the bytes that were read, or `None` if it does not exist.
-pub fn read_end(log: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, Option<File>)> {
-    let mut bytes = Vec::new();
-    let mut prepend = |path: &Path| {
-        let mut file = match File::open(path) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            file => file?,
-        };
-        let size = file.metadata()?.len();
-        let count = size.min(max_bytes - bytes.len() as u64);
-        file.seek(SeekFrom::Start(size - count))?;
-        let mut older = Vec::new();
-        (&file).take(count).read_to_end(&mut older)?;
-        older.append(&mut bytes);
-        bytes = older;
-        io::Result::Ok(Some(file))
-    };
-    let current = prepend(log)?;
-    let mut number = 1;
-    while prepend(&rotated_path(log, &number.to_string()))?.is_some() {
-        number += 1;
-    }
-    // Without rotation settings, lithos uses these names. `first` precedes the log only until `previous` exists.
-    if number == 1 && prepend(&rotated_path(log, "previous"))?.is_none() {
-        prepend(&rotated_path(log, "first"))?;
-    }
-    if bytes.len() as u64 == max_bytes {
-        let partial_line = bytes.iter().position(|byte| *byte == b'\n');
-        bytes.drain(..partial_line.map_or(0, |end| end + 1));
-    }
-    Ok((bytes, current))
 }
 
 /// Returns the last `max_lines` lines that the latest run of `process` wrote to `log`.

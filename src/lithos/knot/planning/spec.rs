@@ -244,6 +244,7 @@ impl ProcessSupervisionSpec {
             stops_until: None,
             logs: None,
             earlier_oom_kills: None,
+            exec_uid: None,
         }
     }
 }

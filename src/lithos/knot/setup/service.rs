@@ -15,14 +15,14 @@ use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use crate::lithos::knot::planning::seccomp_profile;
 use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
 use crate::lithos::knot::setup::rlimits;
-use crate::sys::capability;
 use crate::sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
 use crate::sys::handover::inheritable;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildProcess, ForkParentOrChild, NamespaceFlags};
+use crate::sys::{capability, tty};
 
 /// Maximum length of the error message that a failed child sends.
-const MAX_ERROR_BYTES: u64 = 4096;
+pub const MAX_ERROR_BYTES: u64 = 4096;
 /// Maximum time for a restarted process to reach `execve`.
 const EXEC_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -33,8 +33,18 @@ pub struct ServiceFileDescriptors<'a> {
     pub output: [Option<BorrowedFd<'a>>; 2],
     /// Sockets and their descriptor numbers in the process. Number 0 is stdin.
     pub sockets: &'a [(OwnedFd, i32)],
-    /// Whether the process stays in the caller's session, so that it keeps the controlling terminal.
-    pub terminal: bool,
+    pub terminal: ServiceTerminalMode,
+}
+
+/// The controlling terminal of a container's process.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceTerminalMode {
+    /// The process starts a new session without a terminal.
+    None,
+    /// The process stays in the caller's session and keeps its terminal.
+    Inherited,
+    /// The process starts a new session whose terminal is the process's stdin.
+    FromStdin,
 }
 
 /// Starts the service and returns once its program has been executed.
@@ -160,7 +170,7 @@ fn exec_service(
     (format!("cannot execute {:?}", process.program), error)
 }
 
-/// Searches the process's `PATH` for a program name without a slash. Only health checks can have such a name.
+/// Searches the process's `PATH` for a program name without a slash. Only health checks and `lithos exec` can have such a name.
 fn find_program(process: &ContainerProcessSpec) -> PathBuf {
     let program = Path::new(&process.program);
     if process.program.contains('/') {
@@ -204,7 +214,7 @@ fn prepare(
     descriptors: &ServiceFileDescriptors<'_>,
     error_fd: BorrowedFd<'_>,
 ) -> Result<(), ServiceStartFailure> {
-    if !descriptors.terminal {
+    if descriptors.terminal != ServiceTerminalMode::Inherited {
         // Start a new session and process group. A kill(2) that targets the caller's own process group
         // reaches processes in other PID namespaces too. Without a new session, the service could use that to
         // signal `lithos_tree` and all its containers.
@@ -266,6 +276,9 @@ fn prepare(
     // refer to a socket.
     std::mem::forget(file);
     arranged?;
+    if descriptors.terminal == ServiceTerminalMode::FromStdin {
+        tty::make_controlling(io::stdin().as_fd()).map_err(step("cannot set the controlling terminal"))?;
+    }
     rlimits::apply(process).map_err(step(
         "cannot set resource limits (lower this value in the container file)",
     ))

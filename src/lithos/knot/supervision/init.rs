@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use log::Level;
 
+use super::exec_session::ContainerExecSession;
 use super::health::liveness::LivenessProblem;
 use super::health::{HealthCheckEvent, ServiceHealthMonitor};
 use super::logger::ContainerLogger;
@@ -14,12 +15,12 @@ use super::oom::OomKillMonitor;
 use super::record::ExitRecordWriter;
 use super::relay::ServiceOutputRelay;
 use super::supervise::{MainProcessAction, MainProcessStateMachine};
-use crate::lithos::knot::message::{self, KnotStartChannelMessage};
+use crate::lithos::knot::message::{self, ContainerExecRequest, KnotStartChannelMessage};
 use crate::lithos::knot::planning::spec::{
     ContainerProcessSpec, ContainerUidGidSettings, ProcessSupervisionSpec,
 };
-use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors};
-use crate::lithos::log::reopen::ReopenedLogFdReceiver;
+use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
+use crate::lithos::log::reopen::{self, ReopenedLogFdReceiver};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
@@ -56,12 +57,14 @@ pub struct ContainerInitProcess {
     /// The socket on which this process reports the container's status to `lithos_tree` or `lithos_cmd` (the
     /// start channel). `None` once it is closed.
     pub channel: Option<FdPassingSocket>,
-    /// Receives reopened log files from `lithos_tree`. `None` unless it supervises this container.
+    /// Receives reopened log files and the requests of `lithos exec`. `None` unless `lithos_tree` supervises
+    /// this container.
     pub log_receiver: Option<ReopenedLogFdReceiver>,
     /// Tracks OOM kills in the container's cgroup.
     pub oom_monitor: Option<OomKillMonitor>,
     /// Whether the container's init process still had child processes after it last reaped the exited ones.
     pub has_other_processes: bool,
+    pub exec_sessions: Vec<ContainerExecSession>,
 }
 
 /// Time that init waits before it releases unused memory, after the service has started or written output.
@@ -139,7 +142,10 @@ impl ContainerInitProcess {
         let descriptors = ServiceFileDescriptors {
             output: [output_fd(0), output_fd(1)],
             sockets: &self.sockets,
-            terminal: self.has_terminal(),
+            terminal: match self.has_terminal() {
+                true => ServiceTerminalMode::Inherited,
+                false => ServiceTerminalMode::None,
+            },
         };
         spawn(&process, &self.ids, &descriptors)
     }
@@ -185,6 +191,7 @@ impl ContainerInitProcess {
             fds.extend(self.log_receiver.as_ref().map(ReopenedLogFdReceiver::fd));
             fds.extend(health.fd());
             fds.extend(self.relay.iter().flat_map(ServiceOutputRelay::fds));
+            fds.extend(self.exec_sessions.iter().map(ContainerExecSession::fd));
             let oom_event = self.oom_monitor.as_ref().and_then(OomKillMonitor::poll_event);
             let polls_oom = oom_event.is_some();
             let extra_events = health.poll_condition().into_iter().chain(oom_event);
@@ -195,8 +202,9 @@ impl ContainerInitProcess {
                     .for_each(|oom_monitor| oom_monitor.schedule_check(Instant::now()));
             }
             if self.log_receiver.is_some() && ready.get(1) == Some(&true) {
-                self.receive_log_files();
+                self.receive_from_host();
             }
+            self.exec_sessions.retain(ContainerExecSession::forward_signal);
             if self.relay_output() {
                 trim_at.get_or_insert_with(|| Instant::now() + MEMORY_TRIM_DELAY);
             }
@@ -271,12 +279,26 @@ impl ContainerInitProcess {
         false
     }
 
-    /// Switches to the new log files that `lithos_tree` has sent after a log rotation. Not inlined, to keep
-    /// this function's buffer out of the event loop's stack frame.
+    /// Starts a program of `lithos exec`, or switches to the new log files that `lithos_tree` has sent after a
+    /// log rotation. Not inlined, to keep this function's buffer out of the event loop's stack frame.
     #[cold]
     #[inline(never)]
-    fn receive_log_files(&mut self) {
-        for (kind, file) in self.log_receiver.iter().flat_map(ReopenedLogFdReceiver::receive) {
+    fn receive_from_host(&mut self) {
+        let Some((packet, fds)) = self
+            .log_receiver
+            .as_ref()
+            .and_then(ReopenedLogFdReceiver::receive)
+        else {
+            return;
+        };
+        if let Ok(request) = serde_json::from_slice::<ContainerExecRequest>(&packet) {
+            // The arguments are not logged, because they may contain passwords.
+            let text = format!("{}: lithos exec runs {:?}", self.name, request.program);
+            self.report.log(Level::Info, &text);
+            let session = ContainerExecSession::start(request, fds, &self.process, &self.ids);
+            return self.exec_sessions.extend(session);
+        }
+        for (kind, file) in reopen::parse_log_files(&packet, fds) {
             self.report.replace(kind, file);
         }
     }
@@ -323,6 +345,8 @@ impl ContainerInitProcess {
                         main_status = Some(status);
                     }
                     health.on_child_exit(pid, status);
+                    self.exec_sessions
+                        .retain_mut(|session| !session.on_child_exit(pid, status));
                     continue;
                 }
                 Ok(None) => {}
@@ -359,6 +383,8 @@ impl ContainerInitProcess {
                     // This fails only if the process has just exited, which the next SIGCHLD reports.
                     let _ = child.signal(signal);
                     health.mark_stopping();
+                    // An interactive shell ignores the stop signal and would use up the kill timeout.
+                    self.exec_sessions.clear();
                 }
                 MainProcessAction::SignalRemaining(signal) => {
                     // This fails only if the last process has just exited, which the next SIGCHLD reports.

@@ -87,6 +87,7 @@ impl ContainerSupervisionStateMachine {
             blocked_by: None,
             history: ContainerExitHistory::default(),
             is_job,
+            is_restart_requested: false,
         };
         let slot_start = slot.started.unwrap_or(now);
         group.slots.insert(index, slot);

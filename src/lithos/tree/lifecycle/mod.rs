@@ -293,6 +293,18 @@ impl ContainerSupervisionStateMachine {
         self.order_stops(actions)
     }
 
+    /// Replaces the daemon containers `names` in the same way as after a configuration change.
+    pub fn restart(&mut self, names: &[String], now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
+        for (key, index) in names.iter().filter_map(|name| split_name(name)) {
+            let group = self.groups.get_mut(key).filter(|group| !group.is_job());
+            if let Some(slot) = group.and_then(|group| group.slots.get_mut(&index)) {
+                slot.request_restart(now);
+            }
+        }
+        let actions = self.reconcile_all(now);
+        self.order_stops(actions)
+    }
+
     /// Begins the shutdown, which stops all containers and cannot be cancelled. A repeated call sends another
     /// stop request to the remaining containers.
     pub fn terminate(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
@@ -380,6 +392,15 @@ impl ContainerSupervisionStateMachine {
         self.slots()
             .filter(move |(key, _, slot)| is_daemon(key, slot))
             .map(|(key, index, slot)| (key, index, slot.status()))
+    }
+
+    /// Returns the status of the instance `name` if it is in a crash loop.
+    pub fn crash_loop_status(&self, name: &str, now: MonotonicTime) -> Option<InstanceStateMetric> {
+        let (key, index) = split_name(name)?;
+        let (status, since) = self.slot(key, index)?.status();
+        status
+            .is_crash_looping(now.duration_since(since))
+            .then_some(status)
     }
 
     fn slot(&self, key: &str, index: u32) -> Option<&SupervisedContainerInstance> {

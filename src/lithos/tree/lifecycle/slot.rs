@@ -51,6 +51,9 @@ pub struct SupervisedContainerInstance {
     /// Whether the starting or running container is a job. Its entry may have changed since the start.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_job: bool,
+    /// Whether `lithos restart` has selected the container, which makes it outdated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restart_requested: bool,
 }
 
 /// The lifecycle state of one container instance.
@@ -96,6 +99,7 @@ impl SupervisedContainerInstance {
             blocked_by: None,
             history: ContainerExitHistory::default(),
             is_job: false,
+            is_restart_requested: false,
         }
     }
 
@@ -109,9 +113,20 @@ impl SupervisedContainerInstance {
         }
     }
 
-    /// Returns whether the container is alive with the configuration and image of `desired`.
+    /// Returns whether the container is alive with the configuration and image of `desired`, and is not due
+    /// for a requested restart.
     pub fn matches(&self, desired: &DesiredContainerInstance) -> bool {
-        self.json().is_some_and(|json| desired.matches(json, self.image))
+        !self.is_restart_requested && self.json().is_some_and(|json| desired.matches(json, self.image))
+    }
+
+    /// Marks a live container for replacement, or ends the restart delay of an exited one. Earlier failures
+    /// are forgotten, so that `lithos restart` can attribute each reported failure to the new container.
+    pub fn request_restart(&mut self, now: MonotonicTime) {
+        self.history = ContainerExitHistory::default();
+        match &mut self.state {
+            ContainerLifecyclePhase::Waiting { until } => (*until, self.rapid_exits) = (now, 0),
+            _ => self.is_restart_requested = true,
+        }
     }
 
     /// Returns whether the container has been asked to stop and has not exited yet.
@@ -216,6 +231,7 @@ impl SupervisedContainerInstance {
         };
         self.state = ContainerLifecyclePhase::Waiting { until };
         (self.kill_at, self.probation_end) = (None, None);
+        self.is_restart_requested = false;
         to_restart.is_some()
     }
 

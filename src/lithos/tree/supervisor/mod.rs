@@ -29,6 +29,7 @@ use super::lifecycle::{
 use super::metrics::SupervisorMetricsPublisher;
 use super::options::{self, LoadedMasterConfigFile};
 use super::output_logs::LogMaintenanceScheduler;
+use super::restart_requests;
 use super::takeover::handover::{SupervisorReexecSnapshot, STATE_FD};
 use crate::daemon::handover::{self, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
@@ -241,6 +242,9 @@ impl NodeContainerSupervisor {
                 self.execute_actions(actions);
             }
         }
+        if signals.contains(&restart_requests::SIGNAL) {
+            self.handle_restart_requests();
+        }
         let reload = [libc::SIGHUP, libc::SIGQUIT, libc::SIGUSR1, libc::SIGUSR2];
         let requests_reload = |signal: &i32| reload.contains(signal) && !init::is_shutdown_signal(*signal);
         if signals.iter().any(requests_reload) {
@@ -250,6 +254,18 @@ impl NodeContainerSupervisor {
             } else {
                 self.reload()
             }
+        }
+    }
+
+    fn handle_restart_requests(&mut self) {
+        for (path, names) in restart_requests::read_all(&self.master_file.master.runtime_dir) {
+            self.journal
+                .info(&format!("Restarting containers on request: {names:?}"));
+            let actions = self.lifecycle.restart(&names, MonotonicTime::now());
+            self.execute_actions(actions);
+            // The client reads the metrics as soon as its request is gone.
+            self.publish_metrics();
+            let _ = std::fs::remove_file(path);
         }
     }
 
@@ -314,7 +330,18 @@ impl NodeContainerSupervisor {
                     .record_image(name, origin.and_then(|origin| origin.image));
             }
             self.record_job_event(name, &event);
-            let actions = self.lifecycle.handle(name, event, MonotonicTime::now());
+            let now = MonotonicTime::now();
+            let was_crash_looping = self.lifecycle.crash_loop_status(name, now).is_some();
+            let actions = self.lifecycle.handle(name, event, now);
+            if let Some(status) = self
+                .lifecycle
+                .crash_loop_status(name, now)
+                .filter(|_| !was_crash_looping)
+            {
+                self.journal.error(&format!(
+                    "{name} is in a crash loop ({status}); see `lithos logs {name}`"
+                ));
+            }
             self.execute_actions(actions);
         }
     }

@@ -24,6 +24,7 @@ use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
 use crate::lithos::tree::metrics::{self, SupervisorMetricsPublisher};
 use crate::lithos::tree::options::{self, LithosTreeFlag};
 use crate::lithos::tree::output_logs::LogMaintenanceScheduler;
+use crate::lithos::tree::restart_requests;
 use crate::lithos::tree::takeover;
 use crate::lithos::tree::takeover::handover::{self, SupervisorReexecSnapshot};
 use crate::lithos::{init, log};
@@ -34,7 +35,7 @@ use crate::sys::process::{self, close_from};
 use crate::sys::time::MonotonicTime;
 
 /// The signals that the event loop handles.
-const HANDLED_SIGNALS: [i32; 8] = [
+const HANDLED_SIGNALS: [i32; 9] = [
     libc::SIGCHLD,
     libc::SIGTERM,
     libc::SIGINT,
@@ -43,6 +44,7 @@ const HANDLED_SIGNALS: [i32; 8] = [
     libc::SIGUSR1,
     libc::SIGUSR2,
     libc::SIGPWR,
+    restart_requests::SIGNAL,
 ];
 
 /// The maximum time that removing one container's state directory may block the event loop.

@@ -423,6 +423,7 @@ mod tests {
             stops_until: None,
             logs: None,
             earlier_oom_kills: None,
+            exec_uid: None,
             ready,
         };
         for (text, ready) in [

@@ -11,7 +11,7 @@ use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use super::probe::ProbeOutcome;
 use crate::lithos::knot::message::describe_status;
 use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
-use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors};
+use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
 use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 
 /// A failure message quotes this much of the end of the command's output.
@@ -44,7 +44,7 @@ impl RunningProbeCommand {
         let descriptors = ServiceFileDescriptors {
             output: [Some(output_writer.as_fd()); 2],
             sockets: &[(empty_input, 0)],
-            terminal: false,
+            terminal: ServiceTerminalMode::None,
         };
         let (child, exec_errors) = service::start_in_background(process, ids, &descriptors)?;
         let command = RunningProbeCommand {

@@ -1,0 +1,142 @@
+//! `lithos exec` runs a program in the running container of a service.
+//!
+//! This process never enters the container. It sends a request to the container's init process, which starts
+//! the program, and then relays the standard streams and signals.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::time::Instant;
+
+use super::exec_streams::ExecStreamRelay;
+use super::flags::{LithosServiceFlag, EXEC};
+use super::{require_root, SelectedService};
+use crate::cli::ParsedArgs;
+use crate::daemon::executable;
+use crate::lithos::knot::message::{ContainerExecRequest, ContainerExecResult};
+use crate::lithos::running::KNOT_PROCESS_NAME;
+use crate::lithos::tree::containers::records::ContainerRecordStore;
+use crate::lithos::tree::lifecycle::split_name;
+use crate::lithos::tree::takeover::adoption::{scan_containers, AdoptedContainer};
+use crate::sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::{pidfd, proc, tty};
+
+const DEFAULT_PROGRAM: &str = "sh";
+const HANDLED_SIGNALS: [i32; 5] = [
+    libc::SIGHUP,
+    libc::SIGINT,
+    libc::SIGQUIT,
+    libc::SIGTERM,
+    libc::SIGWINCH,
+];
+
+/// Runs `lithos exec` and returns its exit code.
+pub fn main() -> i32 {
+    EXEC.run(|parsed| run(&parsed))
+}
+
+fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
+    require_root()?;
+    let service = SelectedService::from_args(parsed)?;
+    let records = ContainerRecordStore::new(&service.master.runtime_dir);
+    let knot = executable::sibling(KNOT_PROCESS_NAME).unwrap_or_default();
+    let running = scan_containers(&records, &service.master_path, &knot, None).adopted;
+    let selected = running
+        .into_iter()
+        .filter(|found| service.includes(&found.container.name));
+    let index = |found: &AdoptedContainer| split_name(&found.container.name).map(|(_, index)| index);
+    let Some(found) = selected.min_by_key(index) else {
+        let name = parsed.positionals.first().map_or("", String::as_str);
+        return Err(format!(
+            "{name} is not running; see `lithos ps` and `lithos logs {name}`"
+        ));
+    };
+    let mut words = parsed.positionals.iter().skip(1).cloned().peekable();
+    words.next_if_eq("--");
+    let has_terminal = tty::is_terminal(io::stdin().as_fd()) && tty::is_terminal(io::stdout().as_fd());
+    let request = ContainerExecRequest {
+        program: words.next().unwrap_or_else(|| DEFAULT_PROGRAM.into()),
+        arguments: words.collect(),
+        terminal: has_terminal.then(|| std::env::var("TERM").unwrap_or_else(|_| "dumb".into())),
+    };
+    let exit_code = run_in_container(&found, &records, &request);
+    exit_code
+        .map(i32::from)
+        .map_err(|e| format!("{}: {e}", found.container.name))
+}
+
+fn run_in_container(
+    found: &AdoptedContainer,
+    records: &ContainerRecordStore,
+    request: &ContainerExecRequest,
+) -> io::Result<u8> {
+    let packet = serde_json::to_vec(request)?;
+    if packet.len() > MAX_PAYLOAD_BYTES {
+        return Err(io::Error::other(
+            "the command line is longer than 4 kB; pass long scripts on standard input",
+        ));
+    }
+    let status = records.knot_status(&found.container.name);
+    let Some((logs, uid)) = status.and_then(|status| status.logs.zip(status.exec_uid)) else {
+        return Err(io::Error::other(
+            "the container is exiting or was started by an older lithos; run `lithos restart` and try again",
+        ));
+    };
+    // Until init has started the service, its root directory may still be that of the host.
+    if proc::children(found.container.pid).is_empty() {
+        return Err(io::Error::other("the service's process is starting; try again"));
+    }
+    let init = pidfd::get_fd(found.pidfd.as_fd(), logs.sender_fd).map_err(|e| {
+        io::Error::other(format!(
+            "cannot connect to the container's init process: {e}; this needs CAP_SYS_PTRACE and pidfd_getfd(2)"
+        ))
+    })?;
+    let (mut relay, [stdin, stdout, stderr]) = match request.terminal {
+        Some(_) => ExecStreamRelay::with_terminal(found.container.pid, uid)?,
+        None => ExecStreamRelay::with_pipes()?,
+    };
+    let signals = SignalReceiver::new(&HANDLED_SIGNALS)?;
+    let (session, session_in_init) = FdPassingSocket::pair()?;
+    let fds = [
+        session_in_init.as_fd(),
+        stdin.as_fd(),
+        stdout.as_fd(),
+        stderr.as_fd(),
+    ];
+    FdPassingSocket::from(init).send(&packet, &fds)?;
+    drop((session_in_init, stdin, stdout, stderr));
+    relay.start_input()?;
+    relay_until_exit(&mut relay, &session, &signals)
+}
+
+fn relay_until_exit(
+    relay: &mut ExecStreamRelay,
+    session: &FdPassingSocket,
+    signals: &SignalReceiver,
+) -> io::Result<u8> {
+    loop {
+        let mut fds = vec![session.as_fd(), signals.fd()];
+        fds.extend(relay.output_fds());
+        let has_result = poll::wait(&fds, None)?.first() == Some(&true);
+        relay.copy_output()?;
+        if has_result {
+            break;
+        }
+        for signal in signals.drain()? {
+            match signal {
+                libc::SIGWINCH => relay.copy_window_size(),
+                // Sending fails only if the program has exited, which the next iteration detects.
+                _ => drop(session.send(&[signal as u8], &[])),
+            }
+        }
+    }
+    // A background process may keep the streams open, so only the output that is already there is copied.
+    while relay.copy_output()? && !poll::wait(&[signals.fd()], Some(Instant::now()))?.contains(&true) {}
+    // If init left a signal unread, the kernel reports a reset connection before it delivers the result.
+    let Some((packet, _)) = session.receive()?.or(session.receive()?) else {
+        return Err(io::Error::other(
+            "the program was killed because the container stopped; see `lithos ps`",
+        ));
+    };
+    serde_json::from_slice::<ContainerExecResult>(&packet)?.map_err(io::Error::other)
+}

@@ -1,0 +1,113 @@
+//! Command-line options and manual pages of `lithos logs`, `lithos restart` and `lithos exec`.
+
+use crate::cli::{
+    CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
+};
+use crate::lithos::options;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LithosServiceFlag {
+    Master,
+    Follow,
+    Tail,
+    Timeout,
+}
+
+const SERVICE: PositionalArg = PositionalArg {
+    name: "service",
+    arity: PositionalArgArity::Required,
+    help: "SANDBOX/PROCESS, or SANDBOX/PROCESS.N for one instance",
+    completion: options::SANDBOX_COMPLETIONS,
+};
+
+pub const LOGS: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
+    flags: &[
+        options::master(LithosServiceFlag::Master),
+        CliOption::new(LithosServiceFlag::Follow, &["-f", "--follow"], "Keep printing new lines until interrupted"),
+        CliOption::new(LithosServiceFlag::Tail, &["-n", "--tail"], "Number of earlier lines to print (default: 100)").takes("LINES"),
+    ],
+    positionals: &[SERVICE],
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
+        section: 8,
+        description: &[
+            "Prints the standard output and standard error of a service, and a line for each start and exit. \
+             With --follow, the output continues across restarts and log rotations.",
+            "By default, the services of a sandbox share one log whose lines do not name their service, so \
+             all lines are printed. To separate them, set output-format: prefix or output-log: process in the sandbox file.",
+        ],
+        lists: &[(
+            "EXIT STATUS",
+            &[
+                ("0", "Success, even if the log is empty."),
+                ("1", "The service does not exist, or its log cannot be read."),
+                ("2", "Invalid command line."),
+            ],
+        )],
+        see_also: &["lithos_ps(8)"],
+    },
+    ..CliProgramSpec::new("lithos_logs", "prints the output of a service")
+};
+
+pub const RESTART: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
+    flags: &[
+        options::master(LithosServiceFlag::Master),
+        CliOption::new(LithosServiceFlag::Timeout, &["--timeout"], "Time to wait for readiness, in seconds (default: 600)").takes("SECONDS"),
+    ],
+    positionals: &[SERVICE],
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
+        section: 8,
+        description: &[
+            "Replaces the containers of a daemon and waits until the new ones are ready. With max-surge or \
+             max-unavailable, the restart is a rolling update. Ctrl-C stops the wait but not the restart.",
+        ],
+        lists: &[(
+            "EXIT STATUS",
+            &[
+                ("0", "The old containers have exited, and the new ones are ready."),
+                ("1", "Nothing was restarted: the service is not an active daemon, its files are invalid, or the supervisor did not respond."),
+                ("2", "Invalid command line."),
+                ("4", "A new container failed or did not become ready in time."),
+            ],
+        )],
+        see_also: &["lithos_switch(8)", "lithos_logs(8)"],
+    },
+    ..CliProgramSpec::new("lithos_restart", "restarts a service and waits until it is ready")
+};
+
+pub const EXEC: CliProgramSpec<LithosServiceFlag> = CliProgramSpec {
+    flags: &[options::master(LithosServiceFlag::Master)],
+    positionals: &[
+        SERVICE,
+        PositionalArg {
+            name: "command",
+            arity: PositionalArgArity::Rest,
+            help: "The program and its arguments (default: sh)",
+            completion: ShellCompletionKind::Nothing,
+        },
+    ],
+    stop_at_first_positional: true,
+    value_completions: options::VALUE_COMPLETIONS,
+    manual: ManPageContent {
+        section: 8,
+        description: &[
+            "Runs a program in the running container of a service, with the service's user, environment \
+             variables, working directory, limits and confinement. Without an instance number, the running instance with the \
+             lowest number is used.",
+            "The program gets a terminal if standard input and standard output are terminals. It is killed \
+             when the container stops or when this command is killed.",
+        ],
+        lists: &[(
+            "EXIT STATUS",
+            &[
+                ("0", "The program succeeded."),
+                ("1", "The service is not running, the program cannot be executed, or the container stopped."),
+                ("2", "Invalid command line."),
+                ("other", "The exit code of the program, or 128 plus the number of the signal that killed it."),
+            ],
+        )],
+        see_also: &["lithos_cmd(8)", "lithos_ps(8)"],
+    },
+    ..CliProgramSpec::new("lithos_exec", "runs a program in a running container")
+};

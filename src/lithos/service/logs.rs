@@ -1,0 +1,89 @@
+//! `lithos logs` prints and follows the output log of one service.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use super::flags::{LithosServiceFlag, LOGS};
+use super::SelectedService;
+use crate::cli::output::{print_raw, stdout_error};
+use crate::cli::ParsedArgs;
+use crate::lithos::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
+use crate::lithos::instance::ContainerInstanceName;
+use crate::lithos::log::lines::MAX_LINE_BYTES;
+use crate::lithos_config::output_log::OutputLogFollower;
+use crate::sys::poll;
+
+const DEFAULT_TAIL_LINES: usize = 100;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs `lithos logs` and returns its exit code.
+pub fn main() -> i32 {
+    LOGS.run(|parsed| run(&parsed))
+}
+
+fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
+    let Ok(tail) = parsed
+        .last(LithosServiceFlag::Tail)
+        .map_or(Ok(DEFAULT_TAIL_LINES), str::parse)
+    else {
+        return Ok(LOGS.usage_error("--tail must be a number of lines"));
+    };
+    let service = SelectedService::from_args(parsed)?;
+    let sandbox = service.read_sandbox()?;
+    let is_plain = sandbox.output_format == OutputLogFormat::Plain;
+    let has_other_services = || {
+        sandbox.output_log == OutputLogSharingMode::Sandbox
+            && service
+                .read_processes(&sandbox)
+                .is_ok_and(|processes| processes.len() > 1)
+    };
+    if is_plain && (service.index.is_some() || has_other_services()) {
+        crate::report!(
+            "note: printing the whole log, because its lines do not name their container; set \
+             `output-format: prefix` in the sandbox file and restart the services"
+        );
+    }
+    let name = output_log_name(sandbox.output_log, &service.sandbox, &service.process);
+    let path = service.master.stdio_log_dir.join(name);
+    let read_error = |e: io::Error| format!("cannot read the log {}: {e}", path.display());
+    let is_following = parsed.has(LithosServiceFlag::Follow);
+    let mut log = OutputLogFollower::new(path.clone());
+    let mut pending = log.read_end().map_err(read_error)?;
+    let mut max_lines = tail;
+    loop {
+        // An incomplete line is buffered until its newline arrives, except for overlong plain output.
+        let mut end = pending
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |newline| newline + 1);
+        if !is_following || is_plain && pending.len() - end > MAX_LINE_BYTES {
+            end = pending.len();
+        }
+        let lines = pending[..end].split_inclusive(|byte| *byte == b'\n');
+        let lines = lines.rev().filter(|line| is_plain || is_selected(&service, line));
+        let mut lines = Vec::from_iter(lines.take(max_lines));
+        lines.reverse();
+        print_raw(&lines.concat()).map_err(stdout_error)?;
+        if !is_following || poll::has_hung_up(io::stdout().as_fd()) {
+            return Ok(0);
+        }
+        pending.drain(..end);
+        max_lines = usize::MAX;
+        std::thread::sleep(POLL_INTERVAL);
+        pending.extend(log.read_new().map_err(read_error)?);
+    }
+}
+
+/// Returns whether a line in the `prefix` or `json` format belongs to `service`. In both formats, the name of
+/// the container is the first word with a slash. A line without a name may belong to any service.
+fn is_selected(service: &SelectedService, line: &[u8]) -> bool {
+    let line = String::from_utf8_lossy(line);
+    let word = line.split([' ', '"']).find(|word| word.contains('/'));
+    let name = word.and_then(|word| ContainerInstanceName::parse(word.trim_end_matches(':')));
+    name.filter(|name| name.sandbox == service.sandbox)
+        .is_none_or(|name| {
+            name.process == service.process
+                && (service.index.is_none() || service.includes(&name.to_string()))
+        })
+}
