@@ -95,13 +95,17 @@ impl PortProbe {
         Ok(probe)
     }
 
-    /// Sends the UDP probes again, and returns everything that was observed so far.
-    pub fn poll(&mut self) -> &PortProbeReport {
-        self.receive_probes();
+    /// Sends one packet to each UDP port of the peer.
+    pub fn send_udp_probes(&self) {
         for port in NodePort::all().filter(|port| port.protocol == TransportProtocol::Udp) {
             // A local firewall makes the call fail. The peer then reports the probe as missing.
             let _ = self.sender.send_to(PORT_CHECK_PAYLOAD, (self.peer, port.number));
         }
+    }
+
+    /// Returns everything that was observed so far.
+    pub fn poll(&mut self) -> &PortProbeReport {
+        self.receive_probes();
         self.connecting.retain(|port, attempt| {
             let attempt = attempt.as_ref().map_err(io::Error::kind);
             match attempt.and_then(|stream| connect::is_connected(stream).map_err(|e| e.kind())) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::server::SetupServer;
 use crate::cli::output::print_stderr;
+use crate::cluster::subnet::is_public;
 use crate::verwalter::ctl::resolve_addresses;
 use crate::verwalter::ctl::setup::ports::PortCheckResult;
 use crate::verwalter::distribution::DISTRIBUTION_PORT_OFFSET;
@@ -71,7 +72,9 @@ pub fn login_instructions(server: &SetupServer) -> String {
         "sudo "
     };
     let login = format!("ssh {destination} {sudo}verwalter login");
-    match server_address(server).filter(|address| connect(*address, DEFAULT_PORT).is_ok()) {
+    // The web UI has no TLS, so a login must not cross the internet without a tunnel.
+    let is_usable = |address: &IpAddr| !is_public(*address) && connect(*address, DEFAULT_PORT).is_ok();
+    match server_address(server).filter(is_usable) {
         Some(address) => format!("To log in to the web UI, open the URL that this command prints:\n  {login} --node {address}"),
         None => format!(
             "To log in to the web UI, open the URL that the first command prints while the second one runs:\n  \

@@ -79,7 +79,11 @@ impl NodePairCheck {
         let report = response
             .map_err(|e| e.to_string())
             .and_then(|value| serde_json::from_value::<PortProbeReport>(value).map_err(|e| e.to_string()));
-        // Both capture buffers are empty now, so these probes arrive even between busy nodes.
+        // The other node has just emptied its capture buffer, so the probes fit even if it is busy. A node that
+        // does not support the check gets none, because it would log them as packets with a wrong key.
+        if report.is_ok() {
+            self.probe.send_udp_probes();
+        }
         let own = self.probe.poll();
         let is_pending = report
             .as_ref()

@@ -38,6 +38,7 @@ impl ActivePortChecks {
             }
         };
         *expires_at = now + IDLE_TIMEOUT;
+        probe.send_udp_probes();
         Ok(HttpResponse::json(probe.poll()))
     }
 
