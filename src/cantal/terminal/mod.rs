@@ -68,8 +68,8 @@ const CLUSTER_KEY_FLAG: CliOption<CantalCliOption> = CliOption::new(
 .takes("file");
 const QUERY_FLAGS: &[CliOption<CantalCliOption>] = &[
     AGENT_FLAG,
-    CLUSTER_KEY_FLAG,
     JSON_FLAG,
+    CLUSTER_KEY_FLAG,
     CliOption::new(
         CantalCliOption::Last,
         &["-l", "--last"],
