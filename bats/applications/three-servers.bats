@@ -6,7 +6,10 @@ load shop
 setup_file() { shop_create alpha beta gamma; }
 teardown_file() { cluster_destroy; }
 setup() { shop_reset; }
-teardown() { shop_report; }
+teardown() {
+    [ ! -e "$BATS_TEST_TMPDIR/pid" ] || kill "$(< "$BATS_TEST_TMPDIR/pid")"
+    shop_report
+}
 
 # Scenarios 1 and 3.
 @test "three servers serve HTTPS, and services reach each other by name" {
@@ -26,4 +29,20 @@ teardown() { shop_report; }
     within 30 serves two
     has_rows 1 two migrations
     [ "$(instances db)" = "$database" ]
+}
+
+@test "one command gives all nodes the alert webhook, and setup copies it to a node without one" {
+    local receiver=$BATS_TEST_TMPDIR url
+    outside env -C "$receiver" sh -c 'echo $$ > pid; exec timeout 300 python3 "$@"' sh \
+        "$BATS_TEST_DIRNAME/../fixtures/webhook.py" "$CLUSTER_NET.1" 3>&- &
+    eventually test -s "$receiver/port"
+    url=http://$CLUSTER_NET.1:$(< "$receiver/port")/hooks/s3cret
+    run -0 workstation verwalter setup --webhook <<< "$url"
+    [[ $output != *s3cret* ]]
+    for node in $NODES; do grep "\"rule\": \"test\"" "$receiver/received" | grep "\"node\": \"$node\""; done
+    not grep -r s3cret cluster
+    rm "$CLUSTER/beta/etc/cantal/webhook"
+    cluster_set_up
+    on beta cantal test-alert
+    rm "$CLUSTER"/*/etc/cantal/webhook
 }

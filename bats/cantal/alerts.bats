@@ -77,6 +77,135 @@ Y
     [[ $(< letter) == "--quiet|--pipe|mail|-s|old on $(hostname) is critical|root|"*metric=uptime* ]]
 }
 
+# webhook [https]: starts a receiver, and writes its URL to config/webhook. See webhook.py for its files.
+webhook() {
+    export no_proxy='*'
+    if [ "${1:-}" = https ]; then
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
+            -addext "subjectAltName=IP:$NET.9" -keyout key.pem -out cert.pem 2> openssl.log
+    fi
+    python3 "$BATS_TEST_DIRNAME/../fixtures/webhook.py" "$NET.9" 3>&- &
+    PROGRAM=$!
+    eventually test -s port
+    (umask 077; echo "${1:-http}://$NET.9:$(< port)/hooks/s3cret" > config/webhook)
+}
+
+# received PYTHON: true if the expression is, with the list of accepted messages as `a`.
+received() { python3 -c 'import json, sys; a = [json.loads(line) for line in open("received")]; sys.exit(not eval(sys.argv[1]))' "$1"; }
+
+# shows NODE TEXT [OPTION…]: true if the output of `cantal alerts` contains the text.
+shows() { cantal alerts --agent "$(at "$1")" "${@:3}" | grep -F "$2"; }
+
+@test "a test alert succeeds only if the webhook accepts it, and the URL stays secret" {
+    mkdir config bin
+    echo 'built-in: false' > config/alerts.yaml
+    printf '#!/bin/sh\n{ echo "$@"; env; } >> curl.log\nexec %s "$@"\n' "$(command -v curl)" > bin/curl
+    chmod +x bin/curl
+    PATH=$PWD/bin:$PATH no_proxy='*' CURL_CA_BUNDLE=$PWD/trusted.pem agent 1 --interval 200 --config-dir "$PWD/config"
+    fails() {
+        run -1 cantal test-alert --agent "$(at 1)"
+        [[ $output == *"$1"* && $output != *s3cret* ]]
+    }
+    fails 'no receiver for alerts is configured'
+    webhook https
+    fails "cannot verify the server's TLS certificate"
+    cp cert.pem trusted.pem
+    echo 404 > status
+    fails 'HTTP status 404'
+    shows 1 'delivery failed: webhook: the server responded with HTTP status 404'
+    get 1 /v2/alerts > api.log
+    rm status
+    run -0 cantal test-alert --agent "$(at 1)"
+    [ "$output" = 'delivered the test alert to the webhook' ]
+    received '[(m["rule"], m["path"], m["text"][:14]) for m in a] == [("test", "/hooks/s3cret", "[WARNING] n1: ")]'
+    not shows 1 'delivery failed'
+    echo 'run: exit 3' >> config/alerts.yaml
+    kill -HUP "${AGENTS[0]}"
+    fails 'to the command: it failed (exit status: 3)'
+    chmod o+r config/webhook
+    fails 'accessible to all users'
+    not grep s3cret 1.log curl.log api.log
+}
+
+@test "a failed webhook delivery is retried, also after a restart" {
+    mkdir config
+    printf '%s\n' 'built-in: false' "rules: {'<old \"\\ é>': {metric: uptime, above: 0}}" > config/alerts.yaml
+    webhook
+    echo 503 > status
+    start() { agent 1 --interval 200 --config-dir "$PWD/config" --storage-dir "$PWD/storage"; }
+    start
+    eventually shows 1 'HTTP status 503; check the URL and the receiver (1 pending)'
+    kill "${AGENTS[0]}"
+    wait "${AGENTS[0]}"
+    start
+    eventually shows 1 '(1 pending)'
+    sed -i /^rules/d config/alerts.yaml
+    kill -HUP "${AGENTS[1]}"
+    eventually shows 1 '(2 pending)'
+    rm status
+    within 30 received '[m["status"] for m in a] == ["firing", "resolved"]'
+    received 'a[0]["rule"] == "<old \"\\ é>" and "&lt;old" in a[0]["text"] and "<old" in a[0]["content"]'
+    eventually not shows 1 'delivery failed'
+}
+
+@test "a silence holds on all nodes and after a restart, and its end sends the alerts that still fire" {
+    mkdir config
+    echo 'built-in: false' > config/alerts.yaml
+    (umask 077; echo 'a secret of this cluster' > key)
+    webhook
+    node() { agent "$1" --interval 200 --config-dir "$PWD/config" --cluster-name shop --cluster-key key --require-login "${@:2}"; }
+    at_node() { cantal "$2" --agent "$(at "$1")" --cluster-key key "${@:3}"; }
+    node 1
+    node 2 --join "$(at 1)" --storage-dir "$PWD/storage"
+    eventually grep -q 'node n2 is up' 1.log
+    run -1 cantal silence 1h --agent "$(at 1)"
+    [[ $output == *'the cluster key'* ]]
+    run -1 at_node 1 silence 31d
+    [[ $output == *'up to 30d'* ]]
+    run -0 at_node 1 silence 1h node=n2 rule=old --comment 'new disk'
+    [[ $output =~ ^silence\ ([0-9a-f]+):\ node=n2\ rule=old\ until\ .*new\ disk ]]
+    local id=${BASH_REMATCH[1]}
+    shows 2 "silence $id"
+
+    # Node 2 restarts while it is alone, so the silence must come from its disk.
+    kill "${AGENTS[@]}"
+    wait "${AGENTS[@]}"
+    echo 'rules: {old: {metric: uptime, above: 0}}' >> config/alerts.yaml
+    node 2 --storage-dir "$PWD/storage"
+    eventually shows 2 'silenced: old:'
+    run -0 cantal alerts --agent "$(at 2)"
+    # Node 1 has no storage, so it must get the silence from node 2.
+    node 1 --join "$(at 2)"
+    within 20 shows 1 "silence $id"
+    eventually received '[m["node"] for m in a] == ["n1"]'
+    run -2 cantal alerts --agent "$(at 1)" --cluster
+    [[ $output == 'CANTAL CRITICAL - 1 alerts, 2 nodes'*'n1: critical: old:'*'n2: silenced: old:'* ]]
+
+    at_node 1 silence 1s rule=old
+    at_node 1 unsilence "$id"
+    eventually received '[m["node"] for m in a] == ["n1", "n2"]'
+    not shows 2 'silence'
+}
+
+@test "an error in verwalter's status that all nodes show is raised by one of them" {
+    command -v verwalter > /dev/null || skip 'verwalter is not built'
+    mkdir -p conf/scheduler/v1
+    echo 'return { scheduler = function() return [[{"problems": {"shop/web": "no room", "shop/db": "no disk"}}]] end }' > conf/scheduler/v1/main.lua
+    (umask 077; echo 'a secret of this cluster' > key)
+    for n in 1 2; do agent "$n" --interval 200 --cluster-name shop --cluster-key key --join "$(at 1)"; done
+    eventually grep -q 'node n2 is up' 1.log
+    for n in 1 2; do
+        mkdir "lib$n" "log$n"
+        verwalter --config-dir conf --storage-dir "lib$n" --log-dir "log$n" --host "$NET.$n" --cantal "$(at "$n")" --hostname "n$n" \
+            --cluster-key key --override-machine-id "$(printf '%032x' "$n")" 2> "verwalter$n.log" 3>&- &
+        AGENTS+=($!)
+    done
+    has_error() { curl -fsS "http://$NET.$1:8379/v1/status" | grep -q 'no room'; }
+    for n in 1 2; do within 40 has_error "$n"; done
+    within 20 holds 1 /v2/cluster/alerts '["shop/db", "shop/web"] == [alert["key"]["subject"] for node in a["machines"].values()
+        for alert in node["values"]["waiting"] + node["values"]["alerts"] if alert["rule"] == "scheduling-problem"]'
+}
+
 @test "without an agent checkers learn that nothing is known" {
     run -3 --separate-stderr cantal alerts --agent "$NET.1:1"
     [[ $stderr == "cantal: cannot reach the cantal agent at $NET.1:1: Connection refused"* ]]

@@ -195,6 +195,22 @@ page.click(".verdict.bad a", "n2: old: metric=uptime is")
 page.wait("h1", "n2")
 page.click(".verdict a", "old: metric=uptime is")
 page.wait("td", "critical")
+
+# The Alerts page of the healthy node shows the other node's alert, and can silence it.
+page = browser.open(home + "/alerts")
+page.wait("h1", "Alerts on 2 nodes")
+page.wait("#alerts td", "n2")
+page.click("#alerts button", "Silence")
+page.type("input[name=comment]", "<b>maintenance</b>")
+page.click("form button", "Create silence")
+page.wait("#alerts td", "silenced for")
+page.wait("#silences td", "node=n2 rule=old")
+page.wait("#silences td", "<b>maintenance</b>")
+page.click("#silences button", "End now")
+page.wait("#alerts button", "Silence")
+with open(os.open("wrong/webhook", os.O_CREAT | os.O_WRONLY, 0o600), "w") as file:
+    file.write("not a URL")
+page.wait("p.bad", "n2: cannot deliver alerts to the webhook")
 PY
 }
 

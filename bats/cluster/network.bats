@@ -126,5 +126,5 @@ LUA
     echo '{templates: {}, commands: []}' > "$CLUSTER/alpha/etc/verwalter/templates/shop/v1/shop.render.yaml"
     machine_start alpha
     took 60 has_pending_alert 'lithos reports no instances of shop'
-    took 10 has_pending_alert '(shop/web: cannot place 2 of 3 instances)'
+    took 10 has_pending_alert '(shop/web: cannot place 2 of 3 instances'
 }

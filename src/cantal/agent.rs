@@ -118,6 +118,7 @@ impl MonitoringAgent {
         let mut agent = MonitoringAgent {
             state: MonitoringAgentState {
                 carbon,
+                alerts: AlertManager::new([host.clone(), name.clone()]),
                 names: [host, name],
                 allowed_host_names: all_names,
                 started: now.monotonic,
@@ -139,7 +140,6 @@ impl MonitoringAgent {
                 }),
                 scan_duration: Duration::ZERO,
                 storage: None,
-                alerts: AlertManager::default(),
                 events: Default::default(),
                 usage: Default::default(),
             },
@@ -180,6 +180,7 @@ impl MonitoringAgent {
             gossip.restore(storage.loaded_peers(), now);
         }
         self.state.alerts.restore(&storage.load_alerts(), now);
+        self.state.alerts.restore_silences(&storage.load_silences(), now);
         self.state.storage = Some(storage);
         warnings.iter().for_each(|line| self.journal.warn(line));
     }
@@ -369,6 +370,7 @@ impl MonitoringAgent {
     fn shut_down(&mut self) {
         let now = self.clock.read();
         self.announce_departure(now);
+        self.state.queue_alerts_for_saving(now);
         let storage = self.state.storage.take();
         let peers = self
             .state
@@ -484,6 +486,10 @@ impl MonitoringAgent {
         self.state.scan_duration = after.monotonic.duration_since(now.monotonic);
         self.state.record_agent_metrics(after);
         self.report_status_changes(after);
+        if let Some((address, list)) = self.state.next_silence_sync(after) {
+            self.fan_out
+                .send_silences(address, list, self.state.keys.all().first());
+        }
         for (access, subscriptions) in &mut self.subscriptions {
             let source = CantalGraphqlResolver {
                 state: &self.state,

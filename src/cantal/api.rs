@@ -8,7 +8,6 @@ use serde_derive::Serialize;
 use serde_json::{json, Value as Json};
 
 use super::access::ProcessListAccessLevel;
-use super::alerts::MonitoringAlert;
 use super::cbor;
 use super::fan_out::{FanOutResponseFormat, FanOutTargetNode};
 use super::gossip::{GossipPeerJson, GossipStateMachine};
@@ -34,8 +33,8 @@ const MAX_RULES: usize = 100;
 pub enum AgentApiReply {
     /// The response can be sent immediately.
     Immediate(HttpResponse),
-    /// The metric query must be forwarded to all other nodes. Holds the format of the merged response, and
-    /// the local node's response to the query.
+    /// The request must be forwarded to all other nodes. Holds the format of the merged response, and
+    /// the local node's response to the request.
     FanOut(FanOutResponseFormat, HttpResponse),
 }
 
@@ -104,6 +103,12 @@ impl MonitoringAgentState {
             (CantalEndpoint::ClusterQuery(form), _) => {
                 AgentApiReply::FanOut(*form, self.query_response(&request.body, "json", now))
             }
+            (CantalEndpoint::ClusterAlerts, _) => {
+                AgentApiReply::FanOut(FanOutResponseFormat::Alerts, self.alerts_response(now))
+            }
+            (CantalEndpoint::AlertWrite(endpoint), _) => self
+                .handle_alert_write(*endpoint, request, is_local(), now)
+                .unwrap_or_else(AgentApiReply::Immediate),
             (CantalEndpoint::AddHost, _) => AgentApiReply::Immediate(self.add_host(request, is_local(), now)),
             (CantalEndpoint::RemoveHost, _) => {
                 AgentApiReply::Immediate(self.remove_host(request, is_local(), now))
@@ -139,12 +144,14 @@ impl MonitoringAgentState {
                 now,
             ),
             // Unreachable: `handle_request` handles these routes before it calls this function.
-            CantalEndpoint::ClusterQuery(_) | CantalEndpoint::AddHost | CantalEndpoint::RemoveHost => {
-                HttpResponse::error(
-                    500,
-                    "internal error: the request reached the wrong handler; this is a bug, please report it",
-                )
-            }
+            CantalEndpoint::ClusterQuery(_)
+            | CantalEndpoint::ClusterAlerts
+            | CantalEndpoint::AlertWrite(_)
+            | CantalEndpoint::AddHost
+            | CantalEndpoint::RemoveHost => HttpResponse::error(
+                500,
+                "internal error: the request reached the wrong handler; this is a bug, please report it",
+            ),
             CantalEndpoint::StartRemote => HttpResponse::json(&json!({ "ok": true })),
             CantalEndpoint::RemoteStats => self.remote_peers_response(extension, now),
             CantalEndpoint::OpenApi => {
@@ -187,28 +194,6 @@ impl MonitoringAgentState {
         HttpResponse::formatted(
             &json!({"enabled": self.gossip.is_some(), "peers": peers}),
             extension,
-        )
-    }
-
-    fn alerts_response(&self, now: ClockReading) -> HttpResponse {
-        #[derive(Serialize)]
-        struct AlertJson<'a> {
-            #[serde(flatten)]
-            alert: &'a MonitoringAlert,
-            since: UnixTime,
-        }
-        let to_json = |alert| AlertJson {
-            alert,
-            since: now.to_wall_time(alert.since),
-        };
-        let (firing, pending): (Vec<_>, Vec<_>) = self
-            .alerts
-            .iter()
-            .map(to_json)
-            .partition(|entry| entry.alert.is_firing);
-        let unmatched = self.alerts.unmatched_rules(&self.history);
-        HttpResponse::json(
-            &json!({ "rules": self.alerts.rule_count(), "alerts": firing, "waiting": pending, "unmatched": unmatched }),
         )
     }
 

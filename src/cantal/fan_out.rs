@@ -22,6 +22,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_NODE_RESPONSE_BYTES: usize = 4 << 20;
 const MAX_TOTAL_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_CONCURRENT_QUERIES: usize = 20;
+pub const MERGE_SILENCES_PATH: &str = "/v2/silences/merge";
 
 /// Returns the per-node timeout from the `wait` parameter (in milliseconds) of a URL query string. The error
 /// is a 400 response.
@@ -55,6 +56,11 @@ pub enum FanOutResponseFormat {
     PlainJson,
     /// The format of cantal 0.5, `{ID: {RULE: result}}`, encoded as CBOR.
     Cbor,
+    /// Like `Json`, with each node's response to `/v2/alerts` as its `values`.
+    Alerts,
+    /// The local response, which holds a changed silence and is sent to all nodes. `unconfirmed` is added to
+    /// it, and lists the nodes that did not accept it.
+    Silences,
 }
 
 /// A node to which a cluster-wide query is forwarded.
@@ -114,23 +120,29 @@ impl QueryFanOut {
             Ok(wait) => wait,
             Err(error_response) => return Some(error_response),
         };
-        let body = &request.body[..];
         if self.queries.len() >= MAX_CONCURRENT_QUERIES {
             return Some(HttpResponse::error(
                 503,
                 "too many cluster-wide queries are in progress; try again",
             ));
         }
-        let path = if format == FanOutResponseFormat::Cbor {
-            "/query.cbor"
-        } else {
-            "/query.json"
-        };
         let send_to_node = |node: FanOutTargetNode| {
-            let call =
-                OutgoingHttpRequest::new(HttpMethod::Post, node.address, path).header("Connection", "close");
+            let query = |path| {
+                OutgoingHttpRequest::new(HttpMethod::Post, node.address, path)
+                    .body("application/json", &request.body[..])
+            };
+            let call = match format {
+                FanOutResponseFormat::Cbor => query("/query.cbor"),
+                FanOutResponseFormat::Json | FanOutResponseFormat::PlainJson => query("/query.json"),
+                FanOutResponseFormat::Alerts => {
+                    OutgoingHttpRequest::new(HttpMethod::Get, node.address, "/v2/alerts")
+                }
+                FanOutResponseFormat::Silences => {
+                    api_client::signed_post(node.address, MERGE_SILENCES_PATH, response.body().to_vec(), key)
+                }
+            };
             let call = api_client::with_read_token(call, key)
-                .body("application/json", body)
+                .header("Connection", "close")
                 .max_response_bytes(MAX_NODE_RESPONSE_BYTES)
                 .timeout(wait);
             (self.client.send(call), node)
@@ -144,6 +156,13 @@ impl QueryFanOut {
             results,
         });
         None
+    }
+
+    /// Sends a list of silences to the agent at `address`, and ignores the response.
+    pub fn send_silences(&mut self, address: SocketAddr, list: Vec<u8>, key: Option<&ClusterSecretKey>) {
+        let call = api_client::signed_post(address, MERGE_SILENCES_PATH, list, key);
+        self.client
+            .send(call.header("Connection", "close").timeout(NODE_TIMEOUT));
     }
 
     /// Returns the monotonic time at which `tick` must be called even if there are no I/O events.
@@ -180,6 +199,8 @@ impl QueryFanOut {
                 .map(Vec::len)
                 .sum();
             let node_result = match result {
+                Ok(response) if response.status == 404 => Err("the node's agent is too old for this request; upgrade it".into()),
+                Ok(response) if response.status != 200 && pending_query.format == FanOutResponseFormat::Silences => Err(api_client::error_message(&response)),
                 Ok(response) if response.status != 200 => {
                     Err(format!("the node responded with HTTP status {}; send the query directly to that node to see the error", response.status))
                 }
@@ -212,14 +233,20 @@ impl FanOutResponseFormat {
         if self == FanOutResponseFormat::Cbor {
             return HttpResponse::bytes(200, "application/cbor", merge_cbor(&results));
         }
+        if self == FanOutResponseFormat::Silences {
+            return HttpResponse::json(&merge_confirmations(&results));
+        }
         let mut merged = serde_json::Map::new();
         for (id, name, node_result) in results {
-            let values = node_result.and_then(|body| extract_json_values(&body));
+            let values = node_result.and_then(|body| match self {
+                FanOutResponseFormat::Alerts => serde_json::from_slice(&body).map_err(|e| e.to_string()),
+                _ => extract_json_values(&body),
+            });
             match (self, values) {
-                (FanOutResponseFormat::Json, Ok(values)) => {
+                (FanOutResponseFormat::Json | FanOutResponseFormat::Alerts, Ok(values)) => {
                     merged.insert(id, json!({"name": name, "values": values}));
                 }
-                (FanOutResponseFormat::Json, Err(reason)) => {
+                (FanOutResponseFormat::Json | FanOutResponseFormat::Alerts, Err(reason)) => {
                     drop(merged.insert(id, json!({"name": name, "error": reason})))
                 }
                 (_, Ok(values)) => drop(merged.insert(id, values)),
@@ -227,12 +254,25 @@ impl FanOutResponseFormat {
                 (_, Err(_)) => {}
             }
         }
-        HttpResponse::json(&if self == FanOutResponseFormat::Json {
-            json!({ "machines": merged })
-        } else {
+        HttpResponse::json(&if self == FanOutResponseFormat::PlainJson {
             Json::Object(merged)
+        } else {
+            json!({ "machines": merged })
         })
     }
+}
+
+/// Adds the failures of other nodes to the local response, which is the first of `results`.
+fn merge_confirmations(results: &[(String, String, NodeQueryResult)]) -> serde_json::Map<String, Json> {
+    let local = results
+        .first()
+        .and_then(|(.., body)| serde_json::from_slice(body.as_ref().ok()?).ok());
+    let mut response: serde_json::Map<String, Json> = local.unwrap_or_default();
+    let failures = results
+        .iter()
+        .filter_map(|(_, name, result)| Some(json!({"name": name, "error": result.as_ref().err()?})));
+    response.insert("unconfirmed".into(), failures.collect());
+    response
 }
 
 /// Extracts the results from a node's JSON response.

@@ -16,6 +16,7 @@
 //! | `carbon` | metric export to Graphite |
 //! | `prometheus` | metric export to Prometheus |
 //! | `gossip` | cluster membership |
+//! | `alert_requests` | requests about alerts and silences |
 //! | `members` | requests that add or remove nodes |
 //! | `fan_out` | requests that are sent to all nodes |
 //! | `rate_limited_log` | rate-limited logging |
@@ -24,6 +25,7 @@
 
 mod access;
 mod agent;
+mod alert_requests;
 mod alerts;
 mod api;
 mod carbon;

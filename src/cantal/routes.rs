@@ -1,7 +1,8 @@
 //! The routing table of the HTTP API. It is used to dispatch requests, and to generate the HTML page that
 //! documents the API and the OpenAPI document.
 
-use super::fan_out::FanOutResponseFormat;
+use super::fan_out::{FanOutResponseFormat, MERGE_SILENCES_PATH};
+use crate::cluster::status_errors;
 use crate::http::{HttpRoute, HttpRouteTable};
 
 /// An endpoint of the cantal agent's HTTP API.
@@ -42,8 +43,24 @@ pub enum CantalEndpoint {
     Graphql,
     /// Firing and pending alerts.
     Alerts,
+    /// The alerts of every node.
+    ClusterAlerts,
+    /// Changes silences or other state of alerting.
+    AlertWrite(AlertWriteEndpoint),
     /// Recent changes in the status of nodes and alerts.
     Events,
+}
+
+/// A request that changes the state of alerting.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AlertWriteEndpoint {
+    TestAlert,
+    CreateSilence,
+    CancelSilence,
+    /// Merges the silences of another agent.
+    MergeSilences,
+    /// Replaces the errors that the local verwalter has reported.
+    VerwalterErrors,
 }
 
 /// All routes of the agent's HTTP API.
@@ -197,10 +214,16 @@ pub const ROUTES: HttpRouteTable<CantalEndpoint> = HttpRouteTable(&[
     ),
     HttpRoute::get(
         "/v2/alerts",
-        "Firing alerts, pending alerts, and the rules in alerts.yaml that match no series.",
+        "Firing and pending alerts, silences, delivery failures, and the rules in alerts.yaml that match no series.",
         "json",
         CantalEndpoint::Alerts,
     ),
+    HttpRoute::get("/v2/cluster/alerts", "The response of /v2/alerts from every live node, by machine ID. ?wait=MILLISECONDS sets the timeout for each node.", "json", CantalEndpoint::ClusterAlerts),
+    HttpRoute::post("/v2/alerts/test", "Sends a test alert. The result appears under `test` in /v2/alerts.", "", "json", CantalEndpoint::AlertWrite(AlertWriteEndpoint::TestAlert)),
+    HttpRoute::post(status_errors::REPORT_PATH, "Internal: verwalter reports its errors.", "[ERROR]", "json", CantalEndpoint::AlertWrite(AlertWriteEndpoint::VerwalterErrors)),
+    HttpRoute::post("/v2/silences", "Silences the matching alerts on all nodes.", "{\"duration\": \"2h\", \"matchers\": {\"node\": \"beta\"}, \"comment\": \"TEXT\"}", "json", CantalEndpoint::AlertWrite(AlertWriteEndpoint::CreateSilence)),
+    HttpRoute::post("/v2/silences/cancel", "Ends a silence on all nodes.", "{\"id\": \"ID\"}", "json", CantalEndpoint::AlertWrite(AlertWriteEndpoint::CancelSilence)),
+    HttpRoute::post(MERGE_SILENCES_PATH, "Internal: another agent sends its silences.", "{\"silences\": [SILENCE]}", "json", CantalEndpoint::AlertWrite(AlertWriteEndpoint::MergeSilences)),
     HttpRoute::get(
         "/v2/events",
         "The last 1,000 events: nodes that became unreachable or recovered, and alerts that fired or were resolved.",

@@ -1,6 +1,7 @@
 //! The in-memory state of the cantal agent, from which API requests are served.
 
 use std::cmp::Reverse;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::alerts::built_in::ScanResultsForAlerts;
@@ -14,6 +15,7 @@ use super::storage::MonitoringAgentStorage;
 use crate::cluster::{AuthChallengeIssuer, ClockReading, ClusterKeyring};
 use crate::daemon::usage::CpuMemoryIoMonitor;
 use crate::metrics::values::MetricValue;
+use crate::sys::random;
 use crate::sys::time::MonotonicTime;
 
 /// The state of the cantal agent: metrics, history, alerts and cluster membership.
@@ -87,10 +89,25 @@ impl MonitoringAgentState {
             .map(|(name, change)| MonitoringEvent::node_status(now.wall, name, *change));
         let events = node_events.chain(self.alerts.tick(&facts, now)).collect();
         self.record_alerts(now);
+        self.queue_alerts_for_saving(now);
+        events
+    }
+
+    /// If it is time to send the silences to a peer, returns a random peer's address and the request body.
+    pub fn next_silence_sync(&mut self, now: ClockReading) -> Option<(SocketAddr, Vec<u8>)> {
+        let list = self.alerts.silences.list_for_sync(now.monotonic)?;
+        let peers = self.fan_out_targets(now);
+        let index = usize::from_ne_bytes(random::bytes().ok()?).checked_rem(peers.len())?;
+        Some((peers.get(index)?.address, list.to_json()))
+    }
+
+    /// Passes the alerts and silences to the storage if they have changed.
+    pub fn queue_alerts_for_saving(&mut self, now: ClockReading) {
         if let Some(storage) = &mut self.storage {
             storage.update_alerts(self.alerts.revision(), || self.alerts.to_saved_json(now));
+            let silences = &self.alerts.silences;
+            storage.update_silences(silences.change_count, || silences.to_list().to_json());
         }
-        events
     }
 
     /// Records the number of firing alerts and the most severe alert as metrics. A single cluster-wide metric

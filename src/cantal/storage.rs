@@ -1,9 +1,10 @@
-//! Persists the metric history, the peer addresses and the firing alerts on disk. The history then survives a
-//! restart, and a cluster can re-form after all of its nodes were down.
+//! Persists the metric history, the peer addresses, the firing alerts and the silences on disk. The history
+//! then survives a restart, and a cluster can re-form after all of its nodes were down.
 //!
 //! A forked child process writes the history every five minutes, and the peers and alerts shortly after they
 //! change. A slow, full or missing disk therefore does not stop metric collection.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -27,6 +28,7 @@ const HISTORY_FILE: &str = "history";
 /// Name of the file that stores the peer addresses. cantal 0.6 uses the same name.
 const PEERS_FILE: &str = "peers.json";
 const ALERTS_FILE: &str = "alerts.json";
+const SILENCES_FILE: &str = "silences.json";
 
 /// Statistics of the last successful save of the metric history, as shown in the `/status` response. The
 /// fields are in alphabetical order, like all other keys in that response.
@@ -89,11 +91,9 @@ pub struct MonitoringAgentStorage {
     has_seen_peer: bool,
     /// Contents of the peers file, with sorted addresses.
     peers: SavedGossipPeers,
-    /// The serialized alerts to save, or `None` if the alerts have not changed since startup.
-    alerts: Option<Vec<u8>>,
-    /// The alert manager's revision number when the alerts were last serialized. A different number means
-    /// that the alerts have changed.
-    alerts_change: u64,
+    /// The revision and content of the files with alerts and silences, by name. A file is absent until its
+    /// content changes.
+    alert_files: BTreeMap<&'static str, (u64, Vec<u8>)>,
     /// Whether the next check must save even if the peers are unchanged, because the alerts have changed or
     /// the last save failed.
     needs_save: bool,
@@ -134,8 +134,7 @@ impl MonitoringAgentStorage {
             loaded_peers,
             has_seen_peer: false,
             peers: SavedGossipPeers::default(),
-            alerts: None,
-            alerts_change: 0,
+            alert_files: BTreeMap::new(),
             needs_save: false,
             writer: None,
             last_save: None,
@@ -158,27 +157,48 @@ impl MonitoringAgentStorage {
         std::fs::read(self.file.with_file_name(ALERTS_FILE)).unwrap_or_default()
     }
 
+    /// Returns the saved JSON of the silences, or an empty vector if there is none.
+    pub fn load_silences(&self) -> Vec<u8> {
+        std::fs::read(self.file.with_file_name(SILENCES_FILE)).unwrap_or_default()
+    }
+
     /// Marks the alerts for saving if they have changed. `change` is the current revision number of the
     /// alerts. `text` is called to serialize them.
     pub fn update_alerts(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
-        if change != self.alerts_change {
-            (self.alerts, self.alerts_change, self.needs_save) = (Some(text()), change, true);
+        self.update_alert_file(ALERTS_FILE, change, text);
+    }
+
+    /// Marks the silences for saving, like `update_alerts`.
+    pub fn update_silences(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
+        self.update_alert_file(SILENCES_FILE, change, text);
+    }
+
+    fn update_alert_file(&mut self, name: &'static str, change: u64, text: impl FnOnce() -> Vec<u8>) {
+        if change
+            != self
+                .alert_files
+                .get(name)
+                .map_or(0, |(saved_change, _)| *saved_change)
+        {
+            self.alert_files.insert(name, (change, text()));
+            self.needs_save = true;
         }
     }
 
     /// Saves the alerts, the peers and, if given, the history. A failure to save the alerts does not prevent
     /// saving the rest. Returns the size of the history file.
     fn save(&self, history: Option<&MetricHistory>, now: ClockReading) -> Result<Option<u64>, String> {
-        let file = self.file.with_file_name(ALERTS_FILE);
-        let alerts = self.alerts.as_ref().map(|text| replace(&file, text, 0o644));
+        let alerts = self.alert_files.iter().try_for_each(|(name, (_, text))| {
+            let file = self.file.with_file_name(name);
+            replace(&file, text, 0o644).map_err(|e| {
+                format!(
+                    "cannot save the alert state to {}: {e}; after a restart, notifications may be sent again",
+                    file.display()
+                )
+            })
+        });
         let size = save(&self.file, history, self.peers_to_save(), now)?;
-        let alerts_error = |e| {
-            format!(
-                "cannot save the alert state to {}: {e}; after a restart, notifications may be sent again",
-                file.display()
-            )
-        };
-        alerts.transpose().map(|_| size).map_err(alerts_error)
+        alerts.map(|()| size)
     }
 
     /// Returns the peer list to write to disk. It combines the current peers, given in `saved`, with the

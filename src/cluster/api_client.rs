@@ -205,6 +205,29 @@ fn signature_expiry() -> String {
     (UnixTime::now() + SIGNATURE_LIFETIME).as_secs().to_string()
 }
 
+/// Builds a POST request with a JSON body from one daemon to another, signed if there is a key. The signature
+/// can be replayed until it expires, so the request must be idempotent.
+pub fn signed_post(
+    address: SocketAddr,
+    path: &str,
+    body: Vec<u8>,
+    key: Option<&ClusterSecretKey>,
+) -> OutgoingHttpRequest {
+    let mut call = OutgoingHttpRequest::new(HttpMethod::Post, address, path);
+    if let Some(key) = key {
+        let parts = SignedRequestParts {
+            method: "POST",
+            path,
+            body: &body,
+        };
+        call = call.header(
+            "Authorization",
+            &auth::sign_request(key, parts, &signature_expiry()),
+        );
+    }
+    call.body("application/json", body)
+}
+
 /// Builds an unsigned GET request for `path`, which must not be percent-encoded.
 pub fn get_request(address: SocketAddr, path: &str) -> OutgoingHttpRequest {
     OutgoingHttpRequest::new(HttpMethod::Get, address, &percent_encode_path(path))

@@ -11,7 +11,9 @@ mod keyring;
 mod machine_id;
 mod random;
 pub mod read_access;
+pub mod status_errors;
 pub mod subnet;
+pub mod webhook;
 
 pub use challenge::AuthChallengeIssuer;
 pub use clock::{ClockReading, WallAndMonotonicClock};

@@ -10,6 +10,3 @@ pub const IN_PROGRESS_TEXT: &str = "still at work";
 /// Name of the text metric that lists the roles (applications) that are assigned to this node but for which
 /// the lithos container supervisor has no instances.
 pub const MISSING_INSTANCES: &str = "verwalter.missing_instances";
-/// Name of the text metric in which the cluster leader publishes the first problem that the scheduler
-/// reported, such as instances that fit on no node.
-pub const SCHEDULING_PROBLEM: &str = "verwalter.scheduling_problem";

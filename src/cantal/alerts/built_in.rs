@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::config::AlertSeverity::{self, Critical, Warning};
-use super::{AlertEvaluationResult, MonitoringAlert};
+use super::notifier::AlertReceiverStatus;
+use super::{AlertEvaluationResult, MonitoringAlert, EXITED_PROGRAM_RETENTION};
 use crate::cantal::history::{MetricHistory, StateMetricSample, TimeSeriesKey};
 use crate::cantal::scan::FilesystemSpaceSample;
 use crate::cli::units::{self, size};
+use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind};
 use crate::cluster::ClockReading;
 use crate::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
 use crate::metrics::schedule;
@@ -19,6 +21,7 @@ const NOT_READY: &str = "not-ready";
 const SCHEDULE_NOT_APPLIED: &str = "schedule-not-applied";
 const INSTANCES_MISSING: &str = "instances-missing";
 const SCHEDULING_PROBLEM: &str = "scheduling-problem";
+const VERWALTER_ERROR: &str = "verwalter-error";
 const LITHOS_DOWN: &str = "lithos-down";
 const DISK_FULL: &str = "disk-full";
 const DISK_READ_ONLY: &str = "disk-read-only";
@@ -28,12 +31,14 @@ const OUT_OF_MEMORY: &str = "out-of-memory";
 const CLOCK_OFF: &str = "clock-off";
 const RULES_LOAD_FAILED: &str = "rules-refused";
 pub const NODE_UNREACHABLE: &str = "machine-silent";
-pub const RULE_NAMES: [&str; 14] = [
+pub const NOTIFICATION_FAILED: &str = "notification-failed";
+pub const RULE_NAMES: [&str; 16] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE_NOT_APPLIED,
     INSTANCES_MISSING,
     SCHEDULING_PROBLEM,
+    VERWALTER_ERROR,
     LITHOS_DOWN,
     DISK_FULL,
     DISK_READ_ONLY,
@@ -43,6 +48,7 @@ pub const RULE_NAMES: [&str; 14] = [
     CLOCK_OFF,
     NODE_UNREACHABLE,
     RULES_LOAD_FAILED,
+    NOTIFICATION_FAILED,
 ];
 
 const VERWALTER_LABELS: [(&str, &str); 1] = [("program", "verwalter")];
@@ -89,6 +95,9 @@ pub struct BuiltInAlertChecks {
     supervisors: BTreeMap<TimeSeriesKey, u32>,
     /// True if the container supervisor lithos has reported any service instance since this agent started.
     has_seen_instances: bool,
+    /// The errors in verwalter's latest report.
+    pub(super) verwalter_errors: Vec<ReportedStatusError>,
+    pub(super) verwalter_reported_at: MonotonicTime,
 }
 
 /// Creates a built-in alert. `delay_minutes` holds two durations. The first is how long the condition must be
@@ -121,6 +130,22 @@ pub(super) fn rules_load_failed_alert(rule_count: usize) -> MonitoringAlert {
     built_in_alert(RULES_LOAD_FAILED, &[("file", file)], Warning, 1.0, (0, 0), text)
 }
 
+/// Creates the alert about a receiver whose latest delivery failed.
+pub(super) fn delivery_failed_alert(receiver: AlertReceiverStatus) -> Option<MonitoringAlert> {
+    let text = format!(
+        "cannot deliver alerts to the {}: {}",
+        receiver.name, receiver.error?
+    );
+    Some(built_in_alert(
+        NOTIFICATION_FAILED,
+        &[("receiver", receiver.name)],
+        Warning,
+        1.0,
+        (1, 0),
+        text,
+    ))
+}
+
 /// Returns true if a restarted agent can detect the problem behind `alert` again.
 ///
 /// Some built-in checks detect a problem by comparing the current state with an earlier state, which is lost
@@ -128,7 +153,8 @@ pub(super) fn rules_load_failed_alert(rule_count: usize) -> MonitoringAlert {
 /// resolve the alert.
 pub(super) fn is_detectable_after_restart(alert: &MonitoringAlert) -> bool {
     !alert.is_built_in
-        || (![DISK_READ_ONLY, LITHOS_DOWN].contains(&&*alert.rule) && alert.key.get("clock") != Some("ntp"))
+        || (![DISK_READ_ONLY, LITHOS_DOWN, NOTIFICATION_FAILED].contains(&&*alert.rule)
+            && alert.key.get("clock") != Some("ntp"))
 }
 
 /// Checks whether a resource is running low, given its `free` and `total` amounts. If `free` is below one of
@@ -158,6 +184,11 @@ impl BuiltInAlertChecks {
         evaluation
             .triggered
             .extend(inputs.degraded_arrays.iter().map(degraded_raid_alert));
+        if now.monotonic < self.verwalter_reported_at + EXITED_PROGRAM_RETENTION {
+            evaluation
+                .triggered
+                .extend(self.verwalter_errors.iter().map(verwalter_error_alert));
+        }
         let others = [
             check_memory(inputs.history),
             self.check_oom_kills(inputs.history),
@@ -194,7 +225,6 @@ impl BuiltInAlertChecks {
             let verwalter_check = match name {
                 schedule::STATE_METRIC => Some((SCHEDULE_NOT_APPLIED, check_schedule_applied(state))),
                 schedule::MISSING_INSTANCES => Some((INSTANCES_MISSING, check_missing_instances(state))),
-                schedule::SCHEDULING_PROBLEM => Some((SCHEDULING_PROBLEM, check_scheduling_problem(state))),
                 _ => None,
             };
             if let Some((rule, alert)) = verwalter_check {
@@ -412,22 +442,19 @@ fn check_missing_instances(state: &StateMetricSample) -> Option<MonitoringAlert>
     ))
 }
 
-fn check_scheduling_problem(state: &StateMetricSample) -> Option<MonitoringAlert> {
-    if !state.is_set() {
-        return None;
-    }
-    let text = format!(
-        "the scheduler reports a problem ({}); see verwalter status",
-        state.text
-    );
-    Some(built_in_alert(
-        SCHEDULING_PROBLEM,
-        &VERWALTER_LABELS,
-        Warning,
-        1.0,
-        (1, 1),
-        text,
-    ))
+fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
+    let (rule, severity) = match error.kind {
+        StatusErrorKind::Scheduling => (SCHEDULING_PROBLEM, Warning),
+        StatusErrorKind::NoLeader | StatusErrorKind::NodeUnreachable => (VERWALTER_ERROR, Critical),
+        StatusErrorKind::NodeHasErrors | StatusErrorKind::Other => (VERWALTER_ERROR, Warning),
+    };
+    let mut key = vec![("program", "verwalter"), ("subject", error.subject.as_str())];
+    key.extend(error.node.as_deref().map(|node| ("machine", node)));
+    let text = match error.kind {
+        StatusErrorKind::NodeUnreachable => format!("verwalter on {} is unreachable", error.subject),
+        _ => format!("verwalter reports an error ({}: {})", error.subject, error.text),
+    };
+    built_in_alert(rule, &key, severity, 1.0, (1, 1), text)
 }
 
 fn check_disk(check_disk: &FilesystemSpaceSample) -> [Option<MonitoringAlert>; 2] {

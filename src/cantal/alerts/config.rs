@@ -48,10 +48,7 @@ impl AlertsConfig {
     /// disabled if the file defines a rule with the same name.
     pub fn is_enabled(&self, alert: &MonitoringAlert) -> bool {
         let is_configured = self.rules.contains_key(&alert.rule);
-        let label_matches = |(name, value): (&String, &String)| match name.as_str() {
-            "rule" => alert.rule == *value,
-            name => alert.key.get(name) == Some(value),
-        };
+        let label_matches = |(name, value): (&String, &String)| alert.has_label(name, value);
         let is_ignored = self.ignore.iter().any(|entry| entry.iter().all(label_matches));
         !is_ignored
             && if alert.is_built_in {

@@ -1,5 +1,5 @@
 //! Alerting. [`built_in`] checks for problems that can occur on any node, [`rules`] evaluates the rules in
-//! `alerts.yaml`, and [`notifier`] runs the operator's notification command.
+//! `alerts.yaml`, [`routing`] decides which notifications to send, and [`notifier`] delivers them.
 //!
 //! | alert state | condition | result |
 //! |---|---|---|
@@ -15,15 +15,18 @@ pub mod built_in;
 pub mod config;
 mod notifier;
 mod persistence;
+mod routing;
 mod rules;
+pub mod silences;
 #[cfg(test)]
 mod simulated_day;
 #[cfg(test)]
 mod tests;
 mod unreachable_nodes;
+mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_derive::Serialize;
@@ -31,18 +34,24 @@ use serde_derive::Serialize;
 use super::events::MonitoringEvent;
 use super::gossip::PeerStatusChange;
 use super::history::{MetricHistory, TimeSeriesKey};
+use crate::cluster::status_errors::ReportedStatusError;
+use crate::cluster::webhook::WEBHOOK_FILE_NAME;
 use crate::cluster::ClockReading;
 use crate::sys::time::MonotonicTime;
 use built_in::{BuiltInAlertChecks, ScanResultsForAlerts};
 use config::{AlertSeverity, AlertsConfig};
 use notifier::AlertNotifier;
 pub use rules::UnmatchedAlertRule;
+use silences::SilenceStore;
 use unreachable_nodes::UnreachableNodeAlerts;
 
 /// Interval between evaluations of the rules in `alerts.yaml`. Each evaluation iterates over all series.
 const RULE_EVALUATION_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for which an alert keeps firing after the program that caused it has exited.
 const EXITED_PROGRAM_RETENTION: Duration = Duration::from_secs(86_400);
+
+/// The rule name and series key that identify an alert on one node.
+type AlertId = (String, TimeSeriesKey);
 
 /// A problem detected by an alert rule or a built-in check.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -108,6 +117,22 @@ impl MonitoringAlert {
         }
     }
 
+    fn id(&self) -> AlertId {
+        (self.rule.clone(), self.key.clone())
+    }
+
+    /// Returns whether the label `name` has `value`. The rule name counts as the label `rule`.
+    pub fn has_label(&self, name: &str, value: &str) -> bool {
+        match name {
+            "rule" => self.rule == value,
+            name => self.key.get(name) == Some(value),
+        }
+    }
+
+    fn is_about_unreachable_node(&self) -> bool {
+        self.is_built_in && self.rule == built_in::NODE_UNREACHABLE
+    }
+
     /// Returns a description of the problem that can be read on its own. For an alert from a user-defined
     /// rule, the description starts with the rule name.
     pub fn headline(&self) -> String {
@@ -143,7 +168,7 @@ struct AlertEvaluationResult {
 
 /// The pending and firing alerts, indexed by rule name and series key.
 #[derive(Debug, Default)]
-struct ActiveAlerts(BTreeMap<(String, TimeSeriesKey), MonitoringAlert>);
+struct ActiveAlerts(BTreeMap<AlertId, MonitoringAlert>);
 
 impl ActiveAlerts {
     /// Updates the active alerts from the result of a rule evaluation. Returns the alerts that fired,
@@ -162,7 +187,7 @@ impl ActiveAlerts {
         } = evaluation;
         let (mut previous_alerts, mut changes) = (std::mem::take(&mut self.0), Vec::new());
         for mut alert in triggered.into_iter().filter(&is_enabled) {
-            let id = (alert.rule.clone(), alert.key.clone());
+            let id = alert.id();
             let former = previous_alerts.remove(&id);
             (alert.since, alert.last_seen) = (former.as_ref().map_or(now, |former| former.since), now);
             let notified_severity = former
@@ -206,6 +231,12 @@ impl ActiveAlerts {
 /// Evaluates the built-in checks and the configured rules, tracks active alerts and triggers notifications.
 #[derive(Debug, Default)]
 pub struct AlertManager {
+    /// The host name of this node, and its name in the cluster.
+    node_names: [String; 2],
+    webhook_file: PathBuf,
+    pub silences: SilenceStore,
+    /// The firing alerts for which this node has queued a notification, with the severity that was sent.
+    notified: BTreeMap<AlertId, AlertSeverity>,
     config: AlertsConfig,
     /// True if the last attempt to load `alerts.yaml` failed.
     config_load_failed: bool,
@@ -217,17 +248,25 @@ pub struct AlertManager {
     /// Monotonic time of the next rule evaluation. Zero means that the rules have just been loaded.
     next_evaluation: MonotonicTime,
     /// Number of state changes of the alerts about this node. A change is counted when an alert fires,
-    /// increases in severity or is resolved.
+    /// increases in severity, is sent or is resolved.
     change_count: u64,
     /// Warnings that have not been logged yet.
     warnings: Vec<String>,
 }
 
 impl AlertManager {
+    pub fn new(node_names: [String; 2]) -> AlertManager {
+        AlertManager {
+            node_names,
+            ..AlertManager::default()
+        }
+    }
+
     /// Loads `alerts.yaml` from `dir`. If the file is invalid, keeps the previous rules and returns a warning
     /// for the log.
     pub fn load(&mut self, dir: &Path) -> Option<String> {
         self.next_evaluation = MonotonicTime::ZERO;
+        self.webhook_file = dir.join(WEBHOOK_FILE_NAME);
         let loaded = config::load(dir);
         self.config_load_failed = loaded.is_err();
         match loaded {
@@ -240,6 +279,19 @@ impl AlertManager {
     /// Returns the number of rules loaded from `alerts.yaml`.
     pub fn rule_count(&self) -> usize {
         self.config.rules.len()
+    }
+
+    /// Returns whether `name` is a built-in alert or a rule in `alerts.yaml`.
+    pub fn has_rule(&self, name: &str) -> bool {
+        built_in::RULE_NAMES.contains(&name) || self.config.rules.contains_key(name)
+    }
+
+    /// Replaces the errors that verwalter has reported.
+    pub fn set_verwalter_errors(&mut self, errors: Vec<ReportedStatusError>, now: MonotonicTime) {
+        (
+            self.built_in.verwalter_errors,
+            self.built_in.verwalter_reported_at,
+        ) = (errors, now);
     }
 
     /// Returns the rules that match no series in `history`.
@@ -271,13 +323,8 @@ impl AlertManager {
         now: ClockReading,
     ) {
         for alert in self.unreachable_nodes.update(changes, is_notifier, now.monotonic) {
-            if let Some(command) = self
-                .config
-                .run
-                .as_ref()
-                .filter(|_| self.config.is_enabled(&alert))
-            {
-                self.notifier.push(command, &alert, alert.text.clone());
+            if !alert.is_firing {
+                self.notify_resolved(alert, now);
             }
         }
     }
@@ -288,24 +335,27 @@ impl AlertManager {
         self.unreachable_nodes.forget(name)
     }
 
-    /// Evaluates the alerts after a scan and starts notification commands. Returns an event for each alert
+    /// Evaluates the alerts after a scan and starts their deliveries. Returns an event for each alert
     /// that fired or was resolved.
     pub fn tick(&mut self, inputs: &ScanResultsForAlerts<'_>, now: ClockReading) -> Vec<MonitoringEvent> {
         let mut events = Vec::new();
         for alert in self.evaluate(inputs, now) {
             self.change_count += 1;
-            let text = alert.status_message();
-            if let Some(command) = &self.config.run {
-                self.notifier.push(command, &alert, text.clone());
-            }
             events.push(MonitoringEvent {
                 time: now.wall,
-                subject: alert.rule,
+                subject: alert.rule.clone(),
                 is_problem: alert.is_firing,
-                text,
+                text: alert.status_message(),
             });
+            if !alert.is_firing {
+                self.notify_resolved(alert, now);
+            }
         }
-        self.warnings.extend(self.notifier.tick(now.monotonic));
+        self.silences.remove_expired(now.wall);
+        self.notify_firing(now);
+        let (warnings, has_webhook_result) = self.notifier.tick(now.monotonic);
+        self.warnings.extend(warnings);
+        self.change_count += u64::from(has_webhook_result);
         events
     }
 
@@ -324,6 +374,12 @@ impl AlertManager {
             self.config_load_failed
                 .then(|| built_in::rules_load_failed_alert(config.rules.len())),
         );
+        if self.notifier.has_errors() {
+            let receivers = self.receiver_statuses().into_iter();
+            evaluation
+                .triggered
+                .extend(receivers.filter_map(built_in::delivery_failed_alert));
+        }
         let mut changes = self.built_in_alerts.update(evaluation, is_enabled, now.monotonic);
         if now.monotonic < self.next_evaluation {
             return changes;

@@ -33,10 +33,13 @@ struct SavedAlert {
     #[serde(rename = "calm")]
     resolve_after_ms: u64,
     program: Option<SavedAlertLabels>,
-    /// For an alert about an unreachable node, true if the local node sent the notification. `None` for all
+    /// For an alert about an unreachable node, true if the local node is responsible for the notification. `None` for all
     /// other alerts.
     #[serde(rename = "is_told")]
     is_notified: Option<bool>,
+    /// True if the notification was not sent, because of a silence, a missing receiver or a failing webhook.
+    #[serde(default)]
+    is_unsent: bool,
 }
 
 fn to_labels(key: &TimeSeriesKey) -> SavedAlertLabels {
@@ -61,6 +64,7 @@ impl AlertManager {
             .unreachable_nodes
             .iter_with_notified()
             .map(|(alert, is_notified)| (alert, Some(is_notified)));
+        let awaiting_webhook = self.notifier.awaiting_webhook();
         let to_saved = |(alert, is_notified): (&MonitoringAlert, _)| SavedAlert {
             rule: alert.rule.clone(),
             key: to_labels(&alert.key),
@@ -73,8 +77,16 @@ impl AlertManager {
             resolve_after_ms: millis(alert.resolve_after),
             program: alert.program_key.as_ref().map(to_labels),
             is_notified,
+            is_unsent: !self.notified.contains_key(&alert.id()) || awaiting_webhook.contains(&alert.id()),
         };
         serde_json::to_vec(&local.chain(node_alerts).map(to_saved).collect::<Vec<_>>()).unwrap_or_default()
+    }
+
+    /// Restores the saved silences. Invalid JSON is ignored.
+    pub fn restore_silences(&mut self, text: &[u8], now: ClockReading) {
+        let _ = self
+            .silences
+            .merge_all(serde_json::from_slice(text).unwrap_or_default(), now.wall);
     }
 
     /// Returns a counter that increases whenever the alerts need to be saved again.
@@ -99,6 +111,9 @@ impl AlertManager {
                 program_key: saved.program.as_ref().map(to_key),
                 ..MonitoringAlert::new(&saved.rule, to_key(&saved.key), saved.severity, value, saved.text)
             };
+            if !saved.is_unsent {
+                self.notified.insert(alert.id(), alert.severity);
+            }
             let active = match saved.is_notified {
                 Some(is_notified) => {
                     self.unreachable_nodes

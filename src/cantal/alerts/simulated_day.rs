@@ -35,7 +35,6 @@ struct SimulatedNodeMetrics {
     instances: Vec<(&'static str, &'static str, u64)>,
     schedule: Option<&'static str>,
     missing_instances: Option<&'static str>,
-    scheduling_problem: Option<&'static str>,
 }
 
 fn disk(mount_point: &str, used: u64, available: u64) -> FilesystemSpaceSample {
@@ -114,7 +113,6 @@ fn healthy_node(second: u64) -> SimulatedNodeMetrics {
             ("shop/worker.0", worker, hour),
         ],
         missing_instances: during(6, 6).then_some("shop"),
-        scheduling_problem: None,
         schedule: match release {
             // verwalter fails once to apply the schedule and succeeds on the retry.
             0..20 if during(8, 20) => Some("failed: shop"),
@@ -146,7 +144,6 @@ fn record(node: &SimulatedNodeMetrics, history: &mut MetricHistory) {
     for (name, text) in [
         (schedule::STATE_METRIC, node.schedule),
         (schedule::MISSING_INSTANCES, node.missing_instances),
-        (schedule::SCHEDULING_PROBLEM, node.scheduling_problem),
     ] {
         let state = MetricValue::State(u64::from(text.is_some()), text.unwrap_or_default().into());
         history.record(&[("pid", "80"), ("state", name)], state);
@@ -353,14 +350,10 @@ fn alerts_on_unapplied_schedule() {
 }
 
 #[test]
-fn missing_and_unplaced_instances_raise_one_alert_each() {
+fn missing_instances_raise_one_alert() {
     let stopped = simulate_fault(|node, _| (node.lithos_pid, node.missing_instances) = (None, Some("shop")));
     let firing = "12:31 instances-missing critical lithos reports no instances of shop, although they are scheduled on this node; see systemctl status lithos";
     assert_eq!(stopped, [firing, "12:40 instances-missing ok"]);
-    let unplaced =
-        simulate_fault(|node, _| node.scheduling_problem = Some("shop/web: no place for 2 of 5 instances"));
-    let firing = "12:31 scheduling-problem warning the scheduler reports a problem (shop/web: no place for 2 of 5 instances); see verwalter status";
-    assert_eq!(unplaced, [firing, "12:40 scheduling-problem ok"]);
 }
 
 #[test]

@@ -298,6 +298,88 @@ fn restored_alert_does_not_fire_again_but_is_resolved() {
     assert_eq!(run_agent(&saved, 20.0), (vec![false], b"[]".to_vec()));
 }
 
+fn clock_at(seconds: u64) -> ClockReading {
+    ClockReading {
+        wall: UnixTime::from_secs(1_900_000_000 + seconds),
+        monotonic: MonotonicTime::from_millis(seconds * 1000),
+    }
+}
+
+#[test]
+fn alerts_saved_by_release_0_10_are_restored_as_sent() {
+    let mut alerts = AlertManager::default();
+    alerts.restore(
+        include_bytes!("../../../tests/fixtures/0.10.0/cantal/alerts.json"),
+        clock_at(0),
+    );
+    let restored = Vec::from_iter(alerts.iter().map(MonitoringAlert::id));
+    assert_eq!(restored.len(), 1);
+    assert_eq!(alerts.notified.get(&restored[0]), Some(&AlertSeverity::Critical));
+}
+
+#[test]
+fn verwalter_error_fires_after_a_minute_and_is_resolved_by_an_empty_report() {
+    use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind};
+    let (mut alerts, history) = (AlertManager::default(), MetricHistory::new(LIMITS));
+    let error = ReportedStatusError {
+        subject: "leader".into(),
+        text: "no quorum".into(),
+        kind: StatusErrorKind::NoLeader,
+        node: None,
+    };
+    alerts.set_verwalter_errors(vec![error], MonotonicTime::ZERO);
+    let mut changes = Vec::new();
+    for second in (0..600).step_by(10) {
+        if second == 300 {
+            alerts.set_verwalter_errors(Vec::new(), clock_at(second).monotonic);
+        }
+        let events = alerts.tick(&alert_inputs(&history), clock_at(second));
+        changes.extend(events.into_iter().map(|event| format!("{second} {}", event.text)));
+    }
+    let expected = [
+        "60 alert verwalter-error is firing: verwalter reports an error (leader: no quorum)",
+        "350 alert verwalter-error is resolved: program=verwalter subject=leader",
+    ];
+    assert_eq!(changes, expected);
+}
+
+#[test]
+fn silence_of_a_node_matches_its_outage_and_stays_cancelled() {
+    let mut alerts = AlertManager::new(["alpha", "alpha"].map(String::from));
+    let outages = ["beta", "gamma"].map(|name| (name.into(), PeerStatusChange::Unreachable));
+    alerts.handle_peer_changes(&outages, || true, clock_at(0));
+    let silence = |node: &str, is_cancelled| silences::AlertSilence {
+        id: node.into(),
+        matchers: [("node".into(), node.into())].into(),
+        until: clock_at(100).wall,
+        comment: String::new(),
+        is_cancelled,
+    };
+    let silenced = |alerts: &AlertManager, second| {
+        Vec::from_iter(
+            alerts
+                .iter()
+                .map(|alert| alerts.silenced_until(alert, clock_at(second).wall).is_some()),
+        )
+    };
+    for node in ["alpha", "beta"] {
+        alerts
+            .silences
+            .merge(silence(node, false), clock_at(0).wall)
+            .unwrap();
+    }
+    assert_eq!(silenced(&alerts, 99), [true, false]);
+    assert_eq!(silenced(&alerts, 100), [false, false]);
+    // A peer that missed the cancellation sends the silence again.
+    for is_cancelled in [true, false] {
+        alerts
+            .silences
+            .merge(silence("beta", is_cancelled), clock_at(1).wall)
+            .unwrap();
+    }
+    assert_eq!(silenced(&alerts, 2), [false, false]);
+}
+
 #[test]
 fn unreachable_node_alert_survives_restart_until_node_is_up_removed_or_expired() {
     let now = |monotonic_ms| ClockReading {

@@ -1,7 +1,11 @@
-// What is wrong, what may become so, and what has happened.
-import { el, get, live, show } from "./live.js";
+// The alerts, silences and delivery failures of the whole cluster, and the recent events of this node.
+import { duration, el, get, live, nodeUrl, post, show } from "./live.js";
 import { table } from "./table.js";
 import { ago, graph, heading, marked } from "./numbers.js";
+
+/** Milliseconds to wait for a node. One that hangs must not delay the alerts of the others for long. */
+const NODE_TIMEOUT = 1500;
+const MAX_LISTED_NODES = 5;
 
 const names = key =>
   Object.entries(key)
@@ -10,11 +14,79 @@ const names = key =>
 /** Where there is more to see of it. */
 const more = ({ metric, ...key }) => (metric ? graph(metric, key) : key.machine ? "/cluster" : key.clock ? graph("clock.offset") : "/applications");
 
+const alertUrl = ({ key, node }) => (node.address && !key.machine ? nodeUrl(node.id, node.address, more(key)) : more(key));
+const affectedNode = alert => alert.key.machine ?? alert.node.name;
+const silenceForm = () => document.getElementById("silence");
+
+/** The result of the latest change of a silence. */
+let notice = null;
+
+async function changeSilence(path, body, success) {
+  try {
+    const { warning, unconfirmed } = await post(path, body);
+    const problems = [warning, ...unconfirmed.map(({ name, error }) => `${name} has not confirmed the change: ${error}`)].filter(Boolean);
+    notice = { mark: problems.length ? "warn" : "good", text: [success, ...problems].join(" ") };
+    silenceForm().reset();
+  } catch (error) {
+    notice = { mark: "bad", text: error.message };
+  }
+  refresh();
+}
+
+function createSilence(event) {
+  event.preventDefault();
+  const { duration, comment, ...fields } = Object.fromEntries(new FormData(event.target));
+  const matchers = Object.fromEntries(Object.entries(fields).map(([name, value]) => [name, value.trim()]).filter(([, value]) => value));
+  if (Object.keys(matchers).length || confirm(`Silence all alerts on all nodes for ${duration}?`)) {
+    changeSilence("/v2/silences", { duration, comment, matchers }, "The silence was created.");
+  }
+}
+
+function prefillSilence(alert) {
+  const { rule, node, duration } = silenceForm().elements;
+  // A scheduling problem moves to another node with the leader.
+  [rule.value, node.value] = [alert.rule, alert.rule === "scheduling-problem" ? "" : affectedNode(alert)];
+  duration.focus();
+}
+
+const field = (name, label, attributes) => [el("label", {}, `${label} `, el("input", { name, ...attributes })), " "];
+const newSilence = () =>
+  el(
+    "form",
+    { id: "silence", onsubmit: createSilence },
+    el(
+      "p",
+      {},
+      field("rule", "Rule", { placeholder: "all rules", size: 16 }),
+      field("node", "Node", { placeholder: "all nodes", size: 12 }),
+      field("duration", "For", { value: "2h", size: 4, required: true }),
+      field("comment", "Comment", { maxlength: 200 }),
+      el("button", {}, "Create silence"),
+    ),
+    el("p", { class: notice?.mark, role: "status" }, notice?.text),
+  );
+
+const silenceTable = table({
+  name: "silences",
+  empty: "No silences. A silence suppresses the notifications of matching alerts on all nodes.",
+  key: row => row.id,
+  sort: "-Ends in",
+  columns: [
+    { name: "Matches", value: row => names(row.matchers) || "all alerts" },
+    { name: "Comment", value: row => row.comment },
+    { name: "Ends in", value: row => row.remaining, unit: "s" },
+    {
+      name: "",
+      show: ({ id }) => el("button", { onclick: () => changeSilence("/v2/silences/cancel", { id }, "The silence was ended.") }, "End now"),
+    },
+  ],
+});
+
 const sheet = (name, empty) =>
   table({
     name,
     empty,
-    key: row => row.rule + names(row.key),
+    key: row => row.id,
     sort: "Severity",
     columns: [
       {
@@ -22,12 +94,20 @@ const sheet = (name, empty) =>
         value: row => row.severity,
         show: row => el("span", { class: marked(row.severity) }, row.severity),
       },
-      { name: "Alert", value: row => row.text, show: row => el("a", { href: more(row.key) }, row.text) },
-      { name: "Rule", value: row => row.rule },
-      { name: "Duration", value: row => row.age, unit: "s" },
+      { name: "Node", value: affectedNode },
+      { name: "Alert", value: row => row.text, show: row => el("a", { href: alertUrl(row) }, row.text) },
+      { name: "Rule", value: row => row.rule, narrow: false },
+      { name: "Duration", value: row => row.age, unit: "s", narrow: false },
+      {
+        name: "",
+        show: row =>
+          row.silenced_until
+            ? el("span", { class: "quiet" }, `silenced for ${duration((row.silenced_until - row.node.values.time) / 1000)}`)
+            : el("button", { onclick: () => prefillSilence(row) }, "Silence"),
+      },
     ],
   });
-const now = sheet("alerts", "No alerts are firing on this node."),
+const now = sheet("alerts", "No alerts are firing."),
   soon = sheet("waiting", "");
 
 function event({ time, text, is_wrong: isWrong }, clock) {
@@ -35,31 +115,77 @@ function event({ time, text, is_wrong: isWrong }, clock) {
   return el(
     "tr",
     {},
-    el("td", { class: "quiet", title: at.toLocaleString() }, `${ago(clock, time)} ago`),
+    el("td", { class: "quiet number", title: at.toLocaleString() }, `${ago(clock, time)} ago`),
     el("td", { class: isWrong ? "bad" : "good" }, isWrong ? "○" : "●"),
     el("td", {}, text),
   );
 }
 
-function draw([{ time }, { rules, alerts, waiting, unmatched }, { events }]) {
-  const aged = list => list.map(one => ({ ...one, age: (time - one.since) / 1000 }));
+/** Collects the firing or pending alerts of all nodes. Every node reports an unreachable node, which is listed once. */
+function collectAlerts(nodes, list, localTime) {
+  const rows = nodes.flatMap(node =>
+    node.values[list].map(alert => {
+      const isShared = alert.is_built_in && alert.rule === "machine-silent";
+      const id = `${isShared ? "" : node.id} ${alert.rule} ${names(alert.key)}`;
+      return { ...alert, id, node, age: ((node.values.time ?? localTime) - alert.since) / 1000 };
+    }),
+  );
+  return [...new Map(rows.map(row => [row.id, row])).values()];
+}
+
+/** Returns one paragraph for each distinct text that `describe` returns, with the nodes that it applies to. */
+function byNodes(nodes, mark, describe) {
+  const groups = new Map();
+  for (const node of nodes) for (const text of describe(node)) groups.set(text, [...(groups.get(text) ?? []), node.name]);
+  return [...groups].map(([text, all]) =>
+    el("p", { class: mark }, `${all.length > MAX_LISTED_NODES ? `${all.length} nodes` : all.sort().join(", ")}: ${text}`),
+  );
+}
+
+function receiverStatus({ values: { receivers } }) {
+  if (!receivers) return ["this agent is too old for webhooks and silences."];
+  if (!receivers.length) return ["no receiver is configured. Run verwalter setup --webhook."];
+  return receivers.map(({ name, pending }) => `alerts go to the ${name}${pending ? ` (${pending} pending)` : ""}.`);
+}
+
+const deliveryFailures = ({ values: { receivers = [] } }) =>
+  receivers.filter(({ error }) => error).map(({ name, error }) => `cannot deliver alerts to the ${name}: ${error}`);
+
+async function load() {
+  const [status, { machines }, { events }] = await Promise.all([get("/v2/status"), get(`/v2/cluster/alerts?wait=${NODE_TIMEOUT}`), get("/v2/events")]);
+  const nodes = Object.entries(machines).map(([id, node]) => ({ ...node, id }));
+  // The peer list is long, so it is fetched only for links to the alerts of other nodes.
+  const needsLink = ({ id, values }) => status.id && id !== status.id && values && values.alerts.length + values.waiting.length > 0;
+  for (const peer of nodes.some(needsLink) ? (await get("/v2/peers")).peers : []) {
+    Object.assign(nodes.find(({ id }) => id === peer.id) ?? {}, { address: peer.primary_addr });
+  }
+  return { status, nodes, events };
+}
+
+function draw({ status: { time, name }, nodes: all, events }) {
+  const nodes = all.filter(node => node.values);
+  const waiting = collectAlerts(nodes, "waiting", time);
+  const silences = new Map(nodes.flatMap(node => node.values.silences ?? []).map(silence => [silence.id, silence]));
+  const unmatched = byNodes(nodes, "warn", node => node.values.unmatched.map(({ rule, text }) => `${rule}: ${text}`));
+  // Optional parts have their own containers, so that the form keeps its position, and with it the user's input.
   show(
     document.querySelector("main"),
-    heading("Alerts on this node"),
-    el("p", { class: "quiet" }, "For the alerts of other nodes, see the ", el("a", { href: "/cluster" }, "Cluster"), " page."),
-    now(aged(alerts)),
+    heading(all.length > 1 ? `Alerts on ${all.length} nodes` : "Alerts"),
     el(
-      "p",
-      { class: "quiet" },
-      "Built-in alerts cover crash loops, unreachable nodes, disks, memory, clocks and schedules. ",
-      el("code", {}, "alerts.yaml"),
-      rules ? ` adds ${rules} custom rule${rules === 1 ? "" : "s"}.` : " can add custom rules and a notification command.",
+      "div",
+      {},
+      byNodes(nodes, "bad", deliveryFailures),
+      byNodes(all, "warn", ({ error }) => (error ? [`its alerts are unknown (${error})`] : [])),
     ),
-    unmatched.length
-      ? [el("h2", {}, "Rules that match no series"), unmatched.map(({ rule, text }) => el("p", { class: "warn" }, `${rule}: ${text}`))]
-      : null,
-    waiting.length ? [el("h2", {}, "Pending alerts"), soon(aged(waiting))] : null,
-    el("h2", {}, "Recent events"),
+    now(collectAlerts(nodes, "alerts", time)),
+    el("div", {}, waiting.length ? [el("h2", {}, "Pending alerts"), soon(waiting)] : null),
+    el("h2", {}, "Silences"),
+    silenceTable([...silences.values()].map(silence => ({ ...silence, remaining: (silence.until - time) / 1000 }))),
+    newSilence(),
+    el("h2", {}, "Notifications"),
+    byNodes(nodes, "quiet", receiverStatus),
+    unmatched.length ? [el("h2", {}, "Rules that match no series"), unmatched] : null,
+    el("h2", {}, `Recent events on ${name}`),
     events.length
       ? el(
           "div",
@@ -74,4 +200,4 @@ function draw([{ time }, { rules, alerts, waiting, unmatched }, { events }]) {
   );
 }
 
-live(() => Promise.all([get("/v2/status"), get("/v2/alerts"), get("/v2/events")]), 2, draw);
+const refresh = live(load, 2, draw);

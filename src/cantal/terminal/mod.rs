@@ -1,12 +1,12 @@
 //! The `cantal` command-line client. It queries an agent over HTTP and keeps no state of its own.
 
+mod alerts;
 mod chart;
 mod client;
 mod select;
 mod show;
 mod top;
 
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -49,6 +49,10 @@ pub enum CantalCliOption {
     Sum,
     /// `--cluster-key`
     ClusterKey,
+    /// `--cluster`
+    Cluster,
+    /// `--comment`
+    Comment,
 }
 
 const AGENT_FLAG: CliOption<CantalCliOption> = CliOption::new(
@@ -117,6 +121,47 @@ const HOST_ARGS: &[PositionalArg] = &[PositionalArg {
     completion: ShellCompletionKind::Nothing,
 }];
 
+const ALERTS_FLAGS: &[CliOption<CantalCliOption>] = &[
+    AGENT_FLAG,
+    JSON_FLAG,
+    CLUSTER_KEY_FLAG,
+    CliOption::new(
+        CantalCliOption::Cluster,
+        &["--cluster"],
+        "List the alerts of all nodes",
+    ),
+];
+const SILENCE_FLAGS: &[CliOption<CantalCliOption>] = &[
+    AGENT_FLAG,
+    CLUSTER_KEY_FLAG,
+    CliOption::new(
+        CantalCliOption::Comment,
+        &["--comment"],
+        "The reason for the silence",
+    )
+    .takes("text"),
+];
+const SILENCE_ARGS: &[PositionalArg] = &[
+    PositionalArg {
+        name: "duration",
+        arity: PositionalArgArity::Required,
+        help: "Length of the silence, such as 2h, up to 30d",
+        completion: ShellCompletionKind::Nothing,
+    },
+    PositionalArg {
+        name: "name=value",
+        arity: PositionalArgArity::Rest,
+        help: "Silence only the alerts with this rule, node or label, such as rule=disk-full or node=beta",
+        completion: ShellCompletionKind::Nothing,
+    },
+];
+const SILENCE_ID_ARGS: &[PositionalArg] = &[PositionalArg {
+    name: "id",
+    arity: PositionalArgArity::Required,
+    help: "ID of the silence, as listed by cantal alerts",
+    completion: ShellCompletionKind::Nothing,
+}];
+
 /// The command-line definition of `cantal`.
 pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
     commands: &[
@@ -128,7 +173,10 @@ pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
         CliSubcommandSpec { name: "remove-host", about: "Remove a stopped or unreachable node from the cluster", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: HOST_ARGS },
         CliSubcommandSpec { name: "login", about: "Print a login URL for the web UI, which allows adding and removing nodes for 12 hours", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
         CliSubcommandSpec { name: "read-token", about: "Print the bearer token with which Prometheus reads from agents that require a login", flags: &[CLUSTER_KEY_FLAG], positionals: &[] },
-        CliSubcommandSpec { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: COMMON_FLAGS, positionals: &[] },
+        CliSubcommandSpec { name: "alerts", about: "List firing alerts, with the output and exit codes of a Nagios plugin", flags: ALERTS_FLAGS, positionals: &[] },
+        CliSubcommandSpec { name: "test-alert", about: "Send a test alert, and fail unless it is delivered", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: &[] },
+        CliSubcommandSpec { name: "silence", about: "Suppress notifications on all nodes for some time", flags: SILENCE_FLAGS, positionals: SILENCE_ARGS },
+        CliSubcommandSpec { name: "unsilence", about: "End a silence early", flags: &[AGENT_FLAG, CLUSTER_KEY_FLAG], positionals: SILENCE_ID_ARGS },
         CliSubcommandSpec {
             name: "show",
             about: "Print the metrics in a file or of a process, without an agent",
@@ -146,10 +194,10 @@ pub const TOOL: CliProgramSpec<CantalCliOption> = CliProgramSpec {
         lists: &[(
             "EXIT STATUS",
             &[
-                ("0", "Success. For alerts: no alert is firing."),
+                ("0", "Success. For alerts: no alert is firing, or all are silenced."),
                 ("1", "The command failed. For alerts: only warnings are firing."),
                 ("2", "Invalid usage. For alerts: a critical alert is firing."),
-                ("3", "For alerts: the agent is unreachable."),
+                ("3", "For alerts: an agent is unreachable."),
             ],
         )],
         see_also: &["cantal-agent(8)"],
@@ -248,7 +296,13 @@ fn run(name: &str, agent: &CantalAgentClient, parsed: &ParsedArgs<CantalCliOptio
         }
         "read-token" => print_output(&format!("{}\n", agent.read_token()?)),
         "login" => print_output(&format!("{}\n", agent.login_url()?)),
-        _ => print_alerts(&agent.get("/v2/alerts")?, json),
+        "test-alert" => alerts::send_test(agent),
+        "silence" => {
+            let comment = parsed.last(CantalCliOption::Comment).unwrap_or_default();
+            alerts::silence(agent, parsed.positional(1), parsed.positionals_from(2), comment)
+        }
+        "unsilence" => alerts::unsilence(agent, parsed.positional(1)),
+        _ => alerts::list(agent, parsed.has(CantalCliOption::Cluster), json),
     }
 }
 
@@ -405,47 +459,4 @@ fn render_peers(response: &Json) -> String {
         rows.insert(0, ["STATE", "RTT", "ADDRESS", "NAME"].map(String::from));
     }
     aligned_table([Left, Right, Left, Left], &rows)
-}
-
-/// Prints a summary line with the highest alert severity, followed by one line per alert. Returns the exit
-/// code that a Nagios plugin would use for that severity.
-fn print_alerts(response: &Json, json: bool) -> Result<i32, String> {
-    let firing = json_array(response, "alerts");
-    let is_critical = firing.iter().any(|alert| alert["severity"] == "critical");
-    let (exit, status) = match (firing.is_empty(), is_critical) {
-        (true, _) => (0, "OK"),
-        (_, false) => (1, "WARNING"),
-        (_, true) => (2, "CRITICAL"),
-    };
-    let mut text = format!(
-        "CANTAL {status} - {} alerts, {} rules\n",
-        firing.len(),
-        response["rules"]
-    );
-    for alert in firing {
-        let [rule, severity] =
-            ["rule", "severity"].map(|name| sanitize_text(alert[name].as_str().unwrap_or_default()));
-        if alert["is_built_in"] == true || alert["is_missing"] == true {
-            let _ = writeln!(
-                text,
-                "{severity}: {rule}: {}",
-                sanitize_text(alert["text"].as_str().unwrap_or_default())
-            );
-            continue;
-        }
-        let value = alert["value"]
-            .as_f64()
-            .map_or("-".into(), value_formatter(&alert["key"]));
-        let _ = writeln!(
-            text,
-            "{severity}: {rule}: {value}, {}",
-            format_labels(&alert["key"])
-        );
-    }
-    for entry in json_array(response, "unmatched") {
-        let [rule, reason] =
-            ["rule", "text"].map(|name| sanitize_text(entry[name].as_str().unwrap_or_default()));
-        let _ = writeln!(text, "unmatched: {rule}: {reason}");
-    }
-    print_output(&if json { json_line(response) } else { text }).map(|_| exit)
 }

@@ -21,6 +21,10 @@ const MAX_RELAYED_REQUESTS: usize = 200;
 /// The purpose of an outgoing HTTP request, which determines how its response is handled.
 pub(super) enum OutgoingRequestKind {
     Peers,
+    /// Sends this node's errors to cantal.
+    ErrorReport {
+        is_empty: bool,
+    },
     Schedule(MachineId),
     Metrics(MachineId),
     Instances(MachineId),
@@ -53,6 +57,7 @@ impl VerwalterDaemon {
         self.next_peer_poll_at = now.monotonic + interval;
         self.reload_keys();
         self.port_checks.close_expired(now.monotonic);
+        self.send_error_report(now);
         self.distribution.check_config(&self.options, now.monotonic);
         if let Some((other, call)) = self.isolation_probe.next_request(&self.network, now.monotonic) {
             self.send_request(call, OutgoingRequestKind::UnreachablePeerStatus(other));
@@ -110,6 +115,9 @@ impl VerwalterDaemon {
                     self.network.update_peers(peers, now.monotonic);
                     now.wall
                 });
+            }
+            Some(OutgoingRequestKind::ErrorReport { is_empty }) => {
+                self.error_report.handle_response(is_empty, response)
             }
             Some(OutgoingRequestKind::Instances(node)) => {
                 self.instances.handle_response(node, response, &self.network, now)

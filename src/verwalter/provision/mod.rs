@@ -11,6 +11,7 @@ mod server;
 pub mod setup;
 mod ssh;
 mod vagga_settings;
+mod webhook;
 
 use std::fs;
 use std::path::Path;

@@ -22,6 +22,7 @@ done
 [ ! -e $bin/verwalter ] || echo "version $($bin/verwalter --version)"
 
 [ ! -e /etc/orchestration.key ] || echo "cluster-key $(printf %s "$(cat /etc/orchestration.key)" | digest)"
+[ ! -e /etc/cantal/webhook ] || echo webhook yes
 [ ! -e /etc/lithos/keys/cluster ] || echo secrets-key yes
 [ ! -e /etc/lithos/keys/cluster.pub ] || echo "secrets-public-key $(cut -d ' ' -f 2 /etc/lithos/keys/cluster.pub)"
 if [ -e /etc/verwalter/accept.yaml ]; then

@@ -230,7 +230,7 @@ impl SetupServer {
         }
     }
 
-    fn bin(&self) -> String {
+    pub fn bin(&self) -> String {
         quote(self.value("bin").unwrap_or_default())
     }
 

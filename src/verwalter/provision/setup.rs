@@ -11,7 +11,7 @@ use zeroize::Zeroizing;
 use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
 use super::server::{LocalNodeProgram, SetupServer};
 use super::ssh::{is_destination, quote};
-use super::{firewall, print_line, vagga_settings, write_file};
+use super::{firewall, print_line, vagga_settings, webhook, write_file};
 use crate::cli::output::{print, print_stderr};
 use crate::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
@@ -33,6 +33,7 @@ pub enum ClusterSetupOption {
     Key,
     Network,
     Directory,
+    Webhook,
 }
 
 pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
@@ -41,6 +42,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Key, &["--key"], "The owner's private key, which is created for a new cluster if it is missing (default ~/.config/verwalter/owner)").takes("FILE"),
         CliOption::new(ClusterSetupOption::Network, &["--network"], "For a new cluster, the subnet in which the nodes communicate, such as 10.1.0.0/16; may be repeated").takes("CIDR"),
         CliOption::new(ClusterSetupOption::Directory, &["--directory"], "The cluster's configuration directory (default ./cluster)").takes("DIR"),
+        CliOption::new(ClusterSetupOption::Webhook, &["--webhook"], "Read the URL of the alert webhook from standard input, install it on all nodes, and send a test alert from each"),
     ],
     positionals: &[PositionalArg {
         name: "USER@HOST",
@@ -128,6 +130,10 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
              pass --key with a path outside that directory",
         ));
     }
+    let webhook_url = parsed
+        .has(ClusterSetupOption::Webhook)
+        .then(webhook::prompt_for_url)
+        .transpose()?;
     setup.programs = LocalNodeProgram::find_all()?;
     setup.check_servers(&destinations)?;
     let pending = setup.print_plan()?;
@@ -139,6 +145,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
     // A blocked port is the most likely reason why the verification fails.
     firewall::check(&setup.servers)?;
     let leader = leader?;
+    let has_webhook_changed = setup.install_webhook(webhook_url)?;
     let mut has_changed = !pending.is_empty() || setup.inventory != recorded;
     match vagga_settings::update(&setup.inventory, &recorded.addresses()) {
         Ok(Some(path)) => {
@@ -148,7 +155,9 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         Ok(None) => {}
         Err(reason) => print_stderr(&format!("Warning: {reason}\n")),
     }
-    setup.print_summary(&leader, has_changed);
+    if has_changed || !has_webhook_changed {
+        setup.print_summary(&leader, has_changed);
+    }
     if setup.failed.is_empty() {
         return Ok(0);
     }
@@ -380,6 +389,19 @@ impl ClusterSetup {
         )?;
         print_line(&format!("{}: created the cluster", server.name));
         Ok(())
+    }
+
+    /// Installs `new_url` on all nodes, or else copies the existing URL to the nodes that lack one. Returns
+    /// whether a node was changed.
+    fn install_webhook(&mut self, new_url: Option<String>) -> Result<bool, String> {
+        if let Some(url) = new_url {
+            self.for_each_server(|_, server| webhook::replace_and_test(server, &url))?;
+        } else if let Some(url) = webhook::url_to_copy(&self.servers)? {
+            self.for_each_server(|_, server| webhook::copy(server, &url))?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
     }
 
     /// Gives the secrets key to the nodes that were set up without one.

@@ -45,7 +45,7 @@ const PUBLIC_SCHEDULE_PATHS: [&[&str]; 18] = [
 
 /// The kinds of status errors whose messages are hidden from unauthenticated clients. These messages can
 /// quote the operator's files or the output of the operator's code.
-const SENSITIVE_ERRORS: [FailingDaemonComponent; 4] = [
+pub const SENSITIVE_ERRORS: [FailingDaemonComponent; 4] = [
     FailingDaemonComponent::Query,
     FailingDaemonComponent::Runtime,
     FailingDaemonComponent::Scheduler,

@@ -5,6 +5,7 @@
 
 mod access;
 mod charts;
+pub mod error_report;
 mod files;
 pub mod forward;
 mod frontend;

@@ -16,19 +16,16 @@ use crate::verwalter::render::VERSION;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
-/// Returns the response of `/v1/status`. Times are in milliseconds since the Unix epoch.
-pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
-    let (options, network, active_schedule) = (&daemon.options, &daemon.network, &daemon.active_schedule);
-    let election = network.status();
-    let exchange = network.exchange();
-    let last = exchange.last().map(|schedule| schedule.data());
+/// Returns the `errors` of `/v1/status`, by subject. `error_report` raises an alert for each.
+pub fn status_errors(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<String, String> {
+    let network = &daemon.network;
+    let last = network.exchange().last().map(|schedule| schedule.data());
     let mut errors: BTreeMap<String, String> = daemon
         .errors(now)
         .into_iter()
         .map(|(subject, message)| (subject.name().into(), message))
         .collect();
-    let problems: BTreeMap<String, String> = last.into_iter().flat_map(roles::problems).collect();
-    errors.extend(problems.clone());
+    errors.extend(last.into_iter().flat_map(roles::problems));
     errors.extend(
         last.and_then(roles::structure_warning)
             .map(|message| ("schedule".into(), message)),
@@ -47,6 +44,18 @@ pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
             .iter()
             .map(|problem| (problem.subject(), problem.description().into())),
     );
+    errors
+}
+
+/// Returns the response of `/v1/status`. Times are in milliseconds since the Unix epoch.
+pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
+    let (options, network, active_schedule) = (&daemon.options, &daemon.network, &daemon.active_schedule);
+    let election = network.status();
+    let exchange = network.exchange();
+    let last = exchange.last().map(|schedule| schedule.data());
+    let errors = status_errors(daemon, now);
+    let problems: BTreeMap<String, String> = last.into_iter().flat_map(roles::problems).collect();
+    let health_problems = daemon.instances.problems();
     let failed = active_schedule.failed();
     let counts = daemon.scheduling.scheduler().stats();
     json!({

@@ -17,11 +17,7 @@ const PEERS_INDEX: usize = 5;
 /// Number of numeric metrics in the daemon's metric files. The text-valued (state) metrics are stored after
 /// the numeric ones.
 const NUMERIC_METRIC_COUNT: usize = 6;
-const STATES: [&str; 3] = [
-    schedule::STATE_METRIC,
-    schedule::MISSING_INSTANCES,
-    schedule::SCHEDULING_PROBLEM,
-];
+const STATES: [&str; 2] = [schedule::STATE_METRIC, schedule::MISSING_INSTANCES];
 
 /// The metrics of the verwalter daemon itself. Updates are discarded if there are no metric files.
 #[derive(Debug)]

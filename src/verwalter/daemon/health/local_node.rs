@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use super::missing_instances;
 use crate::cluster::ClockReading;
 use crate::lithos_config::master::LithosDirectories;
-use crate::metrics::schedule::{MISSING_INSTANCES, SCHEDULING_PROBLEM};
+use crate::metrics::schedule::MISSING_INSTANCES;
 use crate::verwalter::daemon::membership::network::NodeStatusReport;
 use crate::verwalter::daemon::membership::peers;
 use crate::verwalter::daemon::{VerwalterDaemon, PEER_POLL_INTERVAL};
 use crate::verwalter::error_subject::FailingDaemonComponent;
-use crate::verwalter::roles;
 
 impl VerwalterDaemon {
     /// Updates the daemon's metrics and the status that this node sends in its election packets.
@@ -20,7 +19,8 @@ impl VerwalterDaemon {
             .set_counts(errors.len(), failing, self.network.peers().len());
         self.instances.set_has_errors(errors.len() + failing > 0);
         let (failed, is_settled) = (self.active_schedule.failed(), self.active_schedule.is_settled());
-        let is_broken = errors.keys().any(|subject| subject.is_scheduler_failure());
+        let is_broken =
+            errors.keys().any(|subject| subject.is_scheduler_failure()) && self.reports_scheduler_errors(now);
         self.own_metrics
             .set_schedule_state(&failed, is_broken, is_settled, now.wall);
         self.publish_shortfalls(now);
@@ -130,14 +130,5 @@ impl VerwalterDaemon {
             missing.unwrap_or_default().join(", "),
             now.wall,
         );
-        // Only the leader raises an alert for problems that the scheduler reports, because every node has the
-        // same schedule.
-        let problem = schedule
-            .filter(|_| self.network.status().is_leader)
-            .and_then(|schedule| roles::problems(schedule).next())
-            // A state metric holds about 50 bytes, which is enough for the first clause of the message.
-            .and_then(|(subject, problem)| Some(format!("{subject}: {}", problem.split([':', ',']).next()?)));
-        self.own_metrics
-            .set_state(SCHEDULING_PROBLEM, problem.unwrap_or_default(), now.wall);
     }
 }

@@ -1,0 +1,197 @@
+//! Handlers of the HTTP requests about alerts and silences.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rustc_serialize::hex::ToHex;
+use serde_derive::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::alerts::built_in::NODE_UNREACHABLE;
+use super::alerts::silences::{AlertSilence, MAX_SILENCE_DURATION};
+use super::alerts::MonitoringAlert;
+use super::api::AgentApiReply;
+use super::fan_out::FanOutResponseFormat;
+use super::routes::AlertWriteEndpoint;
+use super::state::MonitoringAgentState;
+use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind};
+use crate::cluster::{auth, ClockReading};
+use crate::config::duration;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::sys::random;
+use crate::sys::time::UnixTime;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CreateSilenceRequest {
+    duration: String,
+    #[serde(default)]
+    matchers: BTreeMap<String, String>,
+    #[serde(default)]
+    comment: String,
+}
+
+#[derive(Deserialize)]
+struct CancelSilenceRequest {
+    id: String,
+}
+
+impl MonitoringAgentState {
+    pub fn alerts_response(&self, now: ClockReading) -> HttpResponse {
+        #[derive(Serialize)]
+        struct AlertJson<'a> {
+            #[serde(flatten)]
+            alert: &'a MonitoringAlert,
+            since: UnixTime,
+            silenced_until: Option<UnixTime>,
+        }
+        let to_json = |alert| AlertJson {
+            alert,
+            since: now.to_wall_time(alert.since),
+            silenced_until: self.alerts.silenced_until(alert, now.wall),
+        };
+        let (firing, pending): (Vec<_>, Vec<_>) = self
+            .alerts
+            .iter()
+            .map(to_json)
+            .partition(|entry| entry.alert.is_firing);
+        HttpResponse::json(&json!({
+            "rules": self.alerts.rule_count(),
+            "alerts": firing,
+            "waiting": pending,
+            "unmatched": self.alerts.unmatched_rules(&self.history),
+            "silences": Vec::from_iter(self.alerts.silences.active(now.wall)),
+            "receivers": self.alerts.receiver_statuses(),
+            "test": self.alerts.test_status(),
+            "time": now.wall,
+        }))
+    }
+
+    /// Authorizes and handles a request. Without a cluster key, only local clients and the exchange of
+    /// silences between agents are allowed. The error is the response to send.
+    pub fn handle_alert_write(
+        &mut self,
+        endpoint: AlertWriteEndpoint,
+        request: &HttpRequest,
+        is_local: bool,
+        now: ClockReading,
+    ) -> Result<AgentApiReply, HttpResponse> {
+        auth::authenticate_write(self.keys.all(), &mut self.challenges, request, now)?;
+        let is_from_peer = endpoint == AlertWriteEndpoint::MergeSilences && self.gossip.is_some();
+        if self.keys.all().is_empty() && !is_local && !is_from_peer {
+            let reason = "remote clients cannot change alerts unless the agent has a --cluster-key; run the cantal command on a node";
+            return Err(HttpResponse::error(403, reason));
+        }
+        let conflict = |reason: String| HttpResponse::error(409, &reason);
+        let ok = || AgentApiReply::Immediate(HttpResponse::json(&json!({ "ok": true })));
+        let silence = match endpoint {
+            AlertWriteEndpoint::TestAlert => {
+                self.alerts.start_test(now).map_err(conflict)?;
+                return Ok(AgentApiReply::Immediate(HttpResponse::json(
+                    self.alerts.test_status(),
+                )));
+            }
+            AlertWriteEndpoint::MergeSilences => {
+                self.alerts
+                    .silences
+                    .merge_all(request.json()?, now.wall)
+                    .map_err(conflict)?;
+                return Ok(ok());
+            }
+            AlertWriteEndpoint::VerwalterErrors => {
+                let mut errors: Vec<ReportedStatusError> = request.json()?;
+                errors.retain(|error| !self.has_other_alert(error, now));
+                self.alerts.set_verwalter_errors(errors, now.monotonic);
+                return Ok(ok());
+            }
+            AlertWriteEndpoint::CreateSilence => new_silence(request.json()?, now.wall)?,
+            AlertWriteEndpoint::CancelSilence => {
+                let CancelSilenceRequest { id } = request.json()?;
+                let silence = self
+                    .alerts
+                    .silences
+                    .active(now.wall)
+                    .find(|silence| silence.id == id);
+                let unknown = || {
+                    conflict(format!(
+                        "no active silence has the ID {id:?}; list them with cantal alerts"
+                    ))
+                };
+                AlertSilence {
+                    is_cancelled: true,
+                    ..silence.ok_or_else(unknown)?.clone()
+                }
+            }
+        };
+        self.alerts
+            .silences
+            .merge(silence.clone(), now.wall)
+            .map_err(conflict)?;
+        let body = json!({ "warning": self.unknown_name_warning(&silence, now), "silences": [silence] });
+        Ok(AgentApiReply::FanOut(
+            FanOutResponseFormat::Silences,
+            HttpResponse::json(&body),
+        ))
+    }
+
+    /// Returns a warning if `silence` names an unknown rule or node. This is not an error, because a rule may
+    /// exist only on other nodes, and a node may be about to join.
+    fn unknown_name_warning(&self, silence: &AlertSilence, now: ClockReading) -> Option<String> {
+        let peers = Vec::from_iter(self.gossip.iter().flat_map(|gossip| gossip.peer_views(now)));
+        let is_unknown = |(name, value): &(&String, &String)| match name.as_str() {
+            "rule" => !self.alerts.has_rule(value),
+            "node" => {
+                !self.names.contains(value)
+                    && !peers
+                        .iter()
+                        .any(|peer| [peer.name, peer.hostname].contains(&value.as_str()))
+            }
+            _ => false,
+        };
+        let (name, value) = silence
+            .matchers
+            .iter()
+            .find(is_unknown)
+            .filter(|_| !silence.is_cancelled)?;
+        Some(format!(
+            "{} has no {name} named {value:?}; check the spelling",
+            self.names[1]
+        ))
+    }
+
+    /// Returns whether an error about another node is covered by the `machine-silent` alert, or by the alerts
+    /// of that node's own agent.
+    fn has_other_alert(&self, error: &ReportedStatusError, now: ClockReading) -> bool {
+        let (Some(node), StatusErrorKind::NodeUnreachable | StatusErrorKind::NodeHasErrors) =
+            (&error.node, error.kind)
+        else {
+            return false;
+        };
+        let mut peers = self.gossip.iter().flat_map(|gossip| gossip.peer_views(now));
+        let peer = peers.find(|peer| peer.hostname == node);
+        let name = peer.as_ref().map_or(node.as_str(), |peer| peer.name);
+        let mut alerts = self.alerts.iter();
+        alerts.any(|alert| alert.rule == NODE_UNREACHABLE && alert.has_label("machine", name))
+            || (error.kind == StatusErrorKind::NodeHasErrors && peer.is_some_and(|peer| peer.is_alive))
+    }
+}
+
+fn new_silence(request: CreateSilenceRequest, now: UnixTime) -> Result<AlertSilence, HttpResponse> {
+    let is_allowed = |length: &Duration| !length.is_zero() && *length <= MAX_SILENCE_DURATION;
+    let Some(length) = duration::parse(&request.duration).ok().filter(is_allowed) else {
+        let reason = format!(
+            "cannot silence for {:?}; specify a duration of up to 30d, such as 30m or 2h",
+            request.duration
+        );
+        return Err(HttpResponse::error(400, &reason));
+    };
+    let id =
+        random::bytes::<4>().map_err(|e| HttpResponse::error(500, &format!("cannot generate an ID: {e}")))?;
+    Ok(AlertSilence {
+        id: id.to_hex(),
+        matchers: request.matchers,
+        until: now + length,
+        comment: request.comment,
+        is_cancelled: false,
+    })
+}

@@ -1,0 +1,109 @@
+//! Posts a notification to the operator's webhook. `curl` sends the request, so the agent needs no TLS stack.
+//!
+//! The URL is a secret. curl reads it from standard input, because all users can read command lines. curl's
+//! error messages can quote the URL, so they are discarded in favor of its exit code.
+
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use serde_json::{json, Value as Json};
+
+use super::notifier::AlertNotification;
+use crate::cluster::webhook::parse_webhook_url;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::handover;
+
+const REQUEST_TIMEOUT_SECS: u32 = 15;
+/// Discord rejects messages of more than 2,000 characters.
+const MAX_MESSAGE_CHARS: usize = 1900;
+const MAX_URL_FILE_BYTES: u64 = 8192;
+
+/// Returns the request body. Slack and Mattermost display `text`, Discord displays `content`, and each of them
+/// ignores the other fields.
+fn payload(notification: &AlertNotification) -> Json {
+    let AlertNotification {
+        alert, node, time, ..
+    } = notification;
+    let truncate = |text: String| text.chars().take(MAX_MESSAGE_CHARS).collect::<String>();
+    let label = if alert.is_firing {
+        alert.severity.as_str()
+    } else {
+        "resolved"
+    };
+    let message = truncate(format!("[{}] {node}: {}", label.to_uppercase(), alert.headline()));
+    json!({
+        // Alerts quote the labels of applications, which must not become links or mentions in a chat.
+        "text": message.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
+        "content": message,
+        "allowed_mentions": {"parse": []},
+        "status": if alert.is_firing { "firing" } else { "resolved" },
+        "severity": alert.severity,
+        "rule": alert.rule,
+        "node": node,
+        "labels": alert.key,
+        "value": alert.value,
+        "description": truncate(alert.text.clone()),
+        "time": UtcDateTime::from_seconds(time.as_secs() as i64).to_string(),
+    })
+}
+
+fn read_url(path: &Path) -> Result<String, String> {
+    let name = path.display();
+    let read_error = |e: io::Error| format!("cannot read {name}: {e}");
+    let file = File::open(path).map_err(read_error)?;
+    if file.metadata().map_err(read_error)?.mode() & 0o007 != 0 {
+        return Err(format!("{name} is accessible to all users; run chmod o= {name}"));
+    }
+    let text = io::read_to_string(file.take(MAX_URL_FILE_BYTES)).map_err(read_error)?;
+    let url = parse_webhook_url(&text).map_err(|reason| format!("{name}: {reason}"))?;
+    Ok(url.into())
+}
+
+/// Quotes a value without line breaks for curl's configuration file.
+fn quote(value: &str) -> String {
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Prepares the curl process that posts `notification` to the URL in `url_file`.
+pub fn command(url_file: &Path, notification: &AlertNotification) -> Result<Command, String> {
+    let config = format!(
+        "url = {}\ndata-raw = {}\n",
+        quote(&read_url(url_file)?),
+        quote(&payload(notification).to_string())
+    );
+    let input = handover::data(c"webhook", config.as_bytes())
+        .and_then(|mut file| file.rewind().map(|()| file))
+        .map_err(|e| format!("cannot prepare the request: {e}"))?;
+    let mut curl = Command::new("curl");
+    // `--disable` must come first. It stops curl from reading ~/.curlrc.
+    curl.args(["--disable", "--silent", "--globoff", "--config", "-"])
+        .args(["--header", "Content-Type: application/json"])
+        .args(["--max-time", &REQUEST_TIMEOUT_SECS.to_string()])
+        .args(["--output", "/dev/null", "--write-out", "%{http_code}"])
+        .stdin(input)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
+    Ok(curl)
+}
+
+/// Returns the result of a `curl` process that has exited with `status`.
+pub fn result(curl: &mut Child, status: ExitStatus) -> Result<(), String> {
+    let output = curl.stdout.take().map(io::read_to_string);
+    let http_status = output.and_then(Result::ok).unwrap_or_default();
+    Err(match status.code() {
+        Some(0) if http_status.starts_with('2') => return Ok(()),
+        Some(0) => {
+            format!("the server responded with HTTP status {http_status}; check the URL and the receiver")
+        }
+        Some(6) => "cannot resolve the server's host name; check the URL and DNS".into(),
+        Some(7) => "cannot connect to the server; check the URL and the firewall".into(),
+        Some(28) => format!("the server did not respond within {REQUEST_TIMEOUT_SECS} s; check the firewall"),
+        Some(60 | 77) => {
+            "cannot verify the server's TLS certificate; check it and the package ca-certificates".into()
+        }
+        _ => format!("curl failed ({status}); see EXIT CODES in man curl"),
+    })
+}

@@ -1,0 +1,33 @@
+//! The request in which verwalter sends the errors of `verwalter status` to the cantal agent on its node.
+//! The agent raises an alert for each error. The request body is a JSON array of [`ReportedStatusError`],
+//! and replaces the previous one.
+
+use serde_derive::{Deserialize, Serialize};
+
+pub const REPORT_PATH: &str = "/v2/alerts/verwalter";
+
+/// An error for which the sending node must raise an alert.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedStatusError {
+    /// The error's key in `errors` of `/v1/status`.
+    pub subject: String,
+    pub text: String,
+    pub kind: StatusErrorKind,
+    /// The host name of the affected node, if the leader reports the error on behalf of that node.
+    pub node: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StatusErrorKind {
+    NoLeader,
+    /// A problem in the schedule, such as instances that fit on no node.
+    Scheduling,
+    /// The leader cannot reach `node`.
+    NodeUnreachable,
+    /// `node` has errors, which it reports to its own agent.
+    NodeHasErrors,
+    /// Any other error, including kinds that only a later version defines.
+    #[serde(other)]
+    Other,
+}

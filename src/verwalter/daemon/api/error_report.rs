@@ -1,0 +1,144 @@
+//! Sends the errors of `/v1/status` to the local cantal agent, which raises alerts for them.
+//!
+//! Most errors appear in the status of every node. Only one node reports such an error, so that the operator
+//! receives one notification.
+
+use serde_json::json;
+
+use super::access::SENSITIVE_ERRORS;
+use super::status::status_errors;
+use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind, REPORT_PATH};
+use crate::cluster::{api_client, ClockReading};
+use crate::verwalter::daemon::outgoing_requests::OutgoingRequestKind;
+use crate::verwalter::daemon::VerwalterDaemon;
+use crate::verwalter::instances::ClusterProblemKind;
+use crate::verwalter::roles;
+
+const MAX_TEXT_CHARS: usize = 400;
+/// Limit for the entries of a report, below the limit of cantal's HTTP server.
+const MAX_REPORT_BYTES: usize = 60_000;
+
+/// The result of the previous error reports.
+#[derive(Debug, Default)]
+pub struct ErrorReportState {
+    /// Whether cantal has confirmed a report without errors. A healthy node then sends nothing more.
+    is_cleared: bool,
+    has_logged_failure: bool,
+}
+
+impl ErrorReportState {
+    pub fn handle_response(&mut self, was_empty: bool, response: Result<Vec<u8>, String>) {
+        self.is_cleared = was_empty && response.is_ok();
+        match response {
+            Ok(_) => self.has_logged_failure = false,
+            Err(reason) if !was_empty && !self.has_logged_failure => {
+                self.has_logged_failure = true;
+                log::warn!(
+                    "cannot send this node's errors to cantal, so they raise no alerts: {reason}; check that \
+                     cantal has the same version and cluster key"
+                );
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+impl VerwalterDaemon {
+    /// Sends the current errors to cantal. The report is repeated while there are errors, because cantal may
+    /// have restarted.
+    pub fn send_error_report(&mut self, now: ClockReading) {
+        let is_report = |kind: &OutgoingRequestKind| matches!(kind, OutgoingRequestKind::ErrorReport { .. });
+        if self.cantal.is_err() || self.pending_requests.values().any(is_report) {
+            return;
+        }
+        let errors = self.errors_to_report(now);
+        let is_empty = errors.is_empty();
+        if is_empty && self.error_report.is_cleared {
+            return;
+        }
+        let key = self.options.keys.all().first();
+        let body = json!(errors).to_string().into_bytes();
+        let call = api_client::signed_post(self.options.cantal, REPORT_PATH, body, key);
+        self.pending_requests.insert(
+            self.client.send(call),
+            OutgoingRequestKind::ErrorReport { is_empty },
+        );
+    }
+
+    /// Returns whether this node reports the errors of the whole cluster. The leader does. Without a leader,
+    /// the reachable node with the smallest machine ID does.
+    fn reports_cluster_errors(&self, now: ClockReading) -> bool {
+        match self.network.unreachable_while_leaderless(now.monotonic) {
+            Some(unreachable) => {
+                let mut peers = self.network.peers().iter();
+                peers.all(|(id, peer)| self.options.id < *id || unreachable.contains(&&*peer.hostname))
+            }
+            None => self.network.status().is_leader,
+        }
+    }
+
+    /// Returns whether this node reports errors in the operator's scheduler and its files. All nodes normally
+    /// have the same files, so a follower reports such an error only while the leader has no errors.
+    pub fn reports_scheduler_errors(&self, now: ClockReading) -> bool {
+        let leader = self.network.status().leader;
+        let leader = leader.and_then(|id| self.network.peers().get(&id));
+        let has_healthy_leader = leader.is_some_and(|leader| {
+            let mut problems = self.instances.problems().iter();
+            !problems
+                .any(|problem| problem.kind == ClusterProblemKind::Errors && problem.node == leader.hostname)
+        });
+        has_healthy_leader || self.reports_cluster_errors(now)
+    }
+
+    /// Selects the errors for which this node raises an alert. Failed roles, scheduler failures and unhealthy
+    /// instances are omitted, because cantal detects them in the metrics of verwalter and lithos.
+    fn errors_to_report(&self, now: ClockReading) -> Vec<ReportedStatusError> {
+        let local_errors = self.errors(now);
+        let reports_cluster_errors = self.reports_cluster_errors(now);
+        let schedule = self.network.exchange().last().map(|schedule| schedule.data());
+        let is_scheduling_problem = |subject: &str| {
+            let mut problems = schedule.into_iter().flat_map(roles::problems);
+            subject == "schedule" || problems.any(|(name, _)| name == subject)
+        };
+        let (mut report, mut report_bytes) = (Vec::new(), 0);
+        for (subject, text) in status_errors(self, now) {
+            let component = local_errors.keys().find(|component| component.name() == subject);
+            let problem = self
+                .instances
+                .problems()
+                .iter()
+                .find(|problem| problem.subject() == subject);
+            let is_sensitive = component.is_some_and(|component| SENSITIVE_ERRORS.contains(component));
+            let kind = match (component, problem.map(|problem| problem.kind)) {
+                (Some(component), _) if component.is_scheduler_failure() => continue,
+                (Some(_), _) if is_sensitive && !self.reports_scheduler_errors(now) => continue,
+                (Some(_), _) => StatusErrorKind::Other,
+                _ if !reports_cluster_errors => continue,
+                (_, Some(ClusterProblemKind::Instances)) => continue,
+                (_, Some(ClusterProblemKind::Unreachable)) => StatusErrorKind::NodeUnreachable,
+                (_, Some(ClusterProblemKind::Errors)) => StatusErrorKind::NodeHasErrors,
+                _ if subject == "leader" => StatusErrorKind::NoLeader,
+                _ if is_scheduling_problem(&subject) => StatusErrorKind::Scheduling,
+                _ => StatusErrorKind::Other,
+            };
+            // Alerts can be read without the cluster key, and are sent to other services.
+            let text = if is_sensitive {
+                "run verwalter status as root for the details"
+            } else {
+                &text
+            };
+            let error = ReportedStatusError {
+                text: text.chars().take(MAX_TEXT_CHARS).collect(),
+                node: problem.map(|problem| problem.node.clone()),
+                subject,
+                kind,
+            };
+            report_bytes += json!(error).to_string().len();
+            if report_bytes > MAX_REPORT_BYTES {
+                break;
+            }
+            report.push(error);
+        }
+        report
+    }
+}
