@@ -2,6 +2,7 @@
 # The main path on three servers. The other tests with several servers need an idle host, and have the tag `long`.
 # bats file_tags=root,young,system
 load shop
+load console
 
 setup_file() { shop_create alpha beta gamma; }
 teardown_file() { cluster_destroy; }
@@ -23,12 +24,18 @@ teardown() {
 }
 
 # Scenario 5, without the load.
-@test "a release on three servers migrates once and leaves the database running" {
+@test "a release on three servers migrates once and leaves the database running, and the web UI rolls it back" {
     database=$(instances db)
     release two
     within 30 serves two
     has_rows 1 two migrations
     [ "$(instances db)" = "$database" ]
+    console <<'PY'
+page.click(".application", "shop")
+confirm("button.primary", "Roll back")
+page.wait("#releases tr:has(.pill.good)", "Rollback to")
+PY
+    within 30 serves one
 }
 
 @test "one command gives all nodes the alert webhook, and setup copies it to a node without one" {

@@ -95,7 +95,7 @@ LUA
         took 60 reveals_password "$node" curl -fs 'http://127.0.0.1:22682/v2/processes'
     done
     outside python3 -B "$VAGGA_BATS/fixtures/public_routes.py" 10.77.0.11 hunter2 \
-        role=shop hostname=beta id=1 name=any path=any file=latest stream=global
+        role=shop application=shop hostname=beta id=1 name=any path=any file=latest stream=global
 
     url=http://10.77.0.11:22682
     run -0 outside curl -fsS "$url/v2/processes"

@@ -35,8 +35,8 @@ from browser import Browser
 
 with Browser() as browser:
     page = browser.open(os.environ["URL"])
-    page.wait(".machine", "n1")
-    page.wait(".machine.good", "leader")
+    page.wait("#nodes .name", "n1")
+    page.wait("#nodes tr:has(.pill.good)", "leader")
     page.click("td a", "The shop")
     page.wait("h1", "v2")
     page.wait(".log", 'Role "shop" is applied')
@@ -120,8 +120,9 @@ with Browser() as browser:
     page = browser.open(os.environ["URL"], width=360)
     page.wait(".problems", "<i>/<img src=x> on n1 is in a crash loop: exit code 1, 27 restarts")
     page.wait("td.bad", "is in a crash loop on n1")
-    page.wait(".machine.bad", "<i> is in a crash loop")
+    page.wait("#nodes .pill.bad", "<i> is in a crash loop")
     assert page.run("[document.querySelector('main img, main i'), document.documentElement.scrollWidth <= innerWidth]") == [None, True]
+    page.wait("#nodes .usage", "Memory")
     page.click("a", "Metrics")
     page.wait(".brand", "cantal")
     page.click("nav a", "Back to verwalter")
@@ -143,7 +144,7 @@ from browser import Browser
 
 with Browser() as browser:
     page = browser.open(os.environ["LOGIN"])
-    page.wait(".machine", "n1")
+    page.wait("#nodes .name", "n1")
     assert page.run("[location.hash, document.cookie]") == ["", ""]
     page.click("td a", "The shop")
     page.wait(".log", 'Role "shop" is applied')
@@ -175,15 +176,15 @@ from browser import Browser
 
 with Browser() as browser:
     page = browser.open(os.environ["URL"])
-    page.wait(".machine.good", "leader")
+    page.wait("#nodes tr:has(.pill.good)", "leader")
     page.click("td a", "The shop")
     page.wait(".log", 'Role "shop" is applied')
     page.click("button", "Switch to v")
     page.wait("dialog .changes", "daemons.web.image")
     page.click("dialog button", "Confirm")
     page.wait(".message", "done")
-    page.click("nav a", "Deployments")
-    page.wait("h1", "Deployments")
+    page.click("nav a", "Apply log")
+    page.wait("h1", "Apply log of n1")
 PY
         kill $proxy
     done
@@ -213,6 +214,39 @@ with Browser() as browser:
 PY
 }
 
+@test "the overview sends the same requests for 3 nodes and for 300, and sorts the nodes" {
+    for nodes in 3 300; do
+        echo "return { scheduler = function()
+            local nodes, roles = {}, {}
+            for number = 1, 10 do roles['role' .. number] = { version = 'v1', daemons = { web = { image = 'web.1', instances = 2 } } } end
+            for number = 2, $nodes do nodes['n' .. number] = { roles = roles } end
+            return { nodes = nodes }
+        end }" > conf/scheduler/v1/main.lua
+        python3 "$BATS_TEST_DIRNAME/simulated_agent.py" "$NET.1" "$nodes" 3>&- &
+        DAEMONS+=($!)
+        start_verwalter --debug-force-leader
+        within 30 sh -c 'for route in schedule peers; do curl -fs "$URL/v1/$route" | grep -q "\"n$0\"" || exit; done' "$nodes"
+        NODES=$nodes python3 - > "requests.$nodes" <<'PY'
+import os, sys
+from browser import Browser
+
+with Browser() as browser:
+    page = browser.open(os.environ["URL"])
+    page.wait("#nodes .usage")
+    page.wait("td a", "role10")
+    print(f"{os.environ['NODES']} nodes: complete after {page.run('performance.now()'):.0f} ms", file=sys.stderr)
+    page.click("#nodes th button", "Memory")
+    assert page.wait("#nodes tbody .name") == "n" + os.environ["NODES"]
+    print(sorted(set(page.run("performance.getEntriesByType('resource').map(entry => new URL(entry.name).pathname)"))))
+PY
+        kill "${DAEMONS[@]}"
+        wait "${DAEMONS[@]}" || true
+        DAEMONS=()
+    done
+    grep -q /v1/status requests.3
+    diff requests.3 requests.300
+}
+
 # Machines need host names of their own.
 # bats test_tags=root
 @test "a follower's page shows which machine has errors and which is silent, each once" {
@@ -240,12 +274,12 @@ from browser import Browser
 other = os.environ["OTHER"]
 with Browser() as browser:
     page = browser.open(os.environ["URL"])
-    assert "has errors" in page.wait(".machine.bad", other)
+    assert "has errors" in page.wait("#nodes tr:has(.pill.bad)", other)
     page.wait(".problems", f"failed on {other}")
     page.wait(".problems", "n4")
     assert f"--node {other}" not in page.wait(".problems")
     os.kill(int(os.environ["PID"]), signal.SIGKILL)
-    assert page.wait(".machine.bad", "unreachable").startswith(other)
+    assert page.wait("#nodes tr:has(.pill.bad)", "unreachable").startswith(other)
     assert page.wait(".problems", f"{other} is unreachable").count(f"{other} is unreachable") == 1
     page.errors.clear()  # of questions to the dead one
 PY

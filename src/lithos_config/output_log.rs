@@ -55,6 +55,8 @@ pub fn read_end(log: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, Option<File>
 /// A read position in an output log.
 pub struct OutputLogFollower {
     path: PathBuf,
+    /// A caller that must not block for long can lower this limit on the size of one read.
+    pub max_read_bytes: u64,
     /// The inode of the log and the offset up to which it was read. `None` while there is no log.
     position: Option<(u64, u64)>,
     /// The last bytes that were read. Their start may come from a rotated copy.
@@ -65,6 +67,7 @@ impl OutputLogFollower {
     pub fn new(path: PathBuf) -> OutputLogFollower {
         OutputLogFollower {
             path,
+            max_read_bytes: MAX_READ_BYTES,
             position: None,
             recent: Vec::new(),
         }
@@ -75,7 +78,7 @@ impl OutputLogFollower {
         if self.position.is_some() {
             std::thread::sleep(ROTATION_DELAY);
         }
-        let (bytes, file) = read_end(&self.path, MAX_READ_BYTES)?;
+        let (bytes, file) = read_end(&self.path, self.max_read_bytes)?;
         self.position = match file {
             Some(mut file) => Some((file.metadata()?.ino(), file.stream_position()?)),
             None => None,
@@ -93,7 +96,7 @@ impl OutputLogFollower {
         let overlap = &self.recent[self.recent.len().saturating_sub(offset as usize)..];
         file.seek(SeekFrom::Start(offset - overlap.len() as u64))?;
         let mut bytes = Vec::new();
-        (&file).take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
+        (&file).take(self.max_read_bytes).read_to_end(&mut bytes)?;
         if file.metadata()?.ino() != inode || !bytes.starts_with(overlap) {
             return Ok(None);
         }

@@ -32,6 +32,7 @@ let waiting = false;
  * A plot, as an element. `unit`: see `amount`. `top`: the axis goes at least up to here. `from`, `to`: the
  * time that is shown, otherwise that of the numbers. `adds`: the series are parts of a whole, and drawn as areas one
  * on another. `choose(from, to)`: called with a time that was marked by dragging.
+ * `marks`: events such as releases, as `{at, label, isBad}`, newest first.
  */
 export function plot(model) {
   const canvas = el("canvas", { tabindex: 0, role: "img" });
@@ -224,6 +225,7 @@ function draw(figure) {
   });
   pen.restore();
 
+  drawEventMarks(pen, (model.marks ?? []).filter(({ at }) => at >= from && at <= to), { x, width, height, colour });
   if (moment !== null) mark(pen, figure, x, height, colour);
   tell(figure, moment === null ? times.findLastIndex(at => at <= to) : nearest(times, moment));
 }
@@ -263,6 +265,23 @@ function curve(pen, points) {
   pen.stroke();
   // A line of a single point has no length.
   if (points.length === 1) pen.fillRect(points[0][0] - 1, points[0][1] - 1, 2, 2);
+}
+
+/** Draws a dashed line for each event. A label is omitted if it would overlap that of a newer event. */
+function drawEventMarks(pen, marks, { x, width, height, colour }) {
+  let labelsStart = width;
+  pen.setLineDash([3, 3]);
+  pen.textAlign = "left";
+  pen.textBaseline = "top";
+  for (const { at, label, isBad } of marks) {
+    pen.strokeStyle = pen.fillStyle = colour(isBad ? "--bad" : "--quiet");
+    curve(pen, [[x(at), ROOM.top], [x(at), height - ROOM.bottom]]);
+    const length = pen.measureText(label).width + 8;
+    const start = x(at) + length <= labelsStart ? x(at) : x(at) - length;
+    if (start < ROOM.left || start + length > labelsStart) continue;
+    pen.fillText(label, start + 4, ROOM.top + 3);
+    labelsStart = start;
+  }
 }
 
 /** The line at the moment, and the time that is being marked. */

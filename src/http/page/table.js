@@ -13,6 +13,8 @@
 import { amount, el, show } from "./live.js";
 
 const ROWS = 100;
+/** Sorts node2 before node10. */
+const compareNames = new Intl.Collator(undefined, { numeric: true }).compare;
 /** When the pointer was last moved. */
 let moved = 0;
 globalThis.addEventListener?.("pointermove", () => {
@@ -153,7 +155,7 @@ export function sorted(rows, columns, state, key) {
   const column = sortable.find(({ name }) => name === state.sort.replace(/^-/, "")) ?? sortable[0];
   const sign = (isNumber(column) ? -1 : 1) * (state.sort.startsWith("-") ? -1 : 1);
   const compare = (a, b) =>
-    typeof a === "string" || typeof b === "string" ? String(a ?? "").localeCompare(String(b ?? "")) : (a ?? -1) - (b ?? -1);
+    typeof a === "string" || typeof b === "string" ? compareNames(String(a ?? ""), String(b ?? "")) : (a ?? -1) - (b ?? -1);
   const place = row => state.order?.get(key(row)) ?? Infinity;
   const all = [...rows].sort((a, b) => {
     const [x, y] = [place(a), place(b)];

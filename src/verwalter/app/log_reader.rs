@@ -26,6 +26,12 @@ impl ApplicationLogReader {
         }
     }
 
+    /// Limits the search for old lines, for a caller that must not block for long.
+    pub fn with_max_read_bytes(mut self, max_read_bytes: u64) -> ApplicationLogReader {
+        self.log.max_read_bytes = max_read_bytes;
+        self
+    }
+
     /// Returns the position after the last line that was read.
     pub fn cursor(&self) -> ApplicationLogCursor {
         self.query.after.unwrap_or_default()

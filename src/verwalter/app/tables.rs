@@ -9,9 +9,7 @@ use crate::application::process::ReleaseProcessKind;
 use crate::cli::columns::table;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::status::{
-    ApplicationJobState, ApplicationJobStatus, ApplicationReleaseOutcome,
-};
+use crate::verwalter::applications::status::{ApplicationJobState, ApplicationJobStatus};
 use crate::verwalter::distribution::application_report::{
     ApplicationReport, ApplicationReportProcess, ApplicationReportRelease,
 };
@@ -262,22 +260,13 @@ pub fn releases_text(application: &str, report: &ApplicationReport) -> String {
 }
 
 fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport) -> String {
-    let is_deployed =
-        |other: &&ApplicationReportRelease| other.result == Some(ApplicationReleaseOutcome::Deployed);
-    let newer = report
-        .releases
-        .iter()
-        .take_while(|other| other.version != release.version);
-    let undone_by = newer
-        .filter(is_deployed)
-        .last()
-        .filter(|next| next.rollback_of.is_some());
+    let undone_by = release.undone_by(&report.releases);
     let stage = incoming_version(report).filter(|(version, _)| *version == release.version);
     match (stage, &release.result, &release.reason, undone_by) {
         (Some((_, stage)), ..) => stage.into(),
         _ if current_version(report) == Some(&release.version) => "current".into(),
         (_, Some(result), Some(reason), _) => format!("{result}: {reason}"),
-        (_, _, _, Some(rollback)) if is_deployed(&release) => {
+        (_, _, _, Some(rollback)) => {
             format!("deployed, then rolled back by {}", rollback.version)
         }
         (_, Some(result), ..) => result.to_string(),

@@ -81,3 +81,14 @@ pub struct ApplicationReportRelease {
     pub rollback_of: Option<String>,
     pub restart_of: Option<String>,
 }
+
+impl ApplicationReportRelease {
+    /// Returns the rollback with which an operator replaced this release after its successful rollout.
+    /// `releases` is sorted newest first.
+    pub fn undone_by<'a>(&self, releases: &'a [Self]) -> Option<&'a Self> {
+        let is_deployed = |release: &Self| release.result == Some(ApplicationReleaseOutcome::Deployed);
+        let newer = releases.iter().take_while(|other| other.version != self.version);
+        let successor = newer.filter(|other| is_deployed(other)).last();
+        successor.filter(|successor| is_deployed(self) && successor.rollback_of.is_some())
+    }
+}

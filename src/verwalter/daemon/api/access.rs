@@ -59,7 +59,10 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
     // This `match` has no wildcard arm, so that the author of a new route must decide whether its response
     // can contain secrets.
     match route {
-        VerwalterEndpoint::Backup
+        VerwalterEndpoint::ApplicationFailure
+        | VerwalterEndpoint::ApplicationLog
+        | VerwalterEndpoint::ApplicationReleases
+        | VerwalterEndpoint::Backup
         | VerwalterEndpoint::ContainerLog
         | VerwalterEndpoint::Events
         | VerwalterEndpoint::ExternalLog
@@ -72,6 +75,8 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         | VerwalterEndpoint::Roles => true,
         // These routes use POST, and every POST request already requires the cluster key.
         VerwalterEndpoint::Action
+        | VerwalterEndpoint::ApplicationRestart
+        | VerwalterEndpoint::ApplicationRollback
         | VerwalterEndpoint::ForceRenderAll
         | VerwalterEndpoint::PortCheck
         | VerwalterEndpoint::Query
@@ -86,6 +91,7 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         | VerwalterEndpoint::Schedule
         | VerwalterEndpoint::Status => false,
         VerwalterEndpoint::Api
+        | VerwalterEndpoint::Applications
         | VerwalterEndpoint::Backups
         | VerwalterEndpoint::Chart
         | VerwalterEndpoint::Election

@@ -4,6 +4,9 @@
 //! `--require-login`, any client may read the rest, except web pages from other origins.
 
 mod access;
+mod application_logs;
+mod application_releases;
+mod applications;
 mod charts;
 pub mod error_report;
 mod files;
@@ -30,6 +33,7 @@ use crate::http::{
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::poller::EpollEventBuffer;
+use crate::verwalter::distribution::manifest::is_application_name;
 use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::reader::{self, RequestedLogStream};
 use crate::verwalter::schedule::{backup, ClusterSchedule, ScheduleIdentityStamp};
@@ -151,6 +155,26 @@ fn dispatch(
             }
         }
         VerwalterEndpoint::Instances => HttpResponse::from_cached(daemon.instances.report_response()),
+        VerwalterEndpoint::Applications => HttpResponse::json(&applications::describe_all(
+            daemon,
+            query_parameter(request, "name"),
+            now,
+        )),
+        VerwalterEndpoint::ApplicationLog => application_logs::read(application_name(matched)?, request)?,
+        VerwalterEndpoint::ApplicationFailure => {
+            application_logs::failure(daemon, application_name(matched)?)
+        }
+        VerwalterEndpoint::ApplicationReleases => {
+            let call = application_releases::list_request(daemon, application_name(matched)?)?;
+            return relay(daemon, call, client).map(|()| None);
+        }
+        VerwalterEndpoint::ApplicationRollback | VerwalterEndpoint::ApplicationRestart => {
+            let is_rollback = *matched.handler == VerwalterEndpoint::ApplicationRollback;
+            let action = if is_rollback { "rollback" } else { "restart" };
+            let application = application_name(matched)?;
+            let call = application_releases::redeploy_request(daemon, application, action, request, now)?;
+            return relay(daemon, call, client).map(|()| None);
+        }
         VerwalterEndpoint::SchedulerOutput => HttpResponse::text(200, daemon.scheduling.log()),
         VerwalterEndpoint::Action => {
             HttpResponse::json(&json!({ "registered": register_action(daemon, None, request, now)? }))
@@ -225,6 +249,22 @@ fn dispatch(
         _ => page::page_for_path(&request.path),
     };
     Ok(Some(response))
+}
+
+/// Returns the route's parameter `application`, after checking that it is safe in paths and URLs.
+fn application_name<'a>(matched: &HttpRouteMatch<'a, VerwalterEndpoint>) -> Result<&'a str, HttpResponse> {
+    let name = matched.param("application");
+    if is_application_name(name) {
+        return Ok(name);
+    }
+    let reason = format!("invalid application name {name:?}; /v1/applications lists the applications");
+    Err(HttpResponse::error(400, &reason))
+}
+
+/// Returns a parameter of the query string, without percent-decoding.
+fn query_parameter<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
+    let mut pairs = request.query.split('&');
+    pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Runs `action` and responds with `"ok"` if it succeeds.

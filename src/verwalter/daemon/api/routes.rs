@@ -15,6 +15,18 @@ pub enum VerwalterEndpoint {
     Peer,
     /// `/v1/instances`
     Instances,
+    /// `/v1/applications`
+    Applications,
+    /// `/v1/applications/APPLICATION/releases`
+    ApplicationReleases,
+    /// `/v1/applications/APPLICATION/log`
+    ApplicationLog,
+    /// `/v1/applications/APPLICATION/failure`
+    ApplicationFailure,
+    /// `/v1/applications/APPLICATION/rollback`
+    ApplicationRollback,
+    /// `/v1/applications/APPLICATION/restart`
+    ApplicationRestart,
     /// `/v1/election`
     Election,
     /// `/v1/schedule`
@@ -81,13 +93,13 @@ pub enum VerwalterEndpoint {
 pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
     HttpRoute::get(
         "/",
-        "Overview of nodes, problems and roles.",
+        "Overview of problems, applications, roles and nodes.",
         "page",
         VerwalterEndpoint::Page,
     ),
     HttpRoute::get(
         "/logs",
-        "Deployments on this node, with live logs.",
+        "The roles that this node has applied, with live logs.",
         "page",
         VerwalterEndpoint::Page,
     ),
@@ -100,6 +112,12 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
     HttpRoute::get(
         "/role/{role*}",
         "Versions, instances, logs and actions of a role.",
+        "page",
+        VerwalterEndpoint::Page,
+    ),
+    HttpRoute::get(
+        "/application/{application}",
+        "Services, charts, releases, jobs, logs and actions of an application.",
         "page",
         VerwalterEndpoint::Page,
     ),
@@ -127,6 +145,48 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
         "Health of each role's instances on this node. The leader also reports problems on all nodes.",
         "JSON",
         VerwalterEndpoint::Instances,
+    ),
+    HttpRoute::get(
+        "/v1/applications",
+        "Services, rollout and jobs of each application. `?name=APPLICATION` selects one and adds its \
+         instances. Only the leader has the instances of all nodes.",
+        "JSON",
+        VerwalterEndpoint::Applications,
+    ),
+    HttpRoute::get(
+        "/v1/applications/{application}/releases",
+        "Releases of an application, newest first, with commit, author and result.",
+        "`{\"releases\": […], \"rollback_target\": \"v6\"}`",
+        VerwalterEndpoint::ApplicationReleases,
+    ),
+    HttpRoute::get(
+        "/v1/applications/{application}/log",
+        "Latest output of an application on this node. `?after=CURSOR` continues after an earlier \
+         response, and `?process=NAME` selects a service or job.",
+        "`{\"lines\": […], \"cursor\": \"…\"}`",
+        VerwalterEndpoint::ApplicationLog,
+    ),
+    HttpRoute::get(
+        "/v1/applications/{application}/failure",
+        "Last output of a failing instance of an application on this node.",
+        "JSON: a list of lines",
+        VerwalterEndpoint::ApplicationFailure,
+    ),
+    HttpRoute::post(
+        "/v1/applications/{application}/rollback",
+        "Starts a rollback to `version`, or to the previous release. Fails unless `newest` is the newest \
+         release.",
+        "`{\"newest\": \"v7\", \"version\": \"v6\"}`",
+        "`{\"version\": NEW_RELEASE}`",
+        VerwalterEndpoint::ApplicationRollback,
+    ),
+    HttpRoute::post(
+        "/v1/applications/{application}/restart",
+        "Starts a rolling restart of `service`, or of all services. Fails unless `newest` is the newest \
+         release.",
+        "`{\"newest\": \"v7\", \"service\": \"web\"}`",
+        "`{\"version\": NEW_RELEASE}`",
+        VerwalterEndpoint::ApplicationRestart,
     ),
     HttpRoute::get(
         "/v1/election.*",

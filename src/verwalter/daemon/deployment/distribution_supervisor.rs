@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
@@ -360,14 +361,20 @@ impl ImageDistributionSupervisor {
     }
 }
 
-fn settings(options: &VerwalterDaemonOptions) -> ImageDistributionSettings {
+/// Returns the address on which this node's distribution process listens.
+pub fn listen_address(options: &VerwalterDaemonOptions) -> SocketAddr {
+    let port = options.address.port().saturating_add(DISTRIBUTION_PORT_OFFSET);
     let mut address = options.address;
-    address.set_port(address.port().saturating_add(DISTRIBUTION_PORT_OFFSET));
+    address.set_port(port);
+    address
+}
+
+fn settings(options: &VerwalterDaemonOptions) -> ImageDistributionSettings {
     ImageDistributionSettings {
         config: options.config.clone(),
         storage: options.storage.clone(),
         schedule: disk::path(&options.storage),
-        address,
+        address: listen_address(options),
         hostname: options.hostname.clone(),
         zone: options.zone.clone(),
         cluster: options.cluster.clone(),

@@ -552,6 +552,11 @@ impl InstanceHealthTracker {
         &self.local_services
     }
 
+    /// Returns the service instances that the peer `id` has reported. Only the leader has every report.
+    pub fn peer_instances(&self, id: MachineId) -> Option<&InstancesByRole> {
+        self.peer_reports.get(&id).map(|(_, report)| &report.instances)
+    }
+
     /// Returns whether the list of known problems covers the whole cluster. Shortly after an election, the
     /// list is incomplete.
     pub fn is_complete(&self, now: MonotonicTime) -> bool {

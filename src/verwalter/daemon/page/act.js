@@ -16,12 +16,12 @@ function say(mark, text) {
   if (mark === "good") fading = setTimeout(say, 8000, "", "");
 }
 
-async function run(title, what) {
+async function run(title, what, outcome) {
   say("quiet", `${title} …`);
   try {
     const answer = await what();
     const more = answer === null || answer === "ok" ? "" : `: ${brief(answer)}`;
-    say("good", `${title}: done${more}`);
+    say("good", `${title}: ${outcome}${more}`);
   } catch (error) {
     say("bad", `${title}: ${error.message}`);
   }
@@ -32,9 +32,9 @@ async function run(title, what) {
  * Asks before something is done. Returns the element for more about it, and a signal for when the dialog is
  * closed.
  */
-export function ask(title, question, what) {
+export function ask(title, question, what, outcome = "done") {
   const more = el("div", { "aria-live": "polite" }), closed = new AbortController();
-  const go = () => { dialog.close(); run(title, what); };
+  const go = () => { dialog.close(); run(title, what, outcome); };
   const dialog = el("dialog", { "aria-label": title, onclose: () => { closed.abort(); dialog.remove(); } },
     el("h2", {}, title), question ? el("p", {}, question) : null, more,
     // The key that has opened this does not do it as well when it is held down.
@@ -49,10 +49,10 @@ export function ask(title, question, what) {
 export async function press(title, button, question) {
   const action = { button };
   // The scheduler may take its time to answer, so there is no time limit; the page can be used meanwhile.
-  const { more, signal } = ask(title, question, () => post("/v1/wait_action", action, new AbortController().signal));
+  const { more, signal } = ask(title, question, () => post("/v1/leader/v1/wait_action", action, new AbortController().signal));
   show(more, el("p", { class: "quiet" }, "Previewing changes…"));
   try {
-    show(more, difference(await post("/v1/try_action", action, signal)));
+    show(more, difference(await post("/v1/leader/v1/try_action", action, signal), !button.role));
   } catch (error) {
     if (!signal.aborted) show(more, el("p", { class: "bad" }, error.message));
   }
@@ -71,12 +71,14 @@ export function together(changes) {
   return [...groups.values()];
 }
 
-function difference({ changes, notes, answer, log }) {
-  const groups = together(list(changes));
+/** An action for a whole node changes many variables. They are collapsed if the scheduler's notes summarize them. */
+function difference({ changes, notes, answer, log }, isForNodes) {
+  const groups = together(list(changes)), changeList = el("ul", { class: "changes" }, groups.map(change));
+  const variables = isForNodes && list(notes).length ? el("details", {}, el("summary", {}, "Changed variables"), changeList) : changeList;
   return [
-    list(notes).map(note => el("p", {}, brief(note))),
+    list(notes).length ? el("ul", {}, notes.map(note => el("li", {}, brief(note)))) : null,
     answer === null ? null : el("p", {}, `Scheduler response: ${brief(answer)}`),
-    groups.length ? el("ul", { class: "changes" }, groups.map(change)) : el("p", {}, "No changes on any node."),
+    groups.length ? variables : el("p", {}, "No changes on any node."),
     log ? el("details", {}, el("summary", {}, "Scheduler output"), el("pre", {}, log)) : null,
   ];
 }

@@ -1,17 +1,19 @@
-// The cluster at a glance: machines, what is wrong, and which role runs where.
-import { ask } from "./act.js";
+// The overview: problems first, then applications, the roles of a custom scheduler, and nodes.
+import { applicationCards, fetchApplications } from "./applications.js";
 import { images } from "./images.js";
 import { subject, trouble, troubles as wrong } from "./instances.js";
-import { duration, el, live, post, show } from "./live.js";
-import { orders } from "./placing.js";
-import { about, byName, daemons, instances, list, object, places, roleNames, upgrade } from "./schedule.js";
-import { address, count, home, measurements, more, numbers, since, some, table, troubled } from "./view.js";
+import { duration, el, live, show } from "./live.js";
+import { nodeTable, watchUsage } from "./nodes.js";
+import { rebalanceButton } from "./placing.js";
+import { about, byName, daemons, instances, object, places, roleNames, upgrade } from "./schedule.js";
+import { address, applicationUrl, count, home, isApplication, more, numbers, since, some, table, templateOf, troubled } from "./view.js";
+import { sectionHeading } from "./widgets.js";
 
-const main = el("div"), deployed = el("div");
-show(document.querySelector("main"));
-document.querySelector("main").append(main, deployed);
-/** In a cluster with more machines those that are well are only named. */
-const FEW = 24;
+const main = el("div"), applications = el("section"), roles = el("section"), nodes = el("section"), deployed = el("div");
+const imageList = el("details", { class: "images" }, el("summary", {}, "Images"), deployed);
+imageList.addEventListener("toggle", () => images(deployed), { once: true });
+document.querySelector("main").replaceChildren(main, applications, roles, nodes, imageList);
+let latestStatus = null, nodeRows = [], refreshApplications = null;
 /** Problems, and machines of a role, that are shown at once. */
 const MOST = 8;
 
@@ -32,30 +34,20 @@ function condition(node, data, now) {
   if (first) return ["bad", `${first.role} ${String(first.text).split(/[:,]| at /)[0]}`.trim()];
   if (drained) return ["warn", Object.keys(object(drained.left)).length ? "draining" : `drained${since(now, drained.since)}`];
   if (node.alive && !node.applied) return ["warn", "applying changes"];
-  if (node.alive) return ["good", `up${since(now, node.since)}`];
+  if (node.alive) return ["good", "up"];
   const heard = node.last_report_direct;
-  return heard ? ["quiet", `last seen ${duration((now - heard) / 1000)} ago`] : ["quiet", "see the leader for status"];
+  return heard ? ["quiet", `last seen ${duration((now - heard) / 1000)} ago`] : ["quiet", "unknown"];
 }
 
-/** Tiles; of many machines only for those that need a look. */
-function tiles(all, data, now) {
-  const stands = node => all.length <= FEW || node.here || node.leads || condition(node, data, now)[0] === "bad" || node.hostname in object(data.drained);
-  const name = node => el("a", { class: `place ${condition(node, data, now)[0]}`, href: home(node.name) }, node.hostname);
-  return [
-    some(all.filter(stands), FEW, nodes => el("div", { class: "tiles machines" }, nodes.map(node => machine(node, data, now)))),
-    el("p", { class: "names" }, all.filter(node => !stands(node)).map(name)),
-  ];
+function nodeRow(node, data, now) {
+  const scheduled = object(object(data.nodes)[node.hostname]), [mark, state] = condition(node, data, now);
+  const services = Object.values(object(scheduled.roles)).map(object).flatMap(daemons);
+  const instanceCount = services.reduce((sum, [, daemon]) => sum + instances(daemon), 0);
+  return { ...node, mark, state, instanceCount, shortinfo: scheduled.shortinfo, isDrained: Object.hasOwn(object(data.drained), node.hostname) };
 }
 
-function machine(node, data, now) {
-  const roles = Object.values(object(object(object(data.nodes)[node.hostname]).roles)).map(object);
-  const number = roles.flatMap(daemons).reduce((sum, [, daemon]) => sum + instances(daemon), 0);
-  const [mark, state] = condition(node, data, now);
-  return el("a", { class: `tile machine ${mark}`, href: node.here ? "/" : home(node.name) },
-    el("b", {}, node.hostname, node.leads ? el("span", { class: "leads" }, "leader") : null),
-    el("span", { class: mark }, state),
-    el("span", { class: "quiet" }, `${count(roles.length, "role")}${number ? `, ${count(number, "instance")}` : ""}${node.zone ? `, ${node.zone}` : ""}`),
-    numbers(object(object(data.nodes)[node.hostname]).shortinfo));
+function drawNodes() {
+  if (nodeRows.length) show(nodes, sectionHeading("Nodes", rebalanceButton()), el("div", { class: "stacked" }, nodeTable(nodeRows)));
 }
 
 /** Lists of what has the same key: one cause is one line, however far it reaches. */
@@ -76,7 +68,7 @@ function problems(status, others, all, data, now) {
   for (const node of all.filter(node => node.alive !== false)) {
     const said = node.here ? status : others.get(node.hostname);
     if (said) troubles(said, node, add);
-    else if (node.ails) add("bad", el("a", { href: home(node.name) }, node.hostname), " has errors.");
+    else if (node.ails) add("bad", el("a", { href: home(node.hostname) }, node.hostname), " has errors.");
   }
   const told = all.flatMap(node => node.troubles.map(one => [one, node])).filter(([{ kind }]) => kind !== "errors" && kind !== "silent");
   for (const [[one, node], ...same] of alike(told, ([{ node, role, daemon, text }]) => role ? `${role}/${daemon} ${String(text).split(",")[0]}` : node)) {
@@ -85,23 +77,22 @@ function problems(status, others, all, data, now) {
   // Only the leader knows a machine by the name that it has from --hostname.
   for (const one of wrong(status).filter(one => !all.some(node => node.hostname === one.node))) add("bad", trouble(one));
   for (const name of Object.keys(object(data.upgrades))) {
-    if (object(data.upgrades[name]).failed) add("warn", el("a", { href: address(name) }, name), `: ${upgrade(data, name)?.[1]}`);
+    if (object(data.upgrades[name]).failed) add("warn", el("a", { href: isApplication(name) ? applicationUrl(name) : address(name) }, name), `: ${upgrade(data, name)?.[1]}`);
   }
   if (!status.has_key && !["localhost", "127.0.0.1", "[::1]"].includes(location.hostname)) {
     add("warn", "No cluster key is set, so anyone who can open this page can control the cluster.");
   }
   for (const why of Object.values(object(status.warnings))) add("warn", why);
   const both = [...found.bad, ...found.warn];
-  return [
-    found.bad.length ? el("h1", { class: "bad" }, count(found.bad.length, "problem")) : el("h1", { class: "good" }, both.length ? "No errors" : "Healthy"),
-    both.length ? el("div", { class: "problems" }, some(both, MOST, items => el("ul", {}, items))) : null,
-  ];
+  const title = found.bad.length ? count(found.bad.length, "problem") : both.length ? count(both.length, "warning") : "Healthy";
+  return el("div", { class: `verdict problems ${found.bad.length ? "bad" : both.length ? "warn" : "good"}` },
+    el("h2", {}, title), both.length ? some(both, MOST, items => el("ul", {}, items)) : "No node reports a problem.");
 }
 
 /** What a machine says is wrong with it. */
 function troubles(status, node, add) {
   const first = text => text.split("\n")[0], where = node.hostname;
-  const link = ({ role }) => el("a", { href: node.here ? address(role) : home(node.name, address(role)) }, role);
+  const link = ({ role }) => el("a", { href: node.here ? address(role) : home(node.hostname, address(role)) }, role);
   const known = new Set([...wrong(status).map(subject), ...Object.keys(object(status.problems))]);
   for (const [name, text] of Object.entries(status.errors).filter(([name]) => !known.has(name))) {
     add("bad", el("details", {}, el("summary", {}, `${name} on ${where}: ${first(text)}`), el("pre", {}, text)));
@@ -138,20 +129,27 @@ function role(name, data, silent, [[mark, state], sick]) {
 
 async function draw(status) {
   const { peers, data, pending } = await more(status), others = await troubled(peers), waiting = pending.length;
-  const all = machines(status, peers), names = roleNames(data), now = status.peers_timestamp ?? Date.now();
+  const all = machines(status, peers), names = roleNames(data).filter(name => !String(templateOf(name)).startsWith("builtin/")), now = status.peers_timestamp ?? Date.now();
   const silent = new Set(all.filter(node => node.alive === false).map(node => node.hostname)), statuses = [...others, [status.hostname, status]];
-  const again = () => ask("Reapply all roles on this node", "", () => post("/v1/force_render_all", null));
+  const hasApplications = roleNames(data).some(isApplication);
+  [latestStatus, nodeRows] = [status, all.map(node => nodeRow(node, data, now))];
   show(main,
+    el("div", { class: "heading title" }, el("h1", {}, "Overview"),
+      el("span", { class: "quiet" }, status.leader ? `${all.length - silent.size} of ${count(all.length, "node")} up · ` : null, `served by ${status.hostname}`)),
     problems(status, others, all, data, now),
-    waiting ? el("p", {}, `${count(waiting, "action")} ${waiting === 1 ? "is" : "are"} waiting for the scheduler.`) : null,
-    el("h2", {}, count(names.length, "role")),
-    names.length ? table(["Role", "Version", "State", "Nodes", ""], names.map(name => role(name, data, silent, fares(name, data, status, statuses))))
-      : el("p", { class: "quiet" }, "The schedule has no roles yet."),
-    el("h2", {}, `${count(all.length, "node")}${silent.size ? `, ${silent.size} unreachable` : ""}`),
-    tiles(all, data, now),
-    el("h2", {}, `This node: ${status.hostname}`),
-    el("p", { class: "buttons" }, orders(status, data), el("button", { onclick: again }, "Reapply all roles on this node"), measurements(status, "/")));
+    waiting ? el("p", {}, `${count(waiting, "action")} ${waiting === 1 ? "is" : "are"} waiting for the scheduler.`) : null);
+  if (names.length) {
+    const rows = names.map(name => role(name, data, silent, fares(name, data, status, statuses)));
+    show(roles, sectionHeading("Roles"), el("div", { class: "stacked" }, table(["Role", "Version", "State", "Nodes", ""], rows)));
+  } else {
+    show(roles, hasApplications ? null : el("p", { class: "quiet" }, "Nothing is scheduled yet. Create an application with ", el("code", {}, "verwalter new NAME"), "."));
+  }
+  drawNodes();
+  // The applications have their own loop, so that an unresponsive leader does not delay the rest of the page.
+  if (hasApplications) {
+    refreshApplications ??= live(() => fetchApplications(latestStatus), 2, found => show(applications, sectionHeading("Applications"), applicationCards(found)));
+  }
 }
 
 document.addEventListener("acted", live("/v1/status", 2, draw));
-images(deployed);
+watchUsage(drawNodes);

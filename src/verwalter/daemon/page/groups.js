@@ -5,14 +5,14 @@ import { table } from "./view.js";
 
 /** `all`: see role.js. */
 export function groups(all) {
-  const { name, about, leads, press } = all, found = Object.entries(object(about.state.groups));
+  const { name, about, hasLeader, press } = all, found = Object.entries(object(about.state.groups));
   // The driver refuses what it does not know, so nothing else is sent.
   const tell = (title, action, question) => press(`${name}: ${title}`, { role: name, ...action }, question);
   const button = (title, action, question, mark) =>
-    el("button", { disabled: !leads, class: mark, onclick: () => tell(title, action, question) }, title);
+    el("button", { disabled: !hasLeader, class: mark, onclick: () => tell(title, action, question) }, title);
   const form = (title, submit, ...fields) => {
     const onsubmit = event => { event.preventDefault(); submit(new FormData(event.target)); };
-    return el("form", { onsubmit }, fields, el("button", { disabled: !leads }, title));
+    return el("form", { onsubmit }, fields, el("button", { disabled: !hasLeader }, title));
   };
   const tools = { all, tell, button, form };
   return [

@@ -17,6 +17,6 @@ export function rows(answer) {
 export function images(place) {
   live("/v1/images", 5, answer => {
     const all = rows(answer).map(row => el("tr", {}, row.map(cell => el("td", {}, cell))));
-    show(place, all.length ? [el("h2", {}, count(all.length, "image")), some(all, 20, part => table(["Image", "Version", "Deployed by", "Nodes"], part))] : null);
+    show(place, all.length ? some(all, 20, part => table(["Image", "Version", "Deployed by", "Nodes"], part)) : el("p", { class: "quiet" }, "No images."));
   });
 }

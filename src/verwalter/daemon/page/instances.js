@@ -1,7 +1,7 @@
 // How the instances of roles fare, and what is wrong with them anywhere.
 import { el, request } from "./live.js";
 import { list, object } from "./schedule.js";
-import { address, count, home, since } from "./view.js";
+import { address, applicationUrl, count, home, isApplication, since } from "./view.js";
 
 /** Machines that are asked at a time. */
 const MOST = 20;
@@ -12,8 +12,8 @@ export const subject = ({ node, role, daemon }) => role ? `${role}/${daemon} on 
 
 /** One of them in a line, with a way to the role on the machine where it is wrong. */
 export function trouble({ node, role, daemon, text }, machine) {
-  const page = role ? address(role) : "/", where = machine && !machine.here ? home(machine.name, page) : page;
-  return role ? [el("a", { href: where }, `${role}/${daemon}`), ` on ${node} ${text}`] : `${node} ${text}.`;
+  const page = role ? address(role) : "/", where = machine && !machine.here ? home(machine.hostname, page) : page;
+  return role ? [el("a", { href: isApplication(role) ? applicationUrl(role) : where }, `${role}/${daemon}`), ` on ${node} ${text}`] : `${node} ${text}.`;
 }
 
 /** The instances of a role by machine and daemon, as the machines tell them: `{beta: {web: [{number, state, …}]}}`. */

@@ -1,6 +1,7 @@
 // Deployments of this machine, the newest first, and their logs as they are written.
+import { ask } from "./act.js";
 import { follow } from "./follow.js";
-import { answer, el, link as file, live, request, show } from "./live.js";
+import { answer, el, link as file, live, post, request, show } from "./live.js";
 import { address, clock, table } from "./view.js";
 
 const main = document.querySelector("main");
@@ -38,13 +39,13 @@ export function deployments(records) {
   return [...all.values()].reverse();
 }
 
-const MARKS = { working: ["warn", "…"], applied: ["good", "✓"], failed: ["bad", "✗"] };
+const MARKS = { working: ["warn", "applying"], applied: ["", "applied"], failed: ["bad", "failed"] };
 const link = place => `#${new URLSearchParams(place)}`;
 
 function row({ id, time, notes, roles }) {
   const chips = [...roles].map(([role, { state, place }]) => {
     const [mark, sign] = MARKS[state];
-    return el("a", { class: `place ${mark}`, href: link(place), title: state }, `${sign} ${role}`);
+    return el("a", { class: `place ${mark}`, href: link(place), title: state }, `${role} ${sign}`);
   });
   return el("tr", {}, el("td", {}, el("time", { datetime: time, title: id }, clock(time))),
     el("td", {}, chips.length ? chips : el("span", { class: "quiet" }, "no role")),
@@ -56,7 +57,9 @@ async function draw(status) {
   const all = deployments(status.own_roles.length ? await records() : []);
   // Most schedules change nothing here.
   const some = all.filter(({ notes, roles }) => notes || roles.size).slice(0, MOST);
-  show(list, el("h1", {}, "Deployments on this node today"),
+  const reapply = () => ask(`Reapply all roles on ${status.hostname}`, "", () => post("/v1/force_render_all", null));
+  show(list, el("div", { class: "heading" }, el("h1", {}, `Apply log of ${status.hostname}`), el("button", { onclick: reapply }, "Reapply all roles")),
+    el("p", { class: "quiet" }, "The configuration changes on this node today. An applied change does not mean that the release is healthy."),
     some.length ? table(["Time", "Roles", ""], some.map(row)) : el("p", { class: "quiet" }, "No roles were applied today."));
 }
 

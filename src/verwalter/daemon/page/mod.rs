@@ -2,11 +2,13 @@
 //!
 //! | Script | Renders |
 //! |---|---|
-//! | `cluster`, `role`, `logs`, `events` | the page with that name |
+//! | `cluster` (the overview), `application`, `role`, `logs`, `events` | the page with that name |
 //! | `groups`, `charts`, `follow`, `images`, `instances` | page sections: service groups, charts, live logs, deployed images, instance health |
+//! | `applications`, `nodes` | the application cards and the node table of the overview |
+//! | `application-charts`, `application-logs`, `releases` | sections of an application's page |
 //! | `act` | the preview of an action, which it then submits |
 //! | `placing` | the buttons that drain a node and rebalance instances |
-//! | `schedule`, `view` | nothing: these are helpers for reading schedules and for shared page elements |
+//! | `schedule`, `view`, `widgets` | nothing: these are helpers for reading schedules and for shared page elements |
 
 use std::sync::OnceLock;
 
@@ -17,17 +19,24 @@ use crate::http::{CachedHttpBody, HttpRequest, HttpResponse};
 const FRAME: WebPageLayout<'_> = WebPageLayout {
     tool: "verwalter",
     menu: &[
-        ("/", "Cluster"),
+        ("/", "Overview"),
+        ("/v1/cantal/alerts", "Alerts"),
+        ("/v1/cantal/", "Metrics"),
         ("/events", "History"),
-        ("/logs", "Deployments"),
+        ("/logs", "Apply log"),
         ("/api", "API"),
     ],
 };
 
 /// The static assets of the web UI, as URL path, content type and content.
-const ASSETS: [(&str, &str, &str); 14] = [
+#[rustfmt::skip]
+const ASSETS: [(&str, &str, &str); 21] = [
     ("/cluster.css", "text/css", include_str!("cluster.css")),
     ("/act.js", "text/javascript", include_str!("act.js")),
+    ("/application-charts.js", "text/javascript", include_str!("application-charts.js")),
+    ("/application-logs.js", "text/javascript", include_str!("application-logs.js")),
+    ("/application.js", "text/javascript", include_str!("application.js")),
+    ("/applications.js", "text/javascript", include_str!("applications.js")),
     ("/charts.js", "text/javascript", include_str!("charts.js")),
     ("/cluster.js", "text/javascript", include_str!("cluster.js")),
     ("/events.js", "text/javascript", include_str!("events.js")),
@@ -36,10 +45,13 @@ const ASSETS: [(&str, &str, &str); 14] = [
     ("/images.js", "text/javascript", include_str!("images.js")),
     ("/instances.js", "text/javascript", include_str!("instances.js")),
     ("/logs.js", "text/javascript", include_str!("logs.js")),
+    ("/nodes.js", "text/javascript", include_str!("nodes.js")),
     ("/placing.js", "text/javascript", include_str!("placing.js")),
+    ("/releases.js", "text/javascript", include_str!("releases.js")),
     ("/role.js", "text/javascript", include_str!("role.js")),
     ("/schedule.js", "text/javascript", include_str!("schedule.js")),
     ("/view.js", "text/javascript", include_str!("view.js")),
+    ("/widgets.js", "text/javascript", include_str!("widgets.js")),
 ];
 
 /// Returns the requested stylesheet or script, or `None` if the path is not an asset.
@@ -55,13 +67,14 @@ pub fn asset(request: &HttpRequest) -> Option<HttpResponse> {
 
 /// Returns the HTML page for the URL path `path`.
 pub fn page_for_path(path: &str) -> HttpResponse {
-    static READY: OnceLock<[CachedHttpBody; 5]> = OnceLock::new();
-    let [cluster, role, events, logs, api] = READY.get_or_init(|| {
+    static READY: OnceLock<[CachedHttpBody; 6]> = OnceLock::new();
+    let [cluster, application, role, events, logs, api] = READY.get_or_init(|| {
         let placeholder =
             "<p class=\"quiet\">Loading… If this page does not load behind a proxy, add a trailing slash \
              to the URL.</p>";
         [
             FRAME.page("/", "/cluster.js", placeholder),
+            FRAME.page("/application/", "/application.js", placeholder),
             FRAME.page("/role/", "/role.js", placeholder),
             FRAME.page("/events", "/events.js", placeholder),
             FRAME.page("/logs", "/logs.js", placeholder),
@@ -72,6 +85,7 @@ pub fn page_for_path(path: &str) -> HttpResponse {
         "/events" => events,
         "/logs" => logs,
         "/api" => api,
+        path if path.starts_with("/application/") => application,
         path if path.starts_with("/role/") => role,
         _ => cluster,
     })
@@ -85,6 +99,8 @@ mod tests {
     #[test]
     fn assets_load_nothing_external_and_inject_no_html() {
         for (path, _, text) in ASSETS {
+            // A link to an application's domain loads nothing.
+            let text = text.replace("href: `https://${domain}/`", "");
             for word in [
                 "innerHTML",
                 "outerHTML",

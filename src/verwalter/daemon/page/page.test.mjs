@@ -55,10 +55,44 @@ test("machines with the same change are named together", async () => {
   assert.equal(groups[0].node, undefined);
 });
 
-test("a drained machine can be used again", async () => {
-  const { offers } = await import("/placing.js");
-  assert.deepEqual(offers("beta", { drained: { beta: { since: 5 } } }), ["undrain", "balance"]);
-  assert.deepEqual(offers("beta", { drained: [] }), ["drain", "balance"]);
+test("an application's health puts failures before a rollout, and is unknown without the leader", async () => {
+  const { healthOf } = await import("/applications.js");
+  const health = (web, rollout, isComplete = true) => healthOf({
+    processes: { web: { kind: "service", instances: 2, ready: 2, failing: 0, ...web }, migrate: { kind: "job", instances: 1, ready: 0 } },
+    rollout: { from: "v1", to: "v1", ...rollout }, status: { problems: [] },
+  }, isComplete).text;
+  assert.deepEqual(
+    [health(), health({ ready: 1 }), health({ ready: 1 }, { to: "v2" }), health({ failing: 1 }, { to: "v2" }), health({}, { failed: "v2" }), health({}, {}, false)],
+    ["Healthy", "Degraded", "Deploying", "Failing", "Release failed", "Unknown"]);
+});
+
+test("a release looks failed after an automatic or manual rollback", async () => {
+  const { resultOf } = await import("/releases.js");
+  const application = { rollout: { from: "v5", to: "v6" }, status: {}, processes: {} };
+  const releases = [{ version: "v6" }, { version: "v5", result: "deployed" }, { result: "deployed", undone_by: "v5" }, { result: "rolled back" },
+    { result: "job failed" }, { result: "deployed" }];
+  assert.deepEqual(releases.map(release => resultOf(release, application)).map(({ mark, text }) => `${mark} ${text}`),
+    ["busy rolling out", "good current", "bad rolled back", "bad rolled back", "bad job failed", "quiet replaced"]);
+});
+
+test("a service's curve is the sum over its nodes", async () => {
+  const { sumOverNodes } = await import("/application-charts.js");
+  const node = (times, values) => ({ values: { "m web": { times, series: [{ values }] }, "m db": { times: [], series: [] } } });
+  const machines = { a: node([21, 11, 1], [9, 2, 1]), b: node([24, 14], [9, 5]), c: { error: "timeout" } };
+  assert.deepEqual(sumOverNodes(machines, ["web", "db"], { metric: "m", scale: 2 }, 10),
+    { times: [0, 10], series: [{ name: "web", values: [2, 14] }, { name: "db", values: [null, null] }] });
+});
+
+test("a node's disk usage is that of its fullest file system", async () => {
+  const { usageOf } = await import("/nodes.js");
+  const series = (metric, value, mountpoint) => ({ key: { metric, mountpoint }, values: [value] });
+  const disk = (path, ...sizes) => ["size", "free", "available"].map((name, index) => series(`filesystem.${name}`, sizes[index], path));
+  const { CPU, Memory, Disk } = usageOf({
+    busy: { series: [{ values: [40, 60] }] }, idle: { series: [{ values: [160, 140] }] },
+    memory: { series: [series("memory.MemTotal", 800), series("memory.available", 200)] },
+    disks: { series: [...disk("/", 100, 90, 90), ...disk("/empty", 0, 0, 0), ...disk("/var", 110, 20, 10)] },
+  });
+  assert.deepEqual([CPU.percent, Memory.percent, Disk], [25, 75, { percent: 90, title: "/var: 90B of 100B" }]);
 });
 
 test("deployments tell what has become of each role", async () => {

@@ -6,7 +6,7 @@ import { groups } from "./groups.js";
 import { duration, el, live, post, show } from "./live.js";
 import { instance, instancesOf, trouble, troubles } from "./instances.js";
 import { about, brief, instances, list, object, places, text, upgrade } from "./schedule.js";
-import { address, clock, home, measurements, more, numbers, since, some, table, troubled } from "./view.js";
+import { address, applicationUrl, clock, home, isApplication, measurements, more, numbers, since, some, table, troubled } from "./view.js";
 
 const name = decodeURIComponent(location.pathname.replace(/^.*\/role\//, ""));
 const top = el("div"), curves = el("div"), own = el("div"), output = el("div"), log = el("div");
@@ -26,7 +26,7 @@ function button(all, described, values, action) {
   const send = { role: name, action: described.id, data: described.data, ...action };
   const waits = all.pending.some(other => same(other) === same(send));
   return el("button", {
-    class: COLOURS[described.kind], disabled: !all.leads || waits, "aria-busy": waits ? "true" : null, title: fill(described.description),
+    class: COLOURS[described.kind], disabled: !all.hasLeader || waits, "aria-busy": waits ? "true" : null, title: fill(described.description),
     onclick: () => press(`${name}: ${title}`, send, fill(described.confirm)),
   }, title);
 }
@@ -76,7 +76,7 @@ function migration(all) {
 }
 
 /** How it is on this machine, and what can be done about that. */
-function here(own, status) {
+function here(own) {
   const id = encodeURIComponent(name);
   const order = (title, path, question) => {
     const onclick = () => ask(`${name}: ${title}`, question, () => post(`/v1/${path}/${id}`, null));
@@ -91,7 +91,7 @@ function here(own, status) {
     own.is_held ? el("div", { class: "warn" }, "An earlier state was restored. It stays active until the schedule changes the role or you reapply it.") : null,
     own.is_leaving ? null : el("p", { class: "buttons" }, order("Reapply", "render", "Render the role from the current schedule and run its commands on this node."),
       order("Restore previous state", "restore", `Restore the previous state of ${name} on this node?`),
-      measurements(status, `/groups?${new URLSearchParams({ "groups.find": `lithos.${name}:` })}`)),
+      measurements(`/groups?${new URLSearchParams({ "groups.find": `lithos.${name}:` })}`)),
   ];
 }
 
@@ -100,7 +100,7 @@ function running(all) {
   const rows = all.places.flatMap(([host, daemons]) => {
     const node = all.peers.find(peer => peer.hostname === host);
     const wrong = node?.alive === false ? `unreachable${since(Date.now(), node.since)}` : all.failed.includes(host) ? "failed" : null;
-    const where = () => [node ? el("a", { href: home(node.name, address(name)) }, host) : host,
+    const where = () => [node ? el("a", { href: home(node.hostname, address(name)) }, host) : host,
       wrong ? el("span", { class: "bad" }, ` ${wrong}`) : null];
     const each = daemons.length ? daemons : [[null, {}]];
     return each.map(([daemon, about]) => el("tr", {}, el("td", {}, where()),
@@ -112,15 +112,8 @@ function running(all) {
   return rows.length ? some(rows, 20, part => table(["Node", "Daemon", "Instances", "State", ""], part)) : el("p", { class: "quiet" }, "This role is not scheduled on any node.");
 }
 
-/** Only the leader takes actions. */
-function elsewhere(leader) {
-  if (!leader) return el("p", { class: "warn" }, "The cluster has no leader. Actions are disabled until one is elected.");
-  const there = el("a", { href: home(leader.name, address(name)) }, `in the web UI of ${leader.hostname}`);
-  return el("p", { class: "quiet" }, "Scheduler actions are available ", there, ", the leader.");
-}
-
 async function draw(status) {
-  const { peers, data, pending } = await more(status), leads = status.election_state.is_leader, { leader } = status;
+  const { peers, data, pending } = await more(status), hasLeader = Boolean(status.leader);
   const said = about(data, name), waiting = pending.map(action => action?.button);
   const statuses = [...await troubled(peers), [status.hostname, status]];
   const failed = statuses.filter(([, { own_roles }]) => own_roles.some(role => role.role === name && role.error)).map(([host]) => host);
@@ -130,12 +123,13 @@ async function draw(status) {
   const sorted = places(data, name).sort(([a], [b]) => first.has(b) - first.has(a));
   const fares = await instancesOf(name, sorted.map(([host]) => host), status, peers);
   const problems = Object.entries(object(status.problems)).filter(([about]) => about.split("/")[0] === name);
-  const all = { name, data, leads, failed, fares, places: sorted, peers, about: said, pending: waiting, press };
+  const all = { name, data, hasLeader, failed, fares, places: sorted, peers, about: said, pending: waiting, press };
   const known = status.own_roles.find(role => role.role === name);
   show(top,
     el("h1", {}, said.title, said.badge ? el("span", { class: "badge" }, said.badge) : null,
       said.version ? el("span", { class: "quiet" }, ` ${said.version}`) : null),
-    leads ? null : elsewhere(leader),
+    hasLeader ? null : el("p", { class: "warn" }, "The cluster has no leader. Actions are disabled until one is elected."),
+    isApplication(name) ? el("p", {}, "This page shows how the role is applied. See also the ", el("a", { href: applicationUrl(name) }, "application's page"), ".") : null,
     problems.map(([about, why]) => el("p", { class: "bad" }, `${about}: ${why}`)),
     some(sick, 5, part => part.map(one => el("p", { class: "bad" }, trouble(one, peers.find(peer => peer.hostname === one.node))))),
     progress ? el("p", { class: progress[0] }, progress[1]) : null,
@@ -147,7 +141,7 @@ async function draw(status) {
     el("p", { class: "buttons" }, buttons(all, said.frontend.global_actions), again(all)),
     (KINDS[said.kind] ?? versions)(all),
     el("h2", {}, "Instances"), running(all));
-  show(own, known ? here(known, status) : null);
+  show(own, known ? here(known) : null);
   if (Object.hasOwn(object(status.instances), name) && !output.firstChild) {
     output.append(el("h2", {}, `Container output on ${status.hostname}`), follow(`/v1/log/containers/${encodeURIComponent(name)}`));
   }

@@ -34,11 +34,8 @@ export async function troubled(peers) {
   return new Map(some.map((peer, index) => [peer.hostname, said[index]]).filter(([, status]) => status));
 }
 
-/** A link to a page of this machine's cantal, which then has one that leads back. */
-export function measurements(status, path) {
-  const back = new URLSearchParams({ verwalter: `${location.port}${location.pathname}` });
-  return el("a", { href: `${location.protocol}//${location.hostname}:${Number(status.cantal_port)}${path}#${back}` }, "Metrics");
-}
+/** A link to a page of this node's cantal. */
+export const measurements = path => el("a", { href: `/v1/cantal${path}` }, "Metrics");
 
 /** The first of many things, and the others behind a line that opens. */
 export function some(all, most, wrap) {
@@ -46,11 +43,12 @@ export function some(all, most, wrap) {
   return [wrap(rest.length ? all.slice(0, most) : all), rest.length ? el("details", {}, el("summary", {}, `${rest.length} more`), wrap(rest)) : null];
 }
 
-/** A page of another machine. */
-export function home(name, path = "/") {
-  const port = location.port ? `:${location.port}` : "";
-  return `${location.protocol}//${encodeURIComponent(name)}${port}${path}`;
-}
+/** A path on another node, to which this node forwards requests. */
+export const home = (hostname, path = "/") => `/v1/node/${encodeURIComponent(hostname)}${path}`;
+export const applicationUrl = name => `/application/${encodeURIComponent(name)}`;
+/** Returns the template of a role in the schedule that `more` has fetched. */
+export const templateOf = role => object(object(object(known.data).roles)[role]).template;
+export const isApplication = role => templateOf(role) === "builtin/application";
 /** The page of a role. */
 export const address = role => `/role/${encodeURIComponent(role)}`;
 
@@ -68,5 +66,5 @@ export function numbers(all) {
 }
 
 export function table(titles, rows) {
-  return el("div", { class: "scroll" }, el("table", {}, el("tr", {}, titles.map(title => el("th", {}, title))), rows));
+  return el("div", { class: "scroll" }, el("table", {}, titles.length ? el("thead", {}, el("tr", {}, titles.map(title => el("th", {}, title)))) : null, el("tbody", {}, rows)));
 }

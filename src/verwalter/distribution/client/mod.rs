@@ -15,7 +15,7 @@ mod applications;
 mod architecture;
 mod omitted;
 mod outcome;
-mod payload;
+pub(super) mod payload;
 mod progress;
 pub mod redeploy;
 pub mod report;

@@ -51,8 +51,9 @@ pub fn restart(
     )
 }
 
+/// A rollback to a version or a restart of a service. `None` selects the previous release or all services.
 #[derive(Clone, Copy)]
-enum RedeployAction<'a> {
+pub enum RedeployAction<'a> {
     Rollback(Option<&'a str>),
     Restart(Option<&'a str>),
 }
@@ -117,7 +118,7 @@ impl RepeatedRelease<'_> {
 }
 
 /// Returns a copy of the chosen release with the variables of the new one, and a line that describes it.
-fn repeat(
+pub fn repeat(
     history: &ApplicationReleaseHistory,
     application: &str,
     action: RedeployAction,
@@ -181,7 +182,7 @@ fn repeat(
 
 /// Returns the newest successful release before `current` that differs from it. A rollback takes the place of the
 /// release that it has restored, so repeated rollbacks go further back.
-fn previous_release<'a>(
+pub fn previous_release<'a>(
     history: &'a ApplicationReleaseHistory,
     current: &ReleaseManifest,
 ) -> Option<&'a ReleaseManifest> {

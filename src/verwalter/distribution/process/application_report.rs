@@ -159,7 +159,7 @@ fn nodes(process: &ImageDistributionProcess) -> BTreeMap<String, ApplicationRepo
         .collect()
 }
 
-fn describe_release(
+pub(super) fn describe_release(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
     status: &ApplicationStatus,

@@ -317,7 +317,7 @@ fn accept_index(
     Ok(true)
 }
 
-fn check_application(
+pub(super) fn check_application(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
     sandbox: &SandboxImageSettings,
@@ -355,6 +355,13 @@ pub(super) fn handle_release_history(
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application, request, now)?;
+    Ok(HttpResponse::json(&release_history(process, application)))
+}
+
+pub(super) fn release_history(
+    process: &ImageDistributionProcess,
+    application: &str,
+) -> ApplicationReleaseHistory {
     let mut history = ApplicationReleaseHistory {
         rollout: process.inputs.rollouts.get(application).cloned(),
         status: reports::application_status(process, application).unwrap_or_default(),
@@ -369,7 +376,7 @@ pub(super) fn handle_release_history(
         }
         history.releases.push(release.manifest.clone());
     }
-    Ok(HttpResponse::json(&history))
+    history
 }
 
 /// Runs the checks on an uploaded release manifest that do not need the image: signature, variables, version

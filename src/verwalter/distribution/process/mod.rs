@@ -4,6 +4,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `routes`, `deploy_api` | handlers for requests from peers and from deployment clients |
+//! | `console_api` | releases, rollbacks and restarts for the web UI |
 //! | `peer_requests` | sends requests to peers and processes the responses |
 //! | `configuration` | the status of a configuration deployment on all nodes |
 //! | `removal` | stops and deletes the applications that a configuration drops |
@@ -11,6 +12,7 @@
 
 mod application_report;
 mod configuration;
+mod console_api;
 mod deploy_api;
 mod peer_requests;
 mod removal;

@@ -10,6 +10,8 @@
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
 //! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a rollback or a restart |
+//! | `GET /v1/releases/APPLICATION` | cluster | returns the releases for the web UI |
+//! | `POST /v1/rollback/APPLICATION`, `POST /v1/restart/APPLICATION` | cluster | repeats a stored release for the web UI |
 //! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
 //! | `GET /v1/version/APPLICATION/VERSION` | cluster | returns a release manifest, with a MAC |
 //! | `GET /v1/welcome` | cluster | returns the settings for a joining node, with a MAC |
@@ -19,7 +21,7 @@
 //!
 //! A batch of blocks starts with a line that lists the block numbers.
 
-use super::{deploy_api, ImageDistributionProcess};
+use super::{console_api, deploy_api, ImageDistributionProcess};
 use crate::cluster::{auth as cluster, ClockReading};
 use crate::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use crate::sys::random;
@@ -70,8 +72,16 @@ pub(super) fn handle_request(
             let _ = process.keys.reload();
             match cluster::authenticate(process.keys.all(), request, now) {
                 Err(rejection) => Ok(rejection),
-                Ok(()) => handle_peer_request(process, id, parts, request, now)
-                    .map(|bytes| HttpResponse::bytes(200, "application/octet-stream", bytes)),
+                Ok(()) => match (request.method, parts) {
+                    (HttpMethod::Get, ["v1", "releases", application]) => {
+                        Ok(console_api::list_releases(process, application))
+                    }
+                    (HttpMethod::Post, ["v1", action @ ("rollback" | "restart"), application]) => {
+                        console_api::redeploy(process, application, action, request, now)
+                    }
+                    _ => handle_peer_request(process, id, parts, request, now)
+                        .map(|bytes| HttpResponse::bytes(200, "application/octet-stream", bytes)),
+                },
             }
         }
     };

@@ -1,0 +1,24 @@
+# Drives verwalter's web UI in a browser on the workstation of shop.bash.
+
+# console [WIDTH]: runs the Python code on standard input. There, `page` shows the overview of a follower after a login, and
+# `confirm(SELECTOR, TEXT)` presses a button and confirms its dialog.
+console() {
+    local follower login
+    within 60 leader
+    follower=$(running_nodes | grep -vx "$(leader)" | head -n 1)
+    login=$(on "$follower" verwalter login --node "$(machine_address "$follower")")
+    workstation env PYTHONPATH="$SITE_FILES/../fixtures" TEST_TIMEOUT_SCALE="$((2 * ${TEST_TIMEOUT_SCALE:-1}))" python3 -B -c '
+import sys
+from browser import Browser
+
+def confirm(selector, text):
+    page.click(selector + ":enabled", text)
+    page.click("dialog button", "Confirm")
+    page.wait(".message .good")
+    page.click(".message button")
+
+with Browser(hosts=sys.argv[1]) as browser:
+    page = browser.open(sys.argv[2], width=int(sys.argv[3]))
+    exec(sys.stdin.read())
+' "$CLUSTER_NET.*" "$login" "${1:-1200}"
+}

@@ -1,0 +1,118 @@
+#!/usr/bin/env bats
+# Incidents, handled in a browser on a node that is not the leader.
+# bats file_tags=root,young,long
+load shop
+load console
+
+setup_file() { shop_create alpha beta gamma; }
+teardown_file() { cluster_destroy; }
+setup() { shop_reset; }
+teardown() { shop_report; }
+
+# A crash loop within this many seconds after a rollout is rolled back automatically.
+WATCH_SECONDS=180
+
+@test "an operator finds the cause of a late crash loop and rolls back" {
+    cat >worker.sh <<'SH'
+trap 'exit 0' TERM
+until order=$(wget -qO- "$DB_URL/cgi-bin/table?orders" | grep .); do sleep 1; done
+echo "fatal: cannot parse order $order" >&2
+exit 3
+SH
+    commit "Process orders"
+    shop _deploy
+    holds_for "$WATCH_SECONDS" has_instances 1 worker
+    node=$(node_of worker)
+    echo '<img src=x>' >"$(dirname "$(find "$CLUSTER/gamma/lib/lithos-data" -name migrations)")/orders"
+    console <<PY
+page.wait(".application .pill.bad", "Failing")
+page.wait("#nodes tr:has(.pill.bad)", "$node")
+page.click(".problems a", "shop/worker")
+page.wait(".verdict.bad", "worker on $node is in a crash loop: exit code 3")
+page.wait(".verdict.bad pre", "fatal: cannot parse order <img src=x>")
+page.click(".verdict.bad button", "View logs")
+page.wait(".output .bad", "$node worker.0 fatal: cannot parse order <img src=x>")
+assert "web.0" not in page.wait(".output") and page.run("document.images.length") == 0
+assert "Ada" in page.wait("#releases tr:has(.pill.bad)", "$(git rev-parse --short=10 HEAD)")
+assert page.run("document.querySelector('figure').model.marks[0].label") == "$(git rev-parse --short=7 HEAD)"
+
+page.click("button.primary", "Roll back")
+page.wait("dialog", "$(git rev-parse --short=10 HEAD^)")
+page.click("dialog button", "Cancel")
+confirm("button.primary", "Roll back")
+page.wait(".verdict.busy", "Rolling out")
+page.wait("h1 .pill.good", "Healthy")
+page.wait("#releases tr:has(.pill.bad)", "by an operator")
+assert page.run("document.querySelectorAll('#releases .pill.bad').length") == 1
+PY
+    prints 'console +rollback to .* current' shop _releases
+    git reset -q --hard HEAD^
+}
+
+@test "a release that was rolled back automatically looks failed, also on a phone" {
+    echo 'exit 1' >worker.sh
+    run ! shop _deploy
+    console 360 <<'PY'
+page.click(".application", "Release failed")
+page.wait(".verdict.warn", "crash loop")
+assert "rolled back" in page.wait("#releases tbody tr:first-child .pill.bad")
+page.wait("#jobs tr", "migrate")
+assert page.run("[document.documentElement, ...document.querySelectorAll('.scroll')].every(e => e.scrollWidth <= e.clientWidth)")
+PY
+}
+
+@test "the logs of all nodes are live and can be filtered" {
+    console <<PY
+import time
+page.click(".application", "shop")
+for node in "alpha", "beta", "gamma":
+    page.wait(".output .source", node + " web.")
+page.type("#logs input", "NEEDLE")
+page.wait("#logs p", "0 lines, live from 3 nodes")
+for number, node in enumerate(["alpha", "beta", "gamma"]):
+    with open(f"$CLUSTER/{node}/log/lithos/stderr/shop.log", "a") as log:
+        log.write(time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()) + f" shop/web.0: <b>needle {number}</b>\n")
+    written = time.monotonic()
+    page.wait(".output", f"{node} web.0 <b>needle {number}</b>")
+    print(f"a line from {node} appeared after {time.monotonic() - written:.2f} s")
+page.wait("#logs p", "3 lines")
+assert page.run("document.querySelector('.output b')") is None
+PY
+}
+
+@test "restart and drain act on the cluster" {
+    cache=$(instances cache) web=$(instances web)
+    console <<'PY'
+page.click(".application", "shop")
+confirm(".service-tiles .tile:first-child button", "Restart")
+page.wait("#releases tbody tr:first-child:has(.pill.good)", "Restart by console")
+PY
+    shares_no_line "$cache" "$(instances cache)"
+    [ "$(instances web)" = "$web" ]
+    console <<'PY'
+page.click("#nodes th button", "Node")
+confirm("#nodes tbody tr:first-child button", "Drain")
+page.wait("#nodes tbody tr:first-child", "drained for")
+PY
+    within 60 not prints '^alpha:' instances web
+    console <<'PY'
+confirm("#nodes button", "Undo drain")
+page.until("!document.querySelector('#nodes .pill.warn')")
+PY
+}
+
+@test "a rollback needs a login, the newest release and a stored version" {
+    url=http://$(machine_address beta):8379/v1/applications
+    token=$(on beta verwalter login | sed 's/.*pass=//')
+    api() { outside curl -s --noproxy '*' -H "Cluster-Login: $token" -H 'Content-Type: application/json' "$url/$1" "${@:2}"; }
+    newest() { api shop/releases | python3 -c 'import json, sys; print(json.load(sys.stdin)["releases"][0]["version"])'; }
+    before=$(newest)
+    token=1.00 prints '^401$' api shop/rollback -d "{\"newest\": \"$before\"}" -o /dev/null -w '%{http_code}'
+    for route in releases log failure; do token=1.00 prints '^401$' api "shop/$route" -o /dev/null -w '%{http_code}'; done
+    prints 'v0 is not the newest release' api shop/rollback -d '{"newest": "v0"}'
+    prints 'has no release' api shop/rollback -d "{\"newest\": \"$before\", \"version\": \"v0\"}"
+    prints 'has no service' api shop/restart -d "{\"newest\": \"$before\", \"service\": \"www\"}"
+    prints 'invalid application name' api 'A%20b/log'
+    prints 'invalid `after`' api 'shop/log?after=1.18446744073709551615'
+    [ "$(newest)" = "$before" ]
+}

@@ -1,0 +1,55 @@
+//! Serves the output of an application on this node. The web UI polls each node and merges the lines, so the
+//! daemon keeps no state for its readers.
+
+use serde_json::json;
+
+use super::query_parameter;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::sys::time::UnixTime;
+use crate::verwalter::app::log_reader::ApplicationLogReader;
+use crate::verwalter::app::protocol::{ApplicationLogCursor, ApplicationLogQuery};
+use crate::verwalter::applications::output_log;
+use crate::verwalter::daemon::VerwalterDaemon;
+use crate::verwalter::instances::log::read_failure_lines;
+
+/// Number of bytes that a request reads from the end of the log. Reading blocks the event loop.
+const MAX_READ_BYTES: u64 = 1 << 20;
+/// Number of lines in the response to a request without a cursor.
+const INITIAL_LINES: usize = 1000;
+
+pub fn read(application: &str, request: &HttpRequest) -> Result<HttpResponse, HttpResponse> {
+    let invalid_cursor =
+        || HttpResponse::error(400, "invalid `after`; pass the `cursor` of the previous response");
+    let after = query_parameter(request, "after").map(|text| parse_cursor(text).ok_or_else(invalid_cursor));
+    let query = ApplicationLogQuery {
+        process: query_parameter(request, "process").map(String::from),
+        tail: INITIAL_LINES,
+        follow: false,
+        after: after.transpose()?,
+    };
+    let path = output_log::path(application);
+    let mut reader =
+        ApplicationLogReader::new(path.clone(), application, query).with_max_read_bytes(MAX_READ_BYTES);
+    let messages = reader
+        .read()
+        .map_err(|e| HttpResponse::error(500, &format!("cannot read {}: {e}", path.display())))?;
+    let lines = Vec::from_iter(messages.into_iter().filter_map(|message| message.line));
+    let cursor = format!("{}.{}", reader.cursor().time.as_millis(), reader.cursor().count);
+    Ok(HttpResponse::json(&json!({ "lines": lines, "cursor": cursor })))
+}
+
+fn parse_cursor(text: &str) -> Option<ApplicationLogCursor> {
+    let (time, count) = text.split_once('.')?;
+    Some(ApplicationLogCursor {
+        time: UnixTime::from_millis(time.parse().ok()?),
+        // The reader adds to the count, so it must be far from overflowing.
+        count: count.parse::<u32>().ok()? as usize,
+    })
+}
+
+/// Responds with the last output of a failing instance. The list is empty if there is no such instance or no log.
+pub fn failure(daemon: &VerwalterDaemon, application: &str) -> HttpResponse {
+    HttpResponse::json(
+        &read_failure_lines(application, daemon.instances.local_instances()).unwrap_or_default(),
+    )
+}

@@ -1,0 +1,101 @@
+// The CPU and memory charts of an application, with one curve for each service and a mark for each release.
+import { align } from "./charts.js";
+import { el, live, post, show } from "./live.js";
+import { plot } from "./plot.js";
+import { sectionHeading } from "./widgets.js";
+
+const SECOND = 1000, MINUTE = 60 * SECOND, HOUR = 60 * MINUTE;
+/** The selectable time ranges. cantal's source `Day` has one mean for each 30 seconds. */
+const RANGES = {
+  "10m": { span: 10 * MINUTE, source: "Fine", step: 5 * SECOND },
+  "1h": { span: HOUR, source: "Day", step: 30 * SECOND },
+  "6h": { span: 6 * HOUR, source: "Day", step: MINUTE },
+  "1d": { span: 24 * HOUR, source: "Day", step: 4 * MINUTE },
+};
+const CHARTS = [
+  { label: "CPU (100 % is one core)", unit: "%", metric: "cgroup.cpu.usage", scale: 1e-4, functions: [["NonNegativeDerivative"]] },
+  { label: "Memory", unit: "B", metric: "cgroup.memory.working_set", scale: 1, functions: [] },
+];
+
+const escapeRegex = text => text.replace(/[^\w-]/g, "\\$&");
+
+/** Returns one cantal rule for each chart and service. A rule sums the service's instances on a node. */
+function queryRules(application, services, { span, source }) {
+  return Object.fromEntries(CHARTS.flatMap(({ metric, functions }) => services.map(service => {
+    const cgroup = `(^|\\.)lithos\\.${escapeRegex(application)}:${escapeRegex(service)}\\.\\d+$`;
+    const series = { source, condition: ["And", ["Eq", "metric", metric], ["RegexLike", "cgroup", cgroup]] };
+    return [`${metric} ${service}`, { series, extract: ["HistoryByTime", span], functions: [...functions, ["Sum", "Ignore"]] }];
+  })));
+}
+
+/** Sums the responses of all nodes into the `times` and `series` of a plot. */
+export function sumOverNodes(machines, services, { metric, scale }, step) {
+  const curves = services.flatMap(service => Object.values(machines).flatMap(({ values }) => {
+    const { times, series = [] } = values?.[`${metric} ${service}`] ?? {};
+    return series.map(({ values }) => ({ name: service, times: times.slice(0, values.length), values }));
+  }));
+  const aligned = align(curves, step);
+  const total = (parts, index) => {
+    const samples = parts.map(({ values }) => values[index]).filter(Number.isFinite);
+    return samples.length ? samples.reduce((a, b) => a + b) * scale : null;
+  };
+  const series = services.map(name => {
+    const parts = aligned.series.filter(part => part.name === name);
+    return { name, values: aligned.times.map((_, index) => total(parts, index)) };
+  });
+  return { times: aligned.times, series };
+}
+
+export class ApplicationCharts {
+  #range = "10m";
+  #services = [];
+  #marks = [];
+  /** The data of each chart, or null before the first response. */
+  #curves = null;
+  #error = null;
+  #fetchedAt = 0;
+  #refresh = null;
+  #application;
+  #container;
+
+  constructor(application, container) {
+    this.#application = application;
+    this.#container = container;
+  }
+
+  update(services, marks) {
+    [this.#services, this.#marks] = [services, marks];
+    this.#refresh ??= live(() => this.#fetch(), 1, () => this.#render());
+    this.#render();
+  }
+
+  /** Queries all nodes, at most once for each step of the time range. */
+  async #fetch() {
+    const range = RANGES[this.#range], services = this.#services;
+    if (!services.length || Date.now() - this.#fetchedAt < range.step) return;
+    this.#fetchedAt = Date.now();
+    try {
+      const { machines } = await post("/v1/cantal/v2/cluster/query", { rules: queryRules(this.#application, services, range) });
+      const missing = Object.values(machines).filter(machine => machine.error).map(machine => machine.name);
+      this.#curves = CHARTS.map(chart => sumOverNodes(machines, services, chart, range.step));
+      this.#error = missing.length ? `The charts lack the data of ${missing.join(", ")}.` : null;
+    } catch (error) {
+      this.#error = `Cannot load the metrics: ${error.message}`;
+    }
+  }
+
+  #render() {
+    const rangeButton = name => el("button", {
+      "aria-pressed": String(name === this.#range),
+      onclick: () => {
+        [this.#range, this.#fetchedAt] = [name, 0];
+        this.#refresh();
+      },
+    }, name);
+    const to = Date.now(), from = to - RANGES[this.#range].span;
+    const plots = CHARTS.map(({ label, unit }, index) =>
+      plot({ label, unit, from, to, marks: this.#marks, times: [], series: [], ...this.#curves?.[index] }));
+    show(this.#container, sectionHeading("Metrics", el("div", { class: "ranges" }, Object.keys(RANGES).map(rangeButton))),
+      el("div", { class: "plots" }, plots), this.#error ? el("p", { class: "quiet" }, this.#error) : null);
+  }
+}

@@ -1,0 +1,124 @@
+// The live logs of an application. The view polls each node and merges the lines by time.
+import { el, get, loginPrompt, show } from "./live.js";
+import { clock, count, home } from "./view.js";
+import { sectionHeading } from "./widgets.js";
+
+const POLL_INTERVAL_MS = 800;
+const MAX_LINES = 2000;
+/** A browser sends only six requests at a time, so more nodes would delay the lines. */
+const MAX_FOLLOWED_NODES = 20;
+/** Matches the text of an error, or lithos's record of an abnormal exit. */
+const ERROR_PATTERN = /\b(error|fatal|panic|exception|traceback)\b|exited with code [1-9]|out of memory|^Cannot start /i;
+// eslint-disable-next-line no-control-regex
+const TERMINAL_COLOR_PATTERN = /\x1b\[[\d;]*[A-Za-z]/g;
+
+function lineElement(node, { time, instance, is_marker, text }) {
+  const element = el("div", { class: ERROR_PATTERN.test(text) ? "bad" : is_marker ? "quiet" : null },
+    el("time", { title: time ? new Date(time).toLocaleString() : null }, time ? clock(time) : ""), " ",
+    el("span", { class: "source" }, `${node} ${instance}`), " ",
+    el("span", { class: "text" }, text.replace(TERMINAL_COLOR_PATTERN, "")));
+  return Object.assign(element, { time });
+}
+
+export class ApplicationLogView {
+  #search = el("input", { type: "search", placeholder: "Filter lines", "aria-label": "Filter lines", oninput: () => this.#restart() });
+  #process = el("select", { "aria-label": "Service or job", onchange: () => this.#restart() });
+  #node = el("select", { "aria-label": "Node", onchange: () => this.#restart() });
+  #lines = el("div", { class: "output", tabindex: 0, role: "log", "aria-live": "off", "aria-label": "Log" });
+  #footer = el("div", { class: "quiet" });
+  /** The `{cursor, error, isBusy}` of each node that was polled with the current filter. */
+  #readers = new Map();
+  /** The reachable nodes, those with instances first. */
+  #nodes = [];
+  #needsLogin = false;
+  #application;
+  #container;
+
+  constructor(application, container) {
+    this.#application = application;
+    this.#container = container;
+    container.append(sectionHeading("Logs", this.#search, this.#process, this.#node), this.#lines, this.#footer);
+    setInterval(() => this.#poll(), POLL_INTERVAL_MS);
+  }
+
+  /** Updates the choices of the filter, and the nodes to poll. */
+  update({ nodes, processes, status }, unreachableNodes) {
+    const isIdle = node => !Object.keys(nodes[node].scheduled).length;
+    this.#nodes = Object.keys(nodes).filter(node => !unreachableNodes.includes(node)).sort((a, b) => isIdle(a) - isIdle(b));
+    const setChoices = (select, title, names) => {
+      const chosen = select.value, all = [...new Set([...names, chosen])].filter(Boolean).sort();
+      show(select, el("option", { value: "" }, title), all.map(name => el("option", { value: name }, name)));
+      if (select.value !== chosen) select.value = chosen;
+    };
+    setChoices(this.#process, "All services", Object.keys({ ...processes, ...status.jobs }));
+    setChoices(this.#node, "All nodes", Object.keys(nodes));
+    if (!this.#readers.size) this.#poll();
+  }
+
+  /** Scrolls to the logs and sets their filter. */
+  reveal({ node = "", process = "" }) {
+    [this.#search.value, this.#node.value, this.#process.value] = ["", node, process];
+    this.#restart();
+    this.#container.scrollIntoView();
+  }
+
+  #restart() {
+    this.#readers = new Map();
+    this.#lines.replaceChildren();
+    this.#poll();
+  }
+
+  #followedNodes() {
+    return this.#node.value ? [this.#node.value] : this.#nodes.slice(0, MAX_FOLLOWED_NODES);
+  }
+
+  #poll() {
+    if (document.hidden || this.#needsLogin) return;
+    for (const node of this.#followedNodes()) {
+      if (!this.#readers.has(node)) this.#readers.set(node, {});
+      if (!this.#readers.get(node).isBusy) this.#read(node, this.#readers.get(node));
+    }
+  }
+
+  async #read(node, reader) {
+    const query = new URLSearchParams(Object.entries({ process: this.#process.value, after: reader.cursor }).filter(([, value]) => value));
+    reader.isBusy = true;
+    try {
+      const { lines, cursor } = await get(home(node, `/v1/applications/${encodeURIComponent(this.#application)}/log?${query}`));
+      // The filter may have changed during the request.
+      if (this.#readers.get(node) === reader) this.#add(node, lines);
+      Object.assign(reader, { cursor, error: null });
+    } catch (error) {
+      this.#needsLogin ||= error.status === 401;
+      reader.error = error.message;
+    }
+    reader.isBusy = false;
+    this.#renderFooter();
+  }
+
+  #add(node, lines) {
+    const view = this.#lines, isAtEnd = view.scrollHeight - view.scrollTop - view.clientHeight < 40;
+    const words = this.#search.value.toLowerCase().split(/\s+/);
+    const matching = lines.filter(({ instance, text }) => words.every(word => `${node} ${instance} ${text}`.toLowerCase().includes(word)));
+    // Both lists are sorted by time, so they are merged from their ends. Existing lines stay in place, with their selection.
+    let next = null;
+    for (const line of matching.slice(-MAX_LINES).reverse()) {
+      const previous = () => next ? next.previousSibling : view.lastChild;
+      while (line.time && previous()?.time > line.time) next = previous();
+      next = view.insertBefore(lineElement(node, line), next);
+    }
+    for (let excess = view.childElementCount - MAX_LINES; excess > 0; excess--) view.firstChild.remove();
+    if (isAtEnd) view.scrollTop = view.scrollHeight;
+  }
+
+  #renderFooter() {
+    this.#lines.hidden = this.#needsLogin;
+    if (this.#needsLogin) return show(this.#footer, loginPrompt("The logs need a login."));
+    const followed = this.#followedNodes(), failed = followed.filter(node => this.#readers.get(node)?.error);
+    const omitted = this.#node.value ? 0 : this.#nodes.length - followed.length;
+    show(this.#footer,
+      el("p", {}, `${count(this.#lines.childElementCount, "line")}, live from ${count(followed.length - failed.length, "node")}.`,
+        omitted ? ` To see one of the other ${omitted}, select it.` : null),
+      failed.map(node => el("p", { class: "bad" }, `Cannot read the log on ${node}: ${this.#readers.get(node).error}`)));
+  }
+}

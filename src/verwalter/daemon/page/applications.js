@@ -1,0 +1,47 @@
+// Fetches and interprets `/v1/applications`, and renders the application cards of the overview.
+import { el, get } from "./live.js";
+import { applicationUrl } from "./view.js";
+import { instanceBar, pill } from "./widgets.js";
+
+/** Only the leader has the instances of all nodes. Without it, `isComplete` is false and the rest comes from this node. */
+export async function fetchApplications(status, query = "") {
+  const path = `/v1/applications${query}`;
+  const fromLeader = status.leader && await get(`/v1/leader${path}`).catch(() => null);
+  return { applications: fromLeader || await get(path), isComplete: Boolean(fromLeader) };
+}
+
+/** Returns the services as `[name, process]` pairs. */
+export const servicesOf = application => Object.entries(application.processes).filter(([, process]) => process.kind === "service");
+
+/** Returns the release whose jobs or rollout are in progress, or null. */
+export const incomingVersion = ({ status, rollout }) => status.preparing ?? (rollout.to !== rollout.from ? rollout.to : null);
+
+export function healthOf(application, isComplete) {
+  const services = servicesOf(application).map(([, service]) => service);
+  const hasErrors = application.status.problems.some(problem => problem.severity === "error");
+  if (hasErrors || services.some(service => service.failing)) return { mark: "bad", text: "Failing" };
+  if (!isComplete) return { mark: "quiet", text: "Unknown" };
+  if (incomingVersion(application)) return { mark: "busy", text: "Deploying" };
+  if (services.some(service => service.ready < service.instances)) return { mark: "warn", text: "Degraded" };
+  if (application.rollout.failed) return { mark: "warn", text: "Release failed" };
+  return application.rollout.to ? { mark: "good", text: "Healthy" } : { mark: "quiet", text: "Not deployed" };
+}
+
+const MARK_ORDER = ["bad", "warn", "busy", "good", "quiet"];
+
+/** Renders a card for each application, the unhealthy ones first. */
+export function applicationCards({ applications, isComplete }) {
+  const all = Object.entries(applications).map(([name, application]) => ({ name, application, health: healthOf(application, isComplete) }));
+  all.sort((a, b) => MARK_ORDER.indexOf(a.health.mark) - MARK_ORDER.indexOf(b.health.mark));
+  const serviceRow = ([name, service]) => [
+    el("span", { class: "line" }, name),
+    instanceBar(service),
+    el("span", { class: service.failing ? "number bad" : "number quiet" }, `${isComplete ? service.ready : "?"}/${service.instances} ready`),
+  ];
+  return el("div", { class: "applications" }, all.map(({ name, application, health }) =>
+    el("a", { class: `tile application is-${health.mark}`, href: applicationUrl(name) },
+      el("div", { class: "heading" }, el("b", {}, name), pill(health.mark, health.text)),
+      el("div", { class: "quiet line" }, application.domains.join(", ") || "No domain"),
+      el("div", { class: "services" }, servicesOf(application).map(serviceRow)),
+      el("code", { class: "quiet line" }, application.rollout.from || "No release"))));
+}
