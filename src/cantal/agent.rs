@@ -28,6 +28,7 @@ use crate::cluster::{
     MACHINE_ID, MAC_LEN, PORT_CHECK_PAYLOAD,
 };
 use crate::daemon::journal::DaemonLogger;
+use crate::daemon::service_manager;
 use crate::daemon::signals::SignalPipe;
 use crate::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
 use crate::http::{self, HttpLimits, HttpServer};
@@ -243,6 +244,7 @@ impl MonitoringAgent {
              fs.epoll.max_user_watches"
             )
         })?;
+        service_manager::notify_ready();
         loop {
             let deadlines = [
                 Some(self.next_scan),

@@ -71,6 +71,13 @@ impl DaemonLogger {
         self
     }
 
+    /// Makes the logger also write to stderr if that is connected to journald. Call this after `with_syslog`,
+    /// because journald already receives the messages that go to syslog.
+    pub fn with_journald(mut self) -> DaemonLogger {
+        self.stderr |= self.syslog.is_none() && is_stderr_journald();
+        self
+    }
+
     /// Returns the file descriptors that must stay open for logging.
     pub fn fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let syslog = self.syslog.iter().map(AsFd::as_fd);
@@ -163,15 +170,22 @@ fn write_stderr_nonblocking(line: &str) {
     }
 }
 
+/// The environment variable in which systemd passes the device and inode of the journal's socket.
+pub const JOURNAL_STREAM_VARIABLE: &str = "JOURNAL_STREAM";
+
+/// Returns whether stderr is connected to journald.
+pub fn is_stderr_journald() -> bool {
+    std::env::var(JOURNAL_STREAM_VARIABLE).is_ok_and(|journal_stream| {
+        let stderr = crate::sys::at::fstat(io::stderr().as_fd());
+        stderr.is_ok_and(|stat| journal_stream == format!("{}:{}", stat.dev, stat.ino))
+    })
+}
+
 /// Returns the line prefix from which journald reads the log level (see sd-daemon(3)). The prefix is empty if
 /// stderr is not connected to journald.
 pub fn journald_prefix(level: Level) -> &'static str {
-    let is_journal = |journal_stream: String| {
-        let stderr = crate::sys::at::fstat(io::stderr().as_fd());
-        stderr.is_ok_and(|stat| journal_stream == format!("{}:{}", stat.dev, stat.ino))
-    };
     match level {
-        _ if !std::env::var("JOURNAL_STREAM").is_ok_and(is_journal) => "",
+        _ if !is_stderr_journald() => "",
         Level::Error => "<3>",
         Level::Warn => "<4>",
         Level::Info => "<6>",

@@ -10,6 +10,7 @@
 //! | Re-executing a newer version | [`handover`], [`executable`] |
 //! | Publishing the daemon's own metrics | [`metric_files`], with [`crate::metrics`] |
 //! | Reporting the daemon's resource usage | [`usage`] |
+//! | Reporting the daemon's own readiness to systemd | [`service_manager`] |
 //! | Checking whether a service is ready | [`ready_notification`], [`http_check`] |
 
 pub mod executable;
@@ -20,6 +21,7 @@ pub mod last_good;
 pub mod metric_files;
 pub mod pid_file;
 pub mod ready_notification;
+pub mod service_manager;
 #[cfg(feature = "cluster")]
 pub mod signals;
 pub mod syslog;

@@ -49,7 +49,7 @@ impl ClusterEventLog {
         }
     }
 
-    /// Appends an event unless it duplicates a recent event. The error message names the file.
+    /// Appends and logs an event unless it duplicates a recent event. The error message names the file.
     pub fn add(&mut self, time: UnixTime, text: &str) -> Result<(), String> {
         let text = text
             .chars()
@@ -62,6 +62,7 @@ impl ClusterEventLog {
         if self.recent.contains(&event) {
             return Ok(());
         }
+        log::info!("{}", event.text);
         let written = self.append(&event);
         self.is_torn = written.is_err();
         self.recent.push(event);

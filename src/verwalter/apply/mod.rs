@@ -598,6 +598,19 @@ impl ScheduleApplier {
             self.journal
                 .role_finished(&self.deployment_of(role), role, &result);
         }
+        // A failed role is retried indefinitely, so only its first failure and its recovery are logged.
+        let was_failing = self
+            .queue
+            .roles()
+            .get(role)
+            .is_some_and(|role| role.error.is_some());
+        match &result {
+            Err(failure) if !was_failing => {
+                log::warn!("role {role:?} failed: {}", failure.message);
+            }
+            Ok(()) if was_failing => log::info!("role {role:?} no longer fails"),
+            _ => {}
+        }
         self.queue.finish(role, result, now);
     }
 

@@ -6,12 +6,14 @@ use super::{
     VerwalterDaemon, DISTRIBUTION_TOKEN, PACKETS_TOKEN, SCHEDULER_TOKEN, SIGNALS_TOKEN, TIMER_SLACK,
 };
 use crate::cluster::ClockReading;
+use crate::daemon::service_manager;
 use crate::sys::poller::EpollEventBuffer;
 use crate::sys::time::MonotonicTime;
 
 impl VerwalterDaemon {
     /// Runs the event loop until SIGTERM, SIGINT or a system error. The error message is meant for the user.
     pub fn run(&mut self) -> Result<(), String> {
+        service_manager::notify_ready();
         let mut events = EpollEventBuffer::new();
         loop {
             // If the previous iteration handled any event other than election packets, it may have left work

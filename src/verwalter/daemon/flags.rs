@@ -132,7 +132,7 @@ pub const TOOL: CliProgramSpec<VerwalterDaemonFlag> = CliProgramSpec {
                     ("/var/lib/verwalter/election.json", "The latest election vote of this node."),
                 ],
             ),
-            ("ENVIRONMENT", &[("RUST_LOG", "Log level: error, warn (default), info or debug."), ("CANTAL_PATH", "Path, without the extension, of the files in which the daemon writes its metrics for cantal.")]),
+            ("ENVIRONMENT", &[("RUST_LOG", "Log level: error, warn, info or debug. The default is info under systemd, and warn otherwise."), ("CANTAL_PATH", "Path, without the extension, of the files in which the daemon writes its metrics for cantal.")]),
         ],
         see_also: &["verwalter_render(1)", "cantal-agent(8)", "lithos_switch(8)"],
     },

@@ -4,7 +4,7 @@
 use log::{LevelFilter, Log, Metadata, Record};
 
 use crate::cli::output::print_stderr;
-use crate::daemon::journal::journald_prefix;
+use crate::daemon::journal::{is_stderr_journald, journald_prefix};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::error_hint::with_os_error_hint;
 
@@ -16,15 +16,19 @@ pub fn init() {
     // Ignore the result. Setting the logger fails only if another logger is already installed, and there is
     // none.
     let _ = log::set_logger(&VerwalterStderrLogger);
-    log::set_max_level(level(&filter));
+    // The journal rotates itself, so it also receives the cluster's events.
+    let default = if is_stderr_journald() {
+        LevelFilter::Info
+    } else {
+        LevelFilter::Warn
+    };
+    log::set_max_level(level(&filter).unwrap_or(default));
 }
 
-/// Returns the first log level in a filter such as `info` or `verwalter=debug,warn`. The default is `warn`.
-fn level(filter: &str) -> LevelFilter {
+/// Returns the first log level in a filter such as `info` or `verwalter=debug,warn`.
+fn level(filter: &str) -> Option<LevelFilter> {
     let mut words = filter.split([',', '=']);
-    words
-        .find_map(|word| word.trim().parse().ok())
-        .unwrap_or(LevelFilter::Warn)
+    words.find_map(|word| word.trim().parse().ok())
 }
 
 impl Log for VerwalterStderrLogger {
@@ -58,12 +62,12 @@ mod tests {
     #[test]
     fn parses_level_from_rust_log_filter() {
         for (text, expected) in [
-            ("", LevelFilter::Warn),
-            ("debug", LevelFilter::Debug),
-            ("INFO", LevelFilter::Info),
-            ("verwalter=debug,warn", LevelFilter::Debug),
-            ("off", LevelFilter::Off),
-            ("loud", LevelFilter::Warn),
+            ("", None),
+            ("debug", Some(LevelFilter::Debug)),
+            ("INFO", Some(LevelFilter::Info)),
+            ("verwalter=debug,warn", Some(LevelFilter::Debug)),
+            ("off", Some(LevelFilter::Off)),
+            ("loud", None),
         ] {
             assert_eq!(level(text), expected, "{text}");
         }

@@ -9,7 +9,7 @@ use crate::cli::ParsedArgs;
 use crate::daemon::handover::claim;
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
-use crate::daemon::{executable, metric_files};
+use crate::daemon::{executable, metric_files, service_manager};
 use crate::lithos::config::LithosMasterConfig;
 use crate::lithos::policy;
 use crate::lithos::running::{KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
@@ -139,6 +139,7 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
         has_unreaped_children: false,
     };
     supervisor.take_over(state);
+    service_manager::notify_ready();
     Ok(supervisor)
 }
 
@@ -208,7 +209,9 @@ fn open_journal(master: &LithosMasterConfig, parsed: &ParsedArgs<LithosTreeFlag>
         journal.error(&format!("cannot open log {}: {e}", path.display()));
         journal
     });
-    journal.with_syslog(log::syslog(master, &format!("[{}]", std::process::id())))
+    journal
+        .with_syslog(log::syslog(master, &format!("[{}]", std::process::id())))
+        .with_journald()
 }
 
 fn acquire_pid_file(

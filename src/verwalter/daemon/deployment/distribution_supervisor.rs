@@ -16,6 +16,7 @@ use serde_json::{json, Map, Value};
 
 use super::activation::{ConfigActivationTracker, RoleFailureTimes};
 use super::active_schedule::ActiveScheduleManager;
+use crate::daemon::journal::JOURNAL_STREAM_VARIABLE;
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
@@ -156,11 +157,12 @@ impl ImageDistributionSupervisor {
     fn start(&mut self, options: &VerwalterDaemonOptions) -> io::Result<()> {
         let settings = serde_json::to_string(&settings(options))?;
         let (daemon_socket, child_socket) = UnixStream::pair()?;
-        let log = std::env::var_os("RUST_LOG").map(|value| ("RUST_LOG".into(), value));
+        let log =
+            ["RUST_LOG", JOURNAL_STREAM_VARIABLE].map(|name| Some((name.into(), std::env::var_os(name)?)));
         let child = spawn(&ProcessSpawnOptions {
             program: Path::new("/proc/self/exe"),
             argv: &[PROCESS_NAME.into(), settings.into()],
-            env: &log.into_iter().collect::<Vec<_>>(),
+            env: &log.into_iter().flatten().collect::<Vec<_>>(),
             descriptors: &[(child_socket.as_fd(), DAEMON_SOCKET_FD)],
             signals_to_reset: 0,
         })?;
