@@ -147,7 +147,11 @@ doc: export RUSTDOCFLAGS = -D warnings
 doc:
 	cargo doc --locked --no-deps --lib
 
+# The scripts and default files that adapt a host to an installation.
+HOST_DATA = $(DESTDIR)$(PREFIX)/share/orchestration
+
 install: $(if $(shell command -v cargo),build) install-files
+	$(if $(DESTDIR),,$(HOST_DATA)/configure-host install)
 
 # Copies what is built; `INIT` names the service files: any of systemd, sysv, openrc (the last two share a place).
 INIT   ?= systemd
@@ -175,25 +179,29 @@ install-files:
 	    $(EMULATOR) $$bin/$$tool --completion zsh > $$share/zsh/site-functions/_$$tool && \
 	    $(EMULATOR) $$bin/$$tool --completion fish > $$share/fish/vendor_completions.d/$$tool.fish || exit 1; \
 	done
+	install -D -m 755 -t $(HOST_DATA) packaging/configure-host packaging/restart-daemons
+	install -m 644 -t $(HOST_DATA) packaging/master.yaml packaging/lithos.needrestart packaging/vagga.apparmor
 	$(foreach init,$(INIT),$(MAKE) --no-print-directory install-$(init) &&) true
 
 # What `make install` with the same PREFIX has made.
 uninstall:
+	$(if $(DESTDIR),,[ ! -x $(HOST_DATA)/configure-host ] || $(HOST_DATA)/configure-host uninstall)
 	for tool in vagga lithos $$($(DESTDIR)$(PREFIX)/bin/lithos --link) $(CLUSTER); do \
 	    rm -f $(DESTDIR)$(PREFIX)/bin/$$tool $(DESTDIR)$(PREFIX)/share/man/man[18]/$$tool.[18] \
 	        $(DESTDIR)$(PREFIX)/share/bash-completion/completions/$$tool $(DESTDIR)$(PREFIX)/share/zsh/site-functions/_$$tool \
 	        $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/$$tool.fish; \
 	done
 	rm -f $(UNITS:%=$(DESTDIR)$(PREFIX)/lib/systemd/system/%.service)
-	if [ -n "$(DESTDIR)" ] || [ -w /etc ]; then rm -f $(DESTDIR)$(NEEDRESTART); fi
+	rm -rf $(HOST_DATA)
+	$(if $(DESTDIR),rm -f $(DESTDIR)$(NEEDRESTART))
 
-# Read from there only. Without root there is no service either.
+# needrestart reads only this directory. Without DESTDIR, configure-host installs the file.
 NEEDRESTART = /etc/needrestart/conf.d/lithos.conf
 
 install-systemd:
 	install -d $(DESTDIR)$(PREFIX)/lib/systemd/system
 	for name in $(UNITS); do $(AT) packaging/$$name.service > $(DESTDIR)$(PREFIX)/lib/systemd/system/$$name.service || exit 1; done
-	if [ -n "$(DESTDIR)" ] || [ -w /etc ]; then install -D -m 644 packaging/lithos.needrestart $(DESTDIR)$(NEEDRESTART); fi
+	$(if $(DESTDIR),install -D -m 644 packaging/lithos.needrestart $(DESTDIR)$(NEEDRESTART))
 
 install-sysv install-openrc: install-%:
 	install -d $(DESTDIR)/etc/init.d
@@ -225,7 +233,6 @@ dist-files:
 	$(MAKE) install-files install-docs DESTDIR=$(abspath $(DIST))/$(RELEASE) PREFIX= AT=cat INIT=systemd
 	rm -r $(DIST)/$(RELEASE)/etc
 	install -m 755 packaging/install.sh $(DIST)/$(RELEASE)
-	install -m 644 packaging/lithos.needrestart $(DIST)/$(RELEASE)
 	tar -C $(DIST) --format=gnu --sort=name --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --mtime=@$(EPOCH) -c $(RELEASE) | \
 	    $(ZIP) > $(DIST)/$(RELEASE).tar.gz
 	rm -r $(DIST)/$(RELEASE)
@@ -237,15 +244,16 @@ ARCH    := $(shell dpkg --print-architecture 2>/dev/null)
 PACK    ?= xz
 STAGE   ?= $(TARGET)/deb
 DEB     ?= $(TARGET)/orchestration_$(VERSION)_$(ARCH).deb
+MAINTAINER = $(or $(shell git log -1 --format='%an <%ae>' 2>/dev/null),orchestration <root@localhost>)
 
 define CONTROL
 Package: orchestration
 Version: $(VERSION)
 Architecture: $(ARCH)
-Maintainer: $(or $(shell git log -1 --format='%an <%ae>' 2>/dev/null),orchestration <root@localhost>)
+Maintainer: $(MAINTAINER)
 Section: admin
 Priority: optional
-Recommends: uidmap, gpgv | sqv, slirp4netns | passt
+Recommends: uidmap, gpgv | sqv, slirp4netns | passt, curl, ca-certificates
 Description: containers for development and production
  vagga builds rootless development containers from a project's vagga.yaml and
  runs commands in them, without a daemon.
@@ -260,6 +268,15 @@ Description: containers for development and production
 endef
 export CONTROL
 
+define DEBIAN_CHANGELOG
+orchestration ($(VERSION)) unstable; urgency=medium
+
+  * The changes are listed in CHANGELOG.md.
+
+ -- $(MAINTAINER)  $(shell date -u -R -d @$(EPOCH))
+endef
+export DEBIAN_CHANGELOG
+
 # Packs what is built.
 deb-files:
 	@command -v dpkg-deb >/dev/null || { echo "make deb: needs dpkg-deb (package dpkg)" >&2; exit 1; }
@@ -273,8 +290,13 @@ deb-files:
 	    sed 's|@BINDIR@|/usr/bin|' packaging/$$name.openrc > $(STAGE)/usr/share/doc/orchestration/examples/$$name.openrc || exit 1; \
 	done
 	$(MAKE) install-docs DOC=$(abspath $(STAGE))/usr/share/doc/orchestration
+	install -m 644 packaging/debian/copyright $(STAGE)/usr/share/doc/orchestration/
+	printf '%s\n' "$$DEBIAN_CHANGELOG" | gzip -9n > $(STAGE)/usr/share/doc/orchestration/changelog.gz
+	install -D -m 644 packaging/debian/lintian-overrides $(STAGE)/usr/share/lintian/overrides/orchestration
+	chmod -R u=rwX,go=rX $(STAGE)
 	install -d $(STAGE)/DEBIAN
-	printf '%s\n' "$$CONTROL" > $(STAGE)/DEBIAN/control
+	printf '%s\n' "$$CONTROL" "Installed-Size: $$(du -sk --apparent-size $(STAGE) | cut -f 1)" > $(STAGE)/DEBIAN/control
+	cd $(STAGE) && find usr -type f | LC_ALL=C sort | xargs md5sum > DEBIAN/md5sums && chmod 644 DEBIAN/*
 	printf '%s\n' $(SERVICES:%=/etc/init.d/%) /etc/lithos/master.yaml $(NEEDRESTART) > $(STAGE)/DEBIAN/conffiles
 	install -m 755 -t $(STAGE)/DEBIAN packaging/debian/postinst packaging/debian/prerm packaging/debian/postrm
 	dpkg-deb --root-owner-group -Z$(PACK) --build $(STAGE) $(DEB)

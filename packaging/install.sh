@@ -3,9 +3,10 @@
 #
 #     ./install.sh [--uninstall] [--prefix DIR]
 #
-# DIR defaults to /usr/local for root and to ~/.local for other users. No service is started.
-# Files are replaced atomically, so it is safe to install while the programs are running.
+# DIR defaults to /usr/local for root and to ~/.local for other users. No service is enabled.
+# After an upgrade, running daemons switch to the new programs, and containers keep running. Uninstalling stops them.
 set -eu
+umask 022
 
 usage() { sed -n '2,/^$/s/^#\( \|$\)//p' "$0"; }
 
@@ -27,13 +28,11 @@ fi
 prefix=$(cd "$prefix" && pwd)
 cd "$(dirname "$0")"
 
-# systemd and needrestart only search these prefixes.
-settings=/etc/needrestart/conf.d/lithos.conf
-case $prefix in /usr | /usr/local) ;; *) settings='' ;; esac
+configure=$prefix/share/orchestration/configure-host
 
 if [ "$what" = uninstall ]; then
+    [ ! -x "$configure" ] || "$configure" uninstall
     find bin lib share -type f | while read -r file; do rm -f "$prefix/$file"; done
-    [ -z "$settings" ] || rm -f "$settings"
     echo "removed from $prefix"
     exit
 fi
@@ -45,7 +44,7 @@ trap 'rm -rf "$new"' EXIT
 # dash does not run the EXIT trap when a signal kills it.
 trap 'exit 1' HUP INT PIPE TERM
 mkdir "$new"
-tar cf - bin lib share | tar xf - -C "$new"
+tar cf - bin lib share | tar xof - -C "$new"
 for unit in "$new"/lib/systemd/system/*.service; do
     sed "s|@BINDIR@|$prefix/bin|" "$unit" >"$new/unit"
     cat "$new/unit" >"$unit"
@@ -54,7 +53,7 @@ find bin lib share -type f | while read -r file; do
     mkdir -p "$prefix/${file%/*}"
     mv -f "$new/$file" "$prefix/$file"
 done
-if [ -n "$settings" ] && [ -d "${settings%/*}" ]; then cp lithos.needrestart "$settings"; fi
+"$configure" install
 
 echo "installed in $prefix; next: vagga _doctor"
 case :$PATH: in *:"$prefix/bin":*) ;; *) echo "add $prefix/bin to your PATH first" ;; esac

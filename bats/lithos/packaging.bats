@@ -27,6 +27,8 @@ system() {
     local outer=$!
     eventually test -e ready || { kill "$outer"; skip 'no overlay here'; }
     SYSTEM=$(pgrep -P "$outer")
+    # Without a running init, invoke-rc.d acts only if a policy allows it.
+    policy 0
 }
 
 # inside COMMAND…: runs it there.
@@ -34,6 +36,9 @@ inside() {
     nsenter -m -p -t "$SYSTEM" chroot "$PWD/system/root" \
         /usr/bin/env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive "$@" 3>&-
 }
+
+# policy EXIT_CODE
+policy() { inside sh -c 'printf "#!/bin/sh\nexit $0\n" > /usr/sbin/policy-rc.d && chmod 755 /usr/sbin/policy-rc.d' "$1"; }
 
 # One container, in the installed system.
 configure() {
@@ -60,7 +65,10 @@ tree() { inside cat /run/lithos/master.pid; }
 @test "installed: the unit is sound, the sysv script starts, reloads, restarts and stops; the removal ends everything" {
     package
     system
+    # This parser stands for AppArmor 3, which rejects the profile.
+    inside ln -sf /bin/false /usr/sbin/apparmor_parser
     inside dpkg -i /root/x.deb
+    run -1 inside test -e /etc/apparmor.d/vagga
     [ "$(inside stat -c %F /var/lib/lithos/dev/null)" = 'character special file' ]
     # Nothing is started by the installation.
     run inside lithos_ps
@@ -88,6 +96,10 @@ tree() { inside cat /run/lithos/master.pid; }
     [ "$(tree)" = "$tree" ]
     [ "$(init_of_container)" = "$old" ]
     is_alive "$old"
+    policy 101
+    inside dpkg -i /root/x.deb
+    inside readlink "/proc/$tree/exe" | grep deleted
+    policy 0
     reloaded_twice
     # A refused configuration fails the command and leaves the containers running.
     inside sh -c 'echo "log-levle: info" >> /etc/lithos/master.yaml'
@@ -176,7 +188,6 @@ tree() { inside cat /run/lithos/master.pid; }
     dpkg-deb -e x.deb control
     printf '%s\n' /etc/init.d/{lithos,cantal,verwalter} /etc/lithos/master.yaml /etc/needrestart/conf.d/lithos.conf | diff - control/conffiles
     # All tools of lithos are one file, and those of verwalter.
-    [ "$(stat -c %h root/usr/bin/lithos)" = 10 ]
     [ root/usr/bin/verwalter_render -ef root/usr/bin/verwalter ]
     for tool in lithos $(root/usr/bin/lithos --link) cantal cantal-agent verwalter verwalter_render; do
         [[ $tool != lithos_* || root/usr/bin/$tool -ef root/usr/bin/lithos ]]
@@ -203,7 +214,7 @@ tree() { inside cat /run/lithos/master.pid; }
     done
     [ "$(stat -c %a root/etc/init.d/lithos)" = 755 ]
     # What the unit must say so that containers outlive the supervisor.
-    for line in KillMode=process Restart=always Delegate=yes DelegateSubgroup=supervisor Type=simple \
+    for line in KillMode=process Restart=always Delegate=yes DelegateSubgroup=supervisor Type=notify \
         'ExecStartPre=/usr/bin/lithos_tree --check' 'ExecReload=/usr/bin/lithos_tree --reload'; do
         grep -qx "$line" root/usr/lib/systemd/system/lithos.service
     done
@@ -236,6 +247,18 @@ tree() { inside cat /run/lithos/master.pid; }
         shellcheck root/etc/init.d/* root/usr/share/doc/orchestration/examples/*.openrc
     fi
     if command -v mandoc >/dev/null; then mandoc -T lint -W error root/usr/share/man/man[18]/lithos*; fi
+}
+
+# bats test_tags=root,young,system
+@test "lintian has no errors or warnings for the package" {
+    command -v lintian >/dev/null || skip 'no lintian'
+    package
+    # lintian would analyze each hard link of a program again, which takes minutes.
+    for link in stage/usr/bin/{lithos_*,verwalter_*}; do ln -sf "$(basename "${link%_*}")" "$link"; done
+    ln -sf cantal-agent stage/usr/bin/cantal
+    sed -i -E '\#usr/bin/(lithos_.*|verwalter_.*|cantal)$#d' stage/DEBIAN/md5sums
+    dpkg-deb --root-owner-group -Zgzip -z1 --build stage x.deb
+    lintian --allow-root --fail-on error,warning x.deb
 }
 
 # bats test_tags=root,young

@@ -18,21 +18,7 @@ use crate::verwalter::port_check::{NodePort, NODE_PORTS};
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
 /// restarted, so it also marks an interrupted upgrade.
 const STAGING_DIR: &str = ".verwalter-setup";
-/// Makes the running daemons use the programs in the current directory. verwalter restarts while cantal can still
-/// give it the node list. Otherwise it would be absent for so long that the leader moves its instances.
-///
-/// A reload of lithos replaces its program even if it reports a rejected sandbox, such as that of an application
-/// without a release.
-const RESTART: &str = r#"
-if systemctl is-active --quiet lithos; then systemctl reload lithos || :; fi
-if systemctl is-active --quiet verwalter; then
-    systemctl try-restart verwalter
-    for _ in $(seq 30); do
-        if ./verwalter status --json 2> /dev/null | grep -q '"schedule_status": "ok"'; then break; fi
-        sleep 0.5
-    done
-fi
-if systemctl is-active --quiet cantal; then systemctl try-restart cantal; fi"#;
+const RESTART: &str = include_str!("../../../packaging/restart-daemons");
 
 /// An executable on the workstation that every node needs.
 pub struct LocalNodeProgram {
