@@ -51,7 +51,7 @@ function add_test(mode, name,    job) {
     job = mode SUBSEP (has("network") ? "host" : "private") SUBSEP FILENAME
     if (!test_count[job]++) jobs[++job_count] = job
     filter[job] = filter[job] (test_count[job] > 1 ? "|" : "") escape(name)
-    estimate[job] += has("long") ? 600 : has("network") || FILENAME ~ /guide/ ? 60 : FILENAME ~ /^(cluster|applications)/ ? 30 : 1.5
+    estimate[job] += has("long") ? 600 : has("network") || FILENAME ~ /guide/ ? 60 : FILENAME ~ /^(cluster|applications|systemd)/ ? 30 : 1.5
 }
 
 FNR == 1 { file_tags = test_tags = "" }

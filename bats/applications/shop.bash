@@ -4,7 +4,7 @@
 
 bats_require_minimum_version 1.5.0
 load ../wait
-load cluster
+load ../applications/cluster
 
 # cluster_create NODE…: empty servers, and the tiny project as the current directory. Set CA=pebble to use ACME.
 cluster_create() {

@@ -1,0 +1,187 @@
+#!/usr/bin/env bats
+# The life of a cluster under real systemd. alpha has the Debian package, beta has the archive, and gamma gets its programs from
+# `verwalter setup`. The tests share the servers, and the last one takes the cluster apart.
+# bats file_tags=root,young,system
+load servers
+
+setup_file() {
+    require_servers
+    cluster_create alpha beta gamma
+    build_package "$VAGGA_SOURCE" "$VAGGA_BIN" "$CLUSTER/current.deb"
+    install_package alpha "$CLUSTER/current.deb"
+    make -s -C "$VAGGA_SOURCE" dist-files OUT="$VAGGA_BIN" DIST="$CLUSTER/dist" HOST=any ZIP=cat
+    # An ordinary user unpacks the archive, and runs the installer with sudo.
+    tar -xf "$CLUSTER"/dist/*.tar.gz -C "$CLUSTER/beta/root/srv" --transform 's|^[^/]*|archive|'
+    on beta chown -R 1000 /srv/archive
+    on beta /srv/archive/install.sh
+    for node in alpha beta; do host_state "$node" >"$CLUSTER/$node/installed"; done
+
+    cluster_set_up || { show_logs; return 1; }
+    application_create shop --data alpha
+    shop _deploy || { show_logs; return 1; }
+}
+
+teardown_file() { [ -z "${CLUSTER:-}" ] || cluster_destroy; }
+setup() { shop_reset; }
+teardown() { shop_report; }
+
+host_state() {
+    on "$1" sh -c 'find /etc/lithos /etc/needrestart /etc/apparmor.d/vagga /var/lib/lithos -printf "%p %M %U\n" | sort
+        cat /etc/lithos/master.yaml /etc/apparmor.d/vagga
+        stat -c "%a %U" "$(command -v verwalter)"
+        systemctl list-unit-files --no-legend "verwalter*" lithos.service cantal.service | xargs -n 3
+        systemctl is-active lithos cantal verwalter || true'
+}
+
+# Each daemon has started once, and the restrictions of its unit have caused no error.
+has_healthy_units() {
+    local unit state
+    [ -z "$(on "$1" systemctl --failed --no-legend)" ] || { on "$1" systemctl --failed; return 1; }
+    for unit in lithos cantal verwalter; do
+        state=$(on "$1" systemctl show --property Type,SubState,NRestarts "$unit" | sort | xargs)
+        contains "$state" 'NRestarts=0 SubState=running Type=notify' || return
+    done
+    ! on "$1" journalctl --boot --unit 'verwalter*' --unit lithos --unit cantal |
+        grep -E 'not permitted|ermission denied|Read-only file|notification message|Unknown key'
+}
+
+@test "the package and the archive's installer leave the same host, with no service enabled" {
+    diff "$CLUSTER"/{alpha,beta}/installed
+    run -0 cat "$CLUSTER/beta/installed"
+    contains "$output" '/var/lib/lithos/dev/null crw-rw-rw- 0'
+    contains "$output" 'userns,'
+    contains "$output" 'verwalter.service disabled'
+    contains "$output" $'inactive\ninactive\ninactive'
+}
+
+@test "setup, new and _deploy give HTTPS, logs and commands on every node" {
+    within 60 serves one
+    run -0 --separate-stderr shop query migrations
+    [ "${lines[0]}" = one ]
+    prints 'worker one started' shop _logs worker
+    for node in $NODES; do has_healthy_units "$node"; done
+    prints '/lithos.service/lithos.slice/shop:db' on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"
+    setup_changes_nothing
+}
+
+@test "the units are confined, and cantal still sees other users' processes and cgroups" {
+    # systemd rates a unit from 0 to 100, where 96 means no restrictions.
+    for limit in cantal:35 verwalter-network:35 verwalter:85 lithos:90; do
+        on alpha systemd-analyze security --threshold "${limit#*:}" "${limit%:*}" >/dev/null
+    done
+    prints '^Seccomp:.2' on alpha cat "/proc/$(main_pid alpha cantal)/status"
+    agent() { nsenter --target "$(<"$CLUSTER/alpha/first")" --net curl -fsS --noproxy '*' "http://127.0.0.1:22682$1"; }
+    eventually prints 'httpd.*5432' agent /all_processes.json
+    eventually prints 'shop.db' agent /metrics
+}
+
+@test "systemctl start fails if a daemon cannot start" {
+    # A copy of each unit gets an address that the node does not have.
+    for unit in cantal verwalter; do
+        echo "${unit^^}_OPTIONS='--host 10.77.0.99'" >"$CLUSTER/gamma/root/srv/options"
+        on gamma sh -c "sed 's|/etc/default/$unit|/srv/options|' /etc/systemd/system/$unit.service >/run/systemd/system/broken.service"
+        on gamma sed -i '/^Restart=/d; /Directory=/d; s|/var/lib/cantal|/srv|' /run/systemd/system/broken.service
+        on gamma systemctl daemon-reload
+        run -1 on gamma systemctl start broken
+        eventually in_journal gamma broken 'cannot .*10.77.0.99' --invocation 0
+        on gamma systemctl reset-failed broken
+    done
+}
+
+@test "a refused configuration fails the reload of lithos, and containers survive a crash of the supervisor" {
+    containers=$(instances '[a-z]+')
+    echo 'log-levle: info' >>"$CLUSTER/gamma/etc/lithos/master.yaml"
+    run -1 on gamma systemctl reload lithos
+    sed -i /log-levle/d "$CLUSTER/gamma/etc/lithos/master.yaml"
+    eventually in_journal gamma lithos log-levle
+
+    on gamma systemctl kill --kill-whom main --signal KILL lithos
+    eventually prints '^1$' on gamma systemctl show --value --property NRestarts lithos
+    eventually on gamma systemctl is-active lithos
+    [ "$(instances '[a-z]+')" = "$containers" ]
+}
+
+@test "leader changes, releases, rollbacks, failed roles and alerts reach the journal" {
+    echo 'exit 1' >worker.sh
+    run -10 release broken
+    in_journal alpha verwalter 'receiving release shop'
+    for node in $NODES; do
+        for event in 'became the leader' 'shop: v[0-9.]+ on ' 'shop: v[0-9.]+ failed on .*rolling back'; do
+            eventually in_journal "$node" verwalter "$event"
+        done
+    done
+    worker_failed() { for node in $NODES; do in_journal "$node" lithos shop/worker --priority warning && return; done; }
+    worker_failed
+    within 60 serves one
+
+    # The role cannot replace its processes file while that is a mount point.
+    processes=/etc/lithos/processes/shop.yaml
+    on gamma sh -c "cp $processes /srv/processes && echo >>/srv/processes && mount --bind /srv/processes $processes"
+    on gamma systemctl restart verwalter
+    within 60 in_journal gamma verwalter 'role "shop" failed' --priority warning
+    on gamma umount "$processes"
+    within 60 in_journal gamma verwalter 'role "shop" no longer fails'
+
+    mkdir -p "$CLUSTER/gamma/etc/cantal"
+    printf '%s\n' 'run: echo "$CANTAL_ALERT" >>/var/lib/cantal/notified' 'rules: {always: {metric: memory.MemTotal, above: 1}}' \
+        >"$CLUSTER/gamma/etc/cantal/alerts.yaml"
+    on gamma systemctl reload cantal
+    within 30 in_journal gamma cantal 'always' --priority warning
+    eventually grep -x always "$CLUSTER/gamma/lib/cantal/notified"
+}
+
+@test "installing the same programs again restarts the daemons but no container, unless policy-rc.d forbids it" {
+    within 60 has_instances 6 '[a-z]+'
+    containers=$(instances '[a-z]+')
+    on beta /srv/archive/install.sh
+    eventually runs_installed_programs beta
+
+    daemons=$(main_pid alpha verwalter; main_pid alpha cantal)
+    printf '%s\n' '#!/bin/sh' 'exit 101' | install /dev/stdin "$CLUSTER/alpha/root/usr/sbin/policy-rc.d"
+    install_package alpha "$CLUSTER/current.deb" --reinstall
+    rm "$CLUSTER/alpha/root/usr/sbin/policy-rc.d"
+    [ "$(main_pid alpha verwalter; main_pid alpha cantal)" = "$daemons" ]
+    prints deleted on alpha readlink "/proc/$(main_pid alpha lithos)/exe"
+
+    install_package alpha "$CLUSTER/current.deb" --reinstall
+    eventually runs_installed_programs alpha
+    [ "$(instances '[a-z]+')" = "$containers" ]
+    serves one
+}
+
+@test "the application returns with its data after all nodes have rebooted" {
+    migrations=$(rows migrations)
+    server_reboot $NODES
+    within 90 serves one
+    run -0 --separate-stderr shop query migrations
+    [ "$output" = "$migrations" ]
+    for node in $NODES; do
+        has_healthy_units "$node"
+        on "$node" systemctl is-active verwalter-network
+        ! on "$node" journalctl --boot -1 | grep -E 'timed out|Killing process' || false
+    done
+}
+
+@test "remove stops a node, a reinstallation restores it, and purge removes its keys and lists what it keeps" {
+    on alpha apt-get remove -y orchestration
+    run -1 on alpha pgrep 'lithos|cantal|verwalter|httpd'
+    install_package alpha "$CLUSTER/current.deb"
+    on alpha systemctl is-enabled lithos cantal verwalter verwalter-network
+    within 90 serves one
+
+    keys=$(on alpha sh -c 'cat /etc/orchestration.key /var/lib/verwalter/wireguard.key; sed -n 5p /etc/lithos/keys/cluster' | grep .)
+    [ "$(wc -l <<<"$keys")" -eq 3 ]
+    run -0 on alpha apt-get purge -y orchestration
+    for kept in /var/lib/lithos-data /var/lib/lithos /etc/{lithos,verwalter} Caddy 'the user app'; do
+        contains "$output" "keeping $kept"
+    done
+    run -1 on alpha grep -rlF --devices=skip "$keys" /etc /var /root /tmp
+    run -0 on alpha find /etc /var/lib -name '*verwalter*' -o -name '*cantal*' -o -name '*orchestration*' -o -name vagga
+    [ "$output" = /etc/verwalter ]
+    [ -n "$(rows migrations)" ]
+
+    on beta /srv/archive/install.sh --uninstall
+    run -1 on beta pgrep 'lithos|cantal|verwalter|httpd'
+    [ -z "$(on beta find /usr/local /etc/needrestart -type f)" ]
+    [ ! -e "$CLUSTER/beta/etc/apparmor.d/vagga" ]
+}
