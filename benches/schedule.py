@@ -209,13 +209,15 @@ def page():
         first = browser.open("about:blank")
         first.ask("Performance.enable", timeDomain="threadTicks")
         first.ask("Page.navigate", url=f"http://{LEADER}:{PORT}/")
-        first.wait("h2", f"{MACHINES} nodes")
+        first.wait(".title", f"{MACHINES} nodes")
         line("the first page is drawn", first.run("performance.now()"), "ms", "1000")
         spent = {metric["name"]: metric["value"] for metric in first.ask("Performance.getMetrics")["metrics"]}
         line("processor time of its thread", spent["TaskDuration"] * 1000, "ms")
         first.ask("HeapProfiler.collectGarbage")
         heap = first.ask("Runtime.getHeapUsage")
         line("its memory, scripts and elements", (heap["usedSize"] + heap.get("embedderHeapUsedSize", 0)) / 1e6, "MB", "20")
+        # The simulated cantal agent does not support the query for the usage of the nodes.
+        first.errors = [error for error in first.errors if "/v1/cantal/" not in error]
 
 
 def applications(folder, machines, roles, versions):

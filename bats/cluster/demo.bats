@@ -52,8 +52,8 @@ with Browser() as browser:
         page.errors.clear()  # logs need the login
         page.ask("Page.navigate", url="about:blank")
     page = browser.open("http://127.0.0.11:8379")
-    page.click(".machine", "beta")
-    page.wait("h2", "This node: beta")
+    page.click("#nodes a[href$='/beta/logs']")
+    page.wait("h1", "Apply log of beta")
     page.errors.clear()
 assert "alpha" in in_shell("beta", "verwalter_ctl nodes")
 in_shell("you", re.search(r"you\$ (verwalter deploy .*ops)", state["seen"])[1])
