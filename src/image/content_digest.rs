@@ -29,23 +29,32 @@ use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
 use crate::sys::at;
-use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
 use crate::sys::path::ConfinedRootDir;
 
-const READ_BUFFER_BYTES: usize = 128 << 10;
+pub const READ_BUFFER_BYTES: usize = 128 << 10;
 /// The prefix that is hashed before the contents of an image that is stored as a single file (squashfs or
 /// erofs).
 pub(super) const FILE_DIGEST_PREFIX: &str = "lithos-image-v1 file\n";
 
 /// Returns the content digest of a directory tree as 64 hex digits. An error includes the affected path.
+#[cfg(any(feature = "lithos", test))]
 pub fn digest_tree(root: &ConfinedRootDir) -> io::Result<String> {
+    digest_tree_with(root, &|_| None)
+}
+
+/// Like `digest_tree`, but does not read a file for whose metadata `known_digest` returns the SHA-256.
+pub fn digest_tree_with(
+    root: &ConfinedRootDir,
+    known_digest: &dyn Fn(&FileStatMetadata) -> Option<[u8; 32]>,
+) -> io::Result<String> {
     let mut hasher = Sha256::new_with_prefix("lithos-image-v1 tree\n");
     let mut buffer = vec![0; READ_BUFFER_BYTES];
     walk(root, &mut |visit| {
         if visit.event == DirWalkEvent::LeaveDir {
             return Ok(());
         }
-        let record = entry_record(visit, &mut buffer)
+        let record = entry_record(visit, known_digest(&visit.stat), &mut buffer)
             .map_err(|e| io::Error::new(e.kind(), format!("{}: {e}", visit.path.display())))?;
         hasher.update(visit.path.as_os_str().as_bytes());
         hasher.update(record);
@@ -58,12 +67,16 @@ pub fn digest_tree(root: &ConfinedRootDir) -> io::Result<String> {
 /// digits.
 pub fn digest_file(file: &File) -> io::Result<String> {
     let hasher = Sha256::new_with_prefix(FILE_DIGEST_PREFIX);
-    hash_contents(hasher, file, &mut vec![0; READ_BUFFER_BYTES])
+    Ok(hash_contents(hasher, file, &mut vec![0; READ_BUFFER_BYTES])?.to_hex())
 }
 
 /// Formats the metadata and content hash of one file system entry for the image digest: `KIND MODE UID GID
 /// CONTENT` and any extended attributes. The entry's path is not included.
-fn entry_record(visit: &DirWalkEntry<'_>, buffer: &mut [u8]) -> io::Result<String> {
+fn entry_record(
+    visit: &DirWalkEntry<'_>,
+    known_digest: Option<[u8; 32]>,
+    buffer: &mut [u8],
+) -> io::Result<String> {
     let stat = &visit.stat;
     let mut attributes = Vec::new();
     let device = || format!("{}:{}", libc::major(stat.rdev), libc::minor(stat.rdev));
@@ -75,7 +88,8 @@ fn entry_record(visit: &DirWalkEntry<'_>, buffer: &mut [u8]) -> io::Result<Strin
         FileKind::File => {
             let file = File::from(visit.open()?);
             attributes = xattr::portable(file.as_fd())?;
-            ("file", hash_contents(Sha256::new(), &file, buffer)?)
+            let digest = known_digest.map_or_else(|| hash_contents(Sha256::new(), &file, buffer), Ok)?;
+            ("file", digest.to_hex())
         }
         FileKind::Symlink => {
             let text = at::read_link(visit.dir, visit.name)?;
@@ -100,10 +114,11 @@ fn entry_record(visit: &DirWalkEntry<'_>, buffer: &mut [u8]) -> io::Result<Strin
     Ok(record)
 }
 
-fn hash_contents(mut hasher: Sha256, mut file: &File, buffer: &mut [u8]) -> io::Result<String> {
+/// Feeds the rest of `file` into `hasher`, and returns the digest.
+pub fn hash_contents(mut hasher: Sha256, mut file: &File, buffer: &mut [u8]) -> io::Result<[u8; 32]> {
     loop {
         match file.read(buffer) {
-            Ok(0) => return Ok(hasher.finalize().to_hex()),
+            Ok(0) => return Ok(hasher.finalize().into()),
             Ok(n) => hasher.update(buffer.get(..n).unwrap_or_default()),
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
             Err(e) => return Err(e),

@@ -5,6 +5,7 @@
 //! used only after it has been read and verified again.
 
 mod disk_space;
+mod linked_files;
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -21,6 +22,7 @@ use nix::fcntl::OFlag;
 
 use self::disk_space::{check_free_space, dedup_key, FileDedupKey};
 pub use self::disk_space::{check_space_for_image, sufficient_base_images};
+use self::linked_files::VerifiedLinkedFiles;
 use crate::image::content_digest;
 use crate::image::layout::{
     block_digest, ImageBlockLayout, ImageFileKind, ImageLayoutFileNode, SINGLE_FILE_ENTRY_NAME,
@@ -60,6 +62,7 @@ pub struct ImageAssembler {
     has_block: Vec<bool>,
     blocks_left: usize,
     search: Option<ReusableImageBlockSearch>,
+    linked_files: VerifiedLinkedFiles,
 }
 
 /// The state of the search for files and blocks that can be reused from existing images.
@@ -108,6 +111,7 @@ impl ImageAssembler {
             image: image.clone(),
             reserve,
             search: Some(ReusableImageBlockSearch::new(base_images)),
+            linked_files: VerifiedLinkedFiles::default(),
         };
         assembly.make_dirs().map_err(fail)?;
         Ok(assembly)
@@ -193,14 +197,7 @@ impl ImageAssembler {
         }
         let same = search.files.get(&(size, content, entry.attributes.clone()));
         if let Some(path) = same.filter(|_| size > 0) {
-            let is_linked = self.images.open_read(path).is_ok_and(|file| {
-                let has_full_size = at::fstat(file.as_fd()).is_ok_and(|stat| stat.size == size);
-                has_full_size
-                    && numbers
-                        .clone()
-                        .all(|number| self.file_contains_block(&file, number))
-            }) && self.link(path, &entry.path).is_ok();
-            if is_linked {
+            if self.link_if_intact(path, &entry.path, content).unwrap_or(false) {
                 numbers.for_each(|number| self.set_block_present(number, true));
                 return Ok(());
             }
@@ -214,7 +211,17 @@ impl ImageAssembler {
         Ok(())
     }
 
-    /// Hard-links a file of another image into this image.
+    /// Hard-links a file of another image into this image, if its SHA-256 is `content`.
+    fn link_if_intact(&mut self, from: &Path, to: &Path, content: [u8; 32]) -> io::Result<bool> {
+        let file = self.images.open_read(from)?;
+        if self.linked_files.digest(&file)? != content {
+            return Ok(false);
+        }
+        self.link(from, to)?;
+        self.linked_files.record(&file, content);
+        Ok(true)
+    }
+
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         let link = || {
             self.images
@@ -356,7 +363,7 @@ impl ImageAssembler {
                 .open_read(SINGLE_FILE_ENTRY_NAME)
                 .and_then(|file| content_digest::digest_file(&file))
         } else {
-            content_digest::digest_tree(&self.dir)
+            content_digest::digest_tree_with(&self.dir, &|stat| self.linked_files.known_digest(stat))
         };
         let found = found.map_err(|e| {
             format!(

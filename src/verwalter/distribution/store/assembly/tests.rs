@@ -222,3 +222,46 @@ fn moved_blocks_in_single_file_image_are_reused() {
         (data, vec![])
     );
 }
+
+/// Installs the sample image, and starts to assemble a successor that links all its files.
+fn start_successor(image: &Path, images: &Path) -> ImageAssembler {
+    let old = layout(image);
+    let mut assembly = start_assembly(images, "shop.1", &old, &[]);
+    send_missing_blocks(&mut assembly, image);
+    assembly.finish().unwrap();
+    fs::write(image.join("more"), "").unwrap();
+    let base = ReusableImage {
+        name: "shop.1".into(),
+        layout: old,
+    };
+    start_assembly(images, "shop.2", &layout(image), &[base])
+}
+
+#[test]
+fn final_check_does_not_read_linked_files_again() {
+    let bytes_read = || -> u64 {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    if !Path::new("/proc/thread-self/io").exists() {
+        return crate::skip::skip("needs a kernel with I/O accounting");
+    }
+    let (_t, image, images) = sample();
+    let mut assembly = start_successor(&image, &images);
+    let before = bytes_read();
+    assembly.finish().unwrap();
+    assert!(bytes_read() - before < 10_000);
+    assert_eq!(layout(&images.join("shop.2")).id, layout(&image).id);
+}
+
+#[test]
+fn final_check_notices_a_file_that_changed_after_it_was_linked() {
+    let (_t, image, images) = sample();
+    let mut assembly = start_successor(&image, &images);
+    fs::write(images.join("shop.1/bin/data"), vec![1; 100_000]).unwrap();
+    let file = File::open(images.join("shop.1/bin/data")).unwrap();
+    file.set_modified(std::time::UNIX_EPOCH).unwrap();
+    let error = assembly.finish().unwrap_err();
+    assert!(error.contains("differs"), "{error}");
+    assert!(!images.join("shop.2").exists());
+}
