@@ -84,3 +84,10 @@ teardown() { shop_report; }
     contains "$output" 'job failed'
     prints 'dirty|uncommitted' echo "$output"
 }
+
+@test "new warns about a domain that does not resolve, and the other application keeps serving" {
+    run -0 workstation verwalter new forum --domain forum.example.com
+    contains "$output" 'forum.example.com does not resolve'
+    contains "$output" 'DNS records'
+    serves one
+}
