@@ -88,11 +88,25 @@ teardown() {
     echo 'services: [' > compose.yaml
     contains "$(vagga _ps)" running
     vagga _exec web true
+    run -126 vagga _down
+    contains "$output" 'vagga _stop'
     mv vagga.yaml saved.yaml
     vagga _logs
     mv saved.yaml vagga.yaml
     vagga _stop
     run -126 vagga _ps
+}
+
+@test "_down -v keeps the external volumes of a Compose file" {
+    printf '%s\n' 'volumes: {own: {}, shared: {external: true}}' \
+        'services: {web: {build: ., network_mode: host, command: touch /own/a /shared/b, volumes: ["own:/own", "shared:/shared"]}}' \
+        > compose.yaml
+    vagga _import
+    vagga up
+    [ -e .vagga/.volumes/own/a ]
+    vagga _down -v
+    [ ! -e .vagga/.volumes/own ]
+    [ -e .vagga/.volumes/shared/b ]
 }
 
 @test "a secret from a variable never becomes a build step" {

@@ -159,6 +159,8 @@ impl BuiltinCommand {
             (BuiltinCommandHandler::Project(handler), VaggaCliParseResult::Success(parsed)) => {
                 let project = if globals.application.is_none() && CONTROL_COMMANDS.contains(&self.name) {
                     dispatch::project_to_control(globals)?
+                } else if self.name == commands::down::COMMAND.name {
+                    dispatch::checked_project(globals).map_err(commands::down::suggest_stop)?
                 } else {
                     dispatch::checked_project(globals)?
                 };

@@ -62,6 +62,8 @@ pub struct GeneratedVaggaConfig {
     pub compose_files: Vec<String>,
     /// The variables and `env_file`s whose values were copied into `text`.
     pub copied_values: Vec<String>,
+    /// The volumes that the Compose file declares as `external`. `vagga _down -v` keeps them.
+    pub external_volume_names: Vec<String>,
 }
 
 impl GeneratedVaggaConfig {

@@ -11,6 +11,7 @@ use crate::vagga::clean;
 use crate::vagga::cli::names;
 use crate::vagga::cli::table::COMMANDS;
 use crate::vagga::config::ProjectCommandConfig;
+use crate::vagga::failure::exit;
 use crate::vagga::run::planning::volumes::persistent_volume_names;
 use crate::vagga::run::running_groups::RunningServiceGroups;
 use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
@@ -73,6 +74,17 @@ fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs)
             }
         }
     }
+    named.retain(|name| !project.compose.external_volume_names.contains(name));
     let is_selected = |volume: &str| named.contains(volume) || owners.iter().any(|owner| owner.owns(volume));
     clean::remove_volumes(project, &is_selected).map(|()| 0)
+}
+
+/// Adds a hint to a configuration error. Only the configuration names the volumes, but `_stop` needs none.
+pub fn suggest_stop(failure: VaggaError) -> VaggaError {
+    match failure.exit {
+        exit::CONFIG => {
+            failure.or_hint("`vagga _stop` stops running services without reading the configuration")
+        }
+        _ => failure,
+    }
 }

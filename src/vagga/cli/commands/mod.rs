@@ -30,7 +30,7 @@ mod create_netns;
 mod deploy;
 mod destroy_netns;
 mod doctor;
-mod down;
+pub mod down;
 mod dump_config;
 mod exec;
 mod export_oci;

@@ -285,6 +285,7 @@ fn render_config(
         warnings: Vec::new(),
         compose_files: files.to_vec(),
         copied_values: scope.variables.context.copied.take().into_iter().collect(),
+        external_volume_names: volumes::external_names(scope.document.get("volumes")),
     }
 }
 

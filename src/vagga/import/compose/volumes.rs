@@ -187,16 +187,24 @@ pub fn watch_volumes(develop: &ComposeYamlNode, container: &str) -> Vec<Generate
     entries
 }
 
-/// Returns a warning if a named volume is `external` or has `driver_opts`. vagga supports neither.
-fn unsupported_option_warning(volume: &ComposeYamlNode) -> Option<String> {
-    if volume
+/// Returns the names of the `external` volumes in the file's top-level `volumes` section.
+pub fn external_names(top_level: Option<&ComposeYamlNode>) -> Vec<String> {
+    let volumes = top_level.into_iter().flat_map(ComposeYamlNode::entries);
+    let external = volumes.filter(|(_, volume)| is_external(volume));
+    external.map(|(name, _)| name.clone()).collect()
+}
+
+fn is_external(volume: &ComposeYamlNode) -> bool {
+    volume
         .get("external")
-        .is_some_and(|e| e.is_true() || !e.entries().is_empty())
-    {
+        .is_some_and(|value| value.is_true() || !value.entries().is_empty())
+}
+
+/// Returns a warning if a named volume is `external` or has `driver_opts`.
+fn unsupported_option_warning(volume: &ComposeYamlNode) -> Option<String> {
+    if is_external(volume) {
         return Some(
-            "external volumes are not imported; this volume starts empty or with the image's files, and \
-             `vagga _down -v` deletes it"
-                .into(),
+            "external volumes are not imported; this volume starts empty or with the image's files".into(),
         );
     }
     let options = volume
