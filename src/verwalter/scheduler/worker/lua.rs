@@ -45,7 +45,9 @@ impl LuaScheduler {
     pub fn load(code: SchedulerSourceFiles, limits: SchedulerResourceLimits) -> Result<LuaScheduler, String> {
         if code.find("main").is_err() {
             return Err(
-                "scheduler/v1/main.lua does not exist; create it and return a table with a function `scheduler`".into(),
+                "scheduler/v1/main.lua does not exist; create it and return a table with a function `scheduler`, \
+                 or run `verwalter new`"
+                    .into(),
             );
         }
         let source_words = LuaSourceWords::from_code(&code);

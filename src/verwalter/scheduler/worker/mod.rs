@@ -269,7 +269,8 @@ fn read_files(
             Ok(SchedulerSourceFiles::default())
         }
         Err(e) => Err(format!(
-            "{}: {e}; this directory must exist and contain the scheduler code (main.lua)",
+            "{}: {e}; this directory must exist and contain the scheduler code (main.lua), or run `verwalter new` to \
+             create an application",
             scheduler.display()
         )),
     };
