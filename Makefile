@@ -49,13 +49,13 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
 .PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster demo-scheduler bench doc docs install uninstall deb clean
-.PHONY: test check test-system test-long test-rust test-bats test-vm
+.PHONY: test check test-system test-long test-rust test-bats test-vm test-arm
 
 all: build
 
 .PHONY: cross-tools
 cross-tools:
-	@packaging/check-cross-tools "$(ARCH)" "$(HOST)" "$(CROSS_CC)" "$(EMULATOR)"
+	@[ -z "$(CROSS_CPU)" ] || packaging/check-cross-tools "$(ARCH)" "$(HOST)" "$(CROSS_CC)" "$(EMULATOR)"
 
 build $(TOOLS): $(if $(CROSS_CPU),cross-tools)
 
@@ -99,7 +99,8 @@ check lint: NEEDS = check
 check: prepare
 	@$(RUN_TESTS) check
 
-test-system test-long: NEEDS = system
+test-system: NEEDS = system
+test-long: NEEDS = system arm
 test-system test-long: test-%: prepare build
 	@$(RUN_TESTS) $*
 
@@ -117,6 +118,12 @@ test-bats: build
 # unpacked into the target directory and not installed.
 test-vm: build
 	@$(RUN_TESTS) vm
+
+# Cross-compiles all tools, and runs a smoke test on an emulated arm64 machine with 16 kB pages.
+test-arm: NEEDS = arm
+test-arm: prepare
+	@$(MAKE) --no-print-directory cross-tools ARCH=arm64
+	@$(RUN_TESTS) arm
 
 # With the newest versions that Cargo.toml permits, which whoever installs without --locked gets.
 newest:
