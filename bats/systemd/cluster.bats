@@ -130,6 +130,15 @@ has_healthy_units() {
     eventually grep -x always "$CLUSTER/gamma/lib/cantal/notified"
 }
 
+@test "the confined cantal delivers a webhook over HTTPS" {
+    echo '127.0.0.1 shop.example.com' >>"$CLUSTER/beta/etc/hosts"
+    echo CURL_CA_BUNDLE=/etc/caddy/ca/root.pem >>"$CLUSTER/beta/etc/default/cantal"
+    echo https://shop.example.com/cgi-bin/echo | install -D -m 600 /dev/stdin "$CLUSTER/beta/etc/cantal/webhook"
+    on beta systemctl restart cantal
+    within 60 serves one
+    on beta cantal test-alert
+}
+
 @test "installing the same programs again restarts the daemons but no container, unless policy-rc.d forbids it" {
     within 60 has_instances 6 '[a-z]+'
     containers=$(instances '[a-z]+')
