@@ -29,6 +29,8 @@ system() {
     SYSTEM=$(pgrep -P "$outer")
     # Without a running init, invoke-rc.d acts only if a policy allows it.
     policy 0
+    # man-db would index the manual pages after each call of dpkg.
+    inside rm -f /var/lib/man-db/auto-update
 }
 
 # inside COMMAND…: runs it there.
