@@ -377,7 +377,7 @@ impl LithosExportWriter<'_> {
         let name = format!("{}.{}", self.name, self.write_image(&unnamed)?);
         let named = images.join(&name);
         fs::rename(&unnamed, &named).map_err(|e| path_error(&named, &e))?;
-        let processes = processes_file(&self.output, &name);
+        let processes = processes_file(self.output, &name);
         for (sub, text) in [("sandboxes", &self.output.sandbox), ("processes", &processes)] {
             let path = dir.join(sub).join(format!("{}.yaml", self.name));
             fs::write(&path, text).map_err(|e| path_error(&path, &e))?;
