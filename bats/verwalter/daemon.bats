@@ -49,6 +49,19 @@ post() { ask "$1" "$2" -H 'Content-Type: application/json' -d "$3"; }
     wait "${DAEMONS[0]}"
 }
 
+@test "a missing scheduler is a warning on a new cluster, and an error once a schedule exists" {
+    mv conf/scheduler scheduler
+    agent 1
+    daemon 1
+    eventually says 1 status 'warnings\.scheduler = ".*verwalter new.*'
+    eventually says 1 status 'num_errors = 0'
+    mv scheduler conf/scheduler
+    eventually grep -qx run note.a
+    not says 1 status 'warnings\.scheduler = .*'
+    mv conf/scheduler scheduler
+    eventually says 1 status 'errors\.scheduler_load = .*'
+}
+
 @test "commands have the time that --time-limit gives them, and a misspelt key of the schedule is told" {
     echo 'commands: [!Cmd [sleep, "100"]]' > conf/templates/note/v1/note.render.yaml
     agent 1

@@ -96,6 +96,15 @@ pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
     })
 }
 
+fn unconfigured_warning(daemon: &VerwalterDaemon) -> Option<String> {
+    daemon.is_unconfigured().then(|| {
+        format!(
+            "nothing is scheduled yet; create an application with `verwalter new`, or write a custom scheduler in {}",
+            daemon.options.config.join("scheduler/v1/main.lua").display()
+        )
+    })
+}
+
 /// Returns the warnings for `/v1/status`, indexed by topic. A warning describes a limitation or risk that
 /// does not stop the node from working.
 fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static str, String> {
@@ -107,6 +116,7 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         ("forwarding", daemon.backends.warning()),
         ("image-dir", daemon.distribution.image_dir_warning()),
         ("release-variables", daemon.distribution.release_warning()),
+        ("scheduler", unconfigured_warning(daemon)),
         ("rollout-state", invalid_rollout_states(daemon)),
         ("network", public_address_warning(daemon.network.peers())),
     ];

@@ -38,9 +38,26 @@ impl VerwalterDaemon {
             .set_role_progress(self.active_schedule.role_progress(), now);
     }
 
+    /// Returns whether the cluster is new: it has no schedule, no application and no custom scheduler. This is
+    /// the normal state between `verwalter setup` and `verwalter new`, so it must not raise an alert.
+    pub fn is_unconfigured(&self) -> bool {
+        self.scheduling.scheduler().has_load_failed()
+            && self.network.exchange().last().is_none()
+            && self.distribution.deployments().applications.is_empty()
+            && self
+                .options
+                .config
+                .join("scheduler")
+                .try_exists()
+                .is_ok_and(|exists| !exists)
+    }
+
     /// Returns the daemon's current errors, indexed by subject. Failed roles are not included.
     pub fn errors(&self, now: ClockReading) -> BTreeMap<FailingDaemonComponent, String> {
         let mut errors = self.scheduling.errors();
+        if self.is_unconfigured() {
+            errors.remove(&FailingDaemonComponent::SchedulerLoad);
+        }
         // Ignore cantal errors right after startup, when cantal or this daemon may not be ready yet.
         let is_starting = now.monotonic <= self.started.monotonic + PEER_POLL_INTERVAL;
         if let (false, Err(reason)) = (is_starting, &self.cantal) {
