@@ -50,7 +50,10 @@ fn is_unready(group: &DaemonInstanceGroup) -> bool {
         entry.max_unavailable.is_some() || entry.instance(index).is_some_and(|desired| slot.matches(desired))
     };
     let mut slots = group.slots.iter();
-    !slots.any(|(index, slot)| slot.is_serving() && keeps_running(*index, slot))
+    // A readiness check ends at its timeout, so a dependent that waited any longer would never start.
+    let ends_wait =
+        |slot: &SupervisedContainerInstance| slot.is_serving() || slot.has_missed_readiness_timeout();
+    !slots.any(|(index, slot)| ends_wait(slot) && keeps_running(*index, slot))
 }
 
 impl ContainerSupervisionStateMachine {
@@ -176,6 +179,17 @@ mod tests {
         step(&mut lifecycle, "cache", EXITED);
         assert_eq!(starts_and_stops(&lifecycle.tick(at(9000))), [""; 0]);
         assert_eq!(lifecycle.blocked_instances()["app/cache.0"].name, "app/db");
+    }
+
+    #[test]
+    fn dependent_starts_when_the_readiness_check_of_its_dependency_times_out() {
+        let mut lifecycle = ContainerSupervisionStateMachine::new(1);
+        lifecycle.configure(&config(&CHAIN, "a"), at(0));
+        step(&mut lifecycle, "db", ContainerLifecycleEvent::Started(7));
+        assert_eq!(
+            step(&mut lifecycle, "db", ContainerLifecycleEvent::Ready(false)),
+            ["start app/cache.0 a"]
+        );
     }
 
     #[test]

@@ -157,6 +157,12 @@ impl SupervisedContainerInstance {
         )
     }
 
+    /// Returns whether the instance keeps running although its readiness check has timed out.
+    pub fn has_missed_readiness_timeout(&self) -> bool {
+        self.history.readiness_timed_out
+            && matches!(self.state, ContainerLifecyclePhase::Running { stop: false, .. })
+    }
+
     /// Marks the container as stopping. Returns `true` if the caller must send the stop request, because the
     /// container is alive and was not already stopping.
     pub fn mark_stopping(&mut self) -> bool {
