@@ -77,7 +77,8 @@ impl AlertManager {
             resolve_after_ms: millis(alert.resolve_after),
             program: alert.program_key.as_ref().map(to_labels),
             is_notified,
-            is_unsent: !self.notified.contains_key(&alert.id()) || awaiting_webhook.contains(&alert.id()),
+            is_unsent: self.notified.get(&alert.id()) < Some(&alert.severity)
+                || awaiting_webhook.contains(&alert.id()),
         };
         serde_json::to_vec(&local.chain(node_alerts).map(to_saved).collect::<Vec<_>>()).unwrap_or_default()
     }

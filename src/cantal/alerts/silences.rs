@@ -13,6 +13,8 @@ use super::MonitoringAlert;
 use crate::sys::time::{MonotonicTime, UnixTime};
 
 pub const MAX_SILENCE_DURATION: Duration = Duration::from_secs(30 * 86_400);
+/// A peer's clock may be ahead of the local clock by this much.
+const MAX_PEER_CLOCK_LEAD: Duration = Duration::from_secs(86_400);
 /// While there are silences, each agent sends them to one peer at this interval. A node that was down or has
 /// just joined gets them this way.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
@@ -78,6 +80,8 @@ impl SilenceStore {
             known.is_cancelled |= silence.is_cancelled;
         } else if serde_json::json!(silence).to_string().len() > MAX_SILENCE_BYTES {
             return Err("the silence is too long; shorten its comment or use fewer labels".into());
+        } else if silence.until > now + MAX_SILENCE_DURATION + MAX_PEER_CLOCK_LEAD {
+            return Err("the silence ends in more than 30 days; check the clocks of the nodes".into());
         } else if self.silences.len() >= MAX_SILENCES {
             return Err(format!(
                 "the limit of {MAX_SILENCES} silences is reached, including cancelled ones; wait for the end \

@@ -318,6 +318,33 @@ fn alerts_saved_by_release_0_10_are_restored_as_sent() {
 }
 
 #[test]
+fn unsent_escalation_is_restored_as_unsent() {
+    let mut alerts = AlertManager::default();
+    let saved = include_bytes!("../../../tests/fixtures/0.10.0/cantal/alerts.json");
+    alerts.restore(saved, clock_at(0));
+    for severity in alerts.notified.values_mut() {
+        *severity = AlertSeverity::Warning;
+    }
+    let mut restarted = AlertManager::default();
+    restarted.restore(&alerts.to_saved_json(clock_at(1)), clock_at(2));
+    assert_eq!((restarted.iter().count(), restarted.notified.len()), (1, 0));
+}
+
+#[test]
+fn silence_from_a_peer_cannot_exceed_the_maximum_duration() {
+    let silence = |days: u64| silences::AlertSilence {
+        id: days.to_string(),
+        matchers: BTreeMap::new(),
+        until: clock_at(days * 86_400).wall,
+        comment: String::new(),
+        is_cancelled: false,
+    };
+    let mut store = silences::SilenceStore::default();
+    assert_eq!(store.merge(silence(30), clock_at(0).wall), Ok(()));
+    assert!(store.merge(silence(32), clock_at(0).wall).is_err());
+}
+
+#[test]
 fn verwalter_error_fires_after_a_minute_and_is_resolved_by_an_empty_report() {
     use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind};
     let (mut alerts, history) = (AlertManager::default(), MetricHistory::new(LIMITS));
