@@ -171,6 +171,17 @@ has_healthy_units() {
     done
 }
 
+@test "a purge of the package leaves an installation in /usr/local running and configured" {
+    install_package beta "$CLUSTER/current.deb" -o Dpkg::Options::=--force-confold
+    echo '# edited' | on beta tee -a /etc/lithos/master.yaml
+    pid=$(main_pid beta lithos)
+    on beta apt-get purge -y orchestration
+    [ "$(main_pid beta lithos)" = "$pid" ]
+    has_healthy_units beta
+    on beta grep -qx '# edited' /etc/lithos/master.yaml
+    [ "$(on beta ls /etc/needrestart/conf.d)" = lithos.conf ]
+}
+
 @test "remove stops a node, a reinstallation restores it, and purge removes its keys and lists what it keeps" {
     on alpha apt-get remove -y orchestration
     run -1 on alpha pgrep 'lithos|cantal|verwalter|httpd'
