@@ -95,8 +95,17 @@ impl PortProbe {
         Ok(probe)
     }
 
-    /// Sends one packet to each UDP port of the peer.
-    pub fn send_udp_probes(&self) {
+    /// Without a retry, a server that starts during the check would look like one behind a firewall.
+    fn retry_refused_ports(&mut self) {
+        for port in self.report.refused.difference(&self.report.connected) {
+            let retry = || connect::begin(SocketAddr::new(self.peer, *port));
+            self.connecting.entry(*port).or_insert_with(retry);
+        }
+    }
+
+    /// Sends one packet to each UDP port of the peer, and retries the TCP ports that refused a connection.
+    pub fn send_probes(&mut self) {
+        self.retry_refused_ports();
         for port in NodePort::all().filter(|port| port.protocol == TransportProtocol::Udp) {
             // A local firewall makes the call fail. The peer then reports the probe as missing.
             let _ = self.sender.send_to(PORT_CHECK_PAYLOAD, (self.peer, port.number));
@@ -147,6 +156,32 @@ fn probed_port(packet: &[u8]) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn server_that_starts_after_a_refusal_is_reached() {
+        let peer = IpAddr::from([127, 0, 0, 1]);
+        let server = std::net::TcpListener::bind((peer, 0)).unwrap();
+        let port = server.local_addr().unwrap().port();
+        let unused_socket = || {
+            let socket = UdpSocket::bind((peer, 0)).unwrap();
+            socket.set_nonblocking(true).unwrap();
+            socket
+        };
+        let mut probe = PortProbe {
+            peer,
+            sender: unused_socket(),
+            capture: unused_socket(),
+            connecting: BTreeMap::new(),
+            report: PortProbeReport {
+                refused: [port].into(),
+                ..PortProbeReport::default()
+            },
+        };
+        probe.retry_refused_ports();
+        assert!(probe.connecting.contains_key(&port));
+        let _connection = server.accept().unwrap();
+        assert!(probe.poll().connected.contains(&port));
+    }
 
     #[test]
     fn refused_port_is_blocked_only_if_the_receiver_listens() {

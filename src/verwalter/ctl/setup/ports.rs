@@ -82,7 +82,7 @@ impl NodePairCheck {
         // The other node has just emptied its capture buffer, so the probes fit even if it is busy. A node that
         // does not support the check gets none, because it would log them as packets with a wrong key.
         if report.is_ok() {
-            self.probe.send_udp_probes();
+            self.probe.send_probes();
         }
         let own = self.probe.poll();
         let is_pending = report

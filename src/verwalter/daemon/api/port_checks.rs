@@ -38,7 +38,7 @@ impl ActivePortChecks {
             }
         };
         *expires_at = now + IDLE_TIMEOUT;
-        probe.send_udp_probes();
+        probe.send_probes();
         Ok(HttpResponse::json(probe.poll()))
     }
 
