@@ -109,7 +109,7 @@ PY
     before=$(newest)
     token=1.00 prints '^401$' api shop/rollback -d "{\"newest\": \"$before\"}" -o /dev/null -w '%{http_code}'
     for route in releases log failure; do token=1.00 prints '^401$' api "shop/$route" -o /dev/null -w '%{http_code}'; done
-    prints 'v0 is not the newest release' api shop/rollback -d '{"newest": "v0"}'
+    prints 'v0 is not the newest release.*409$' api shop/rollback -d '{"newest": "v0"}' -w '%{http_code}'
     prints 'has no release' api shop/rollback -d "{\"newest\": \"$before\", \"version\": \"v0\"}"
     prints 'has no service' api shop/restart -d "{\"newest\": \"$before\", \"service\": \"www\"}"
     prints 'invalid application name' api 'A%20b/log'

@@ -198,11 +198,13 @@ PY
         '<SCRIPT type="module">' 'await WebAssembly.instantiateStreaming(fetch("/~own/files/empty.wasm"));' \
         'document.querySelector("p").textContent = "läuft";' '</SCRIPT>' > conf/frontend/own/index.html
     daemon
+    eventually curl -fs -o /dev/null "$URL/v1/leader/v1/status"
     python3 - <<'PY'
 import os
 from browser import Browser
 
 with Browser() as browser:
+    browser.open(os.environ["URL"] + "/v1/leader/~own/").wait("p", "läuft")
     page = browser.open(os.environ["URL"] + "/~own/")
     page.wait("p", "läuft")
     assert page.run("(style => [style.margin, style.padding])(getComputedStyle(document.querySelector('p')))") == ["7px", "3px"]

@@ -1,6 +1,9 @@
 //! Serves the output of an application on this node. The web UI polls each node and merges the lines, so the
 //! daemon keeps no state for its readers.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
 use serde_json::json;
 
 use super::query_parameter;
@@ -20,7 +23,8 @@ const INITIAL_LINES: usize = 1000;
 pub fn read(application: &str, request: &HttpRequest) -> Result<HttpResponse, HttpResponse> {
     let invalid_cursor =
         || HttpResponse::error(400, "invalid `after`; pass the `cursor` of the previous response");
-    let after = query_parameter(request, "after").map(|text| parse_cursor(text).ok_or_else(invalid_cursor));
+    let previous = query_parameter(request, "after").map(|text| text.split_once('-').unwrap_or((text, "")));
+    let after = previous.map(|(position, _)| parse_cursor(position).ok_or_else(invalid_cursor));
     let query = ApplicationLogQuery {
         process: query_parameter(request, "process").map(String::from),
         tail: INITIAL_LINES,
@@ -28,13 +32,24 @@ pub fn read(application: &str, request: &HttpRequest) -> Result<HttpResponse, Ht
         after: after.transpose()?,
     };
     let path = output_log::path(application);
+    // The cursor ends with the file's inode and size, so that a poll of an unchanged log reads nothing.
+    let file_state =
+        fs::metadata(&path).map_or("none".into(), |file| format!("{}.{}", file.ino(), file.len()));
+    if let Some((position, _)) = previous.filter(|(_, state)| *state == file_state) {
+        let cursor = format!("{position}-{file_state}");
+        return Ok(HttpResponse::json(&json!({ "lines": [], "cursor": cursor })));
+    }
     let mut reader =
         ApplicationLogReader::new(path.clone(), application, query).with_max_read_bytes(MAX_READ_BYTES);
     let messages = reader
         .read()
         .map_err(|e| HttpResponse::error(500, &format!("cannot read {}: {e}", path.display())))?;
     let lines = Vec::from_iter(messages.into_iter().filter_map(|message| message.line));
-    let cursor = format!("{}.{}", reader.cursor().time.as_millis(), reader.cursor().count);
+    let cursor = format!(
+        "{}.{}-{file_state}",
+        reader.cursor().time.as_millis(),
+        reader.cursor().count
+    );
     Ok(HttpResponse::json(&json!({ "lines": lines, "cursor": cursor })))
 }
 

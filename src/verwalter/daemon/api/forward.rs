@@ -34,12 +34,13 @@ const REQUEST_HEADERS: [&str; 6] = [
     "Range",
     auth::LOGIN_HEADER,
 ];
-const RESPONSE_HEADERS: [&str; 11] = [
+const RESPONSE_HEADERS: [&str; 12] = [
     "Accept-Ranges",
     "Allow",
     "Cache-Control",
     "Content-Encoding",
     "Content-Range",
+    "Content-Security-Policy",
     "Content-Type",
     "ETag",
     "Location",
@@ -174,6 +175,15 @@ pub fn start(
     {
         call = api_client::sign_get(call, key, target.path);
     }
+    send(daemon, call, client)
+}
+
+/// Sends `call`. The client gets the response with its original status code.
+pub fn send(
+    daemon: &mut VerwalterDaemon,
+    call: OutgoingHttpRequest,
+    client: HttpConnectionId,
+) -> Result<(), HttpResponse> {
     if daemon.send_for_client(call, OutgoingRequestKind::Forwarded(client)) {
         Ok(())
     } else {

@@ -173,7 +173,7 @@ fn dispatch(
             let action = if is_rollback { "rollback" } else { "restart" };
             let application = application_name(matched)?;
             let call = application_releases::redeploy_request(daemon, application, action, request, now)?;
-            return relay(daemon, call, client).map(|()| None);
+            return forward::send(daemon, call, client).map(|()| None);
         }
         VerwalterEndpoint::SchedulerOutput => HttpResponse::text(200, daemon.scheduling.log()),
         VerwalterEndpoint::Action => {

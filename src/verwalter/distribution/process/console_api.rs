@@ -100,6 +100,13 @@ pub(super) fn redeploy(
         500,
         "cannot generate a key; check that no seccomp filter blocks getrandom(2)".into(),
     ))?;
+    if let Some(name) = release.restricted_variables().first() {
+        let reason = format!(
+            "cannot repeat this release in the web UI, because only an owner's key may set its variable {name:?}; \
+             use `vagga --on {application}` with that key"
+        );
+        return Err((403, reason));
+    }
     let sandbox = process.store.sandbox(&process.rules, application);
     sandbox
         .and_then(|sandbox| deploy_api::check_application(process, &release, &sandbox, true))
