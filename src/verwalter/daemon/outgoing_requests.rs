@@ -6,12 +6,13 @@ use std::rc::Rc;
 
 use flate2::read::GzDecoder;
 
-use super::api::forward;
+use super::api::{forward, too_many_requests};
 use super::membership::peers;
 use super::{VerwalterDaemon, FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK};
 use crate::cluster::{api_client, auth, ClockReading, MachineId};
 use crate::http::{
-    self, HttpConnectionId, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse,
+    self, HttpConnectionId, HttpMethod, HttpRequestId, HttpResponse, OutgoingHttpRequest,
+    ReceivedHttpResponse,
 };
 use crate::verwalter::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
@@ -156,27 +157,42 @@ impl VerwalterDaemon {
         }
     }
 
-    /// Relays a request on behalf of `client`. Returns `false` if too many requests are already being
-    /// relayed.
-    pub(super) fn relay(&mut self, call: OutgoingHttpRequest, client: HttpConnectionId) -> bool {
+    /// Relays a request on behalf of `client`, with this node's read token.
+    pub(super) fn relay(
+        &mut self,
+        call: OutgoingHttpRequest,
+        client: HttpConnectionId,
+    ) -> Result<(), HttpResponse> {
         let call = api_client::with_read_token(call, self.options.keys.all().first());
         self.send_for_client(call, OutgoingRequestKind::Relay(client))
     }
 
-    /// Sends a request that a client waits for, without adding credentials. Returns `false` if too many such
-    /// requests are pending.
-    pub(super) fn send_for_client(&mut self, call: OutgoingHttpRequest, kind: OutgoingRequestKind) -> bool {
+    /// Sends `call` without adding credentials. `client` gets the response with its original status code.
+    pub(super) fn forward(
+        &mut self,
+        call: OutgoingHttpRequest,
+        client: HttpConnectionId,
+    ) -> Result<(), HttpResponse> {
+        self.send_for_client(call, OutgoingRequestKind::Forwarded(client))
+    }
+
+    /// Sends a request that a client waits for. Fails with status 429 if too many such requests are pending.
+    fn send_for_client(
+        &mut self,
+        call: OutgoingHttpRequest,
+        kind: OutgoingRequestKind,
+    ) -> Result<(), HttpResponse> {
         let relayed = self.pending_requests.values().filter(|q| {
             matches!(
                 q,
                 OutgoingRequestKind::Relay(_) | OutgoingRequestKind::Forwarded(_)
             )
         });
-        let has_capacity = relayed.count() < MAX_RELAYED_REQUESTS;
-        if has_capacity {
-            self.pending_requests.insert(self.client.send(call), kind);
+        if relayed.count() >= MAX_RELAYED_REQUESTS {
+            return Err(too_many_requests());
         }
-        has_capacity
+        self.pending_requests.insert(self.client.send(call), kind);
+        Ok(())
     }
 
     /// Requests the schedule of the peer `from`.

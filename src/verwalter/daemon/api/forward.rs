@@ -12,13 +12,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{access, too_many_requests};
+use super::access;
 use crate::cluster::read_access::{self, REQUIRE_LOGIN_HEADER};
 use crate::cluster::{api_client, auth, ClockReading};
 use crate::http::{
     HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest, ReceivedHttpResponse,
 };
-use crate::verwalter::daemon::outgoing_requests::OutgoingRequestKind;
 use crate::verwalter::daemon::VerwalterDaemon;
 
 /// A forwarded response is held in memory. Clients read larger logs with range requests.
@@ -175,20 +174,7 @@ pub fn start(
     {
         call = api_client::sign_get(call, key, target.path);
     }
-    send(daemon, call, client)
-}
-
-/// Sends `call`. The client gets the response with its original status code.
-pub fn send(
-    daemon: &mut VerwalterDaemon,
-    call: OutgoingHttpRequest,
-    client: HttpConnectionId,
-) -> Result<(), HttpResponse> {
-    if daemon.send_for_client(call, OutgoingRequestKind::Forwarded(client)) {
-        Ok(())
-    } else {
-        Err(too_many_requests())
-    }
+    daemon.forward(call, client)
 }
 
 /// Converts the result of a forwarded request to the response for the client.

@@ -166,14 +166,14 @@ fn dispatch(
         }
         VerwalterEndpoint::ApplicationReleases => {
             let call = application_releases::list_request(daemon, application_name(matched)?)?;
-            return relay(daemon, call, client).map(|()| None);
+            return daemon.relay(call, client).map(|()| None);
         }
         VerwalterEndpoint::ApplicationRollback | VerwalterEndpoint::ApplicationRestart => {
             let is_rollback = *matched.handler == VerwalterEndpoint::ApplicationRollback;
             let action = if is_rollback { "rollback" } else { "restart" };
             let application = application_name(matched)?;
             let call = application_releases::redeploy_request(daemon, application, action, request, now)?;
-            return forward::send(daemon, call, client).map(|()| None);
+            return daemon.forward(call, client).map(|()| None);
         }
         VerwalterEndpoint::SchedulerOutput => HttpResponse::text(200, daemon.scheduling.log()),
         VerwalterEndpoint::Action => {
@@ -191,12 +191,12 @@ fn dispatch(
         VerwalterEndpoint::Chart => {
             let data = daemon.network.exchange().last().map(|schedule| schedule.data());
             let call = charts::chart_request(daemon.options.cantal, matched.param("role"), data);
-            return relay(daemon, call, client).map(|()| None);
+            return daemon.relay(call, client).map(|()| None);
         }
         VerwalterEndpoint::Peer => {
             let may_read_secrets = access::check_secret_access(daemon, client, request, now).is_ok();
             let call = peer_status_request(daemon, matched.param("hostname"), may_read_secrets)?;
-            return relay(daemon, call, client).map(|()| None);
+            return daemon.relay(call, client).map(|()| None);
         }
         VerwalterEndpoint::Query => {
             let schedule = Rc::clone(latest_schedule(daemon)?);
@@ -446,18 +446,6 @@ fn preview(
     }
 }
 
-fn relay(
-    daemon: &mut VerwalterDaemon,
-    call: http::OutgoingHttpRequest,
-    client: HttpConnectionId,
-) -> Result<(), HttpResponse> {
-    if daemon.relay(call, client) {
-        Ok(())
-    } else {
-        Err(too_many_requests())
-    }
-}
-
 /// Builds the request that fetches the status of the node `hostname` on behalf of a client. The request is
 /// authenticated with the cluster key only if that client may read secrets.
 fn peer_status_request(
@@ -478,7 +466,7 @@ fn peer_address(daemon: &VerwalterDaemon, hostname: &str) -> Result<SocketAddr, 
     address.ok_or_else(|| not_found("no peer has this name; `verwalter nodes` lists the nodes"))
 }
 
-fn too_many_requests() -> HttpResponse {
+pub(super) fn too_many_requests() -> HttpResponse {
     HttpResponse::error(429, "too many concurrent requests; try again in a few seconds")
 }
 
