@@ -69,6 +69,62 @@ true
 SH
 }
 
+# A project whose containers `c` and `fresh` copy the directory src with the step $1.
+project_that_copies() {
+    write_project <<YAML
+containers:
+  c: { auto-clean: true, setup: &setup [ !Tar { url: ./busybox.tar }, !Sh 'mkdir -p /app/old; ln -s old /app/via', $1 ] }
+  fresh: { setup: *setup }
+YAML
+    mkdir -p src/old src/new
+    for file in kept old/kept new/kept edited removed mode; do echo one > "src/$file"; done
+}
+
+# Edits src, and compares the rebuilt image with one that reuses nothing.
+check_copy() {
+    list() { (cd ".vagga/$1" && find . -printf '%p %y %m %U:%G %T@ %l\n' -type f -exec md5sum {} + | sort); }
+    build c
+    exec 5<.vagga/c/app/kept 6<.vagga/c/app/old/kept 7<.vagga/c/app/edited
+    echo two > src/edited
+    rm src/removed
+    chmod +x src/mode
+    # A damaged file with the same size and time must not be reused.
+    echo bad > .vagga/c/app/new/kept
+    touch -d @1 .vagga/c/app/new/kept
+    build c
+    [ "$(cat <&7)" = one ]
+    build --force fresh
+    diff <(list c) <(list fresh)
+}
+
+links_unchanged_files() {
+    if cp --reflink=always src/kept reflink 2>/dev/null; then skip "the file system has reflinks"; fi
+    [ /dev/fd/5 -ef .vagga/c/app/kept ]
+    [ /dev/fd/6 -ef .vagga/c/app/old/kept ]
+}
+
+@test "!Copy stores only the changed files again" {
+    project_that_copies '!Copy { source: /work/src, path: /app }'
+    check_copy
+    links_unchanged_files
+}
+
+@test "COPY stores only the changed files again" {
+    project_that_copies '!Env {}'
+    printf '%s\n' 'FROM scratch' 'COPY --chown=0:6 src /app' > Dockerfile
+    echo 'containers: { c: { setup: &setup [ !Dockerfile Dockerfile ] }, fresh: { setup: *setup } }' > vagga.yaml
+    check_copy
+    links_unchanged_files
+}
+
+@test "a repeated copy follows a symlink in its destination" {
+    project_that_copies '!Copy { source: /work/src, path: /app }'
+    mkdir src/via
+    echo one > src/via/file
+    check_copy
+    [ "$(cat .vagga/c/app/old/file)" = one ]
+}
+
 @test "a change that cannot be applied to an old directory gets a new one" {
     project_of_size 1
     build_versions 1 2

@@ -21,8 +21,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 pub use copy::{
-    copy_selected, copy_tree, next_data_range, read_xattrs, supports_reflink, CopyFilterDecision,
-    CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod,
+    copy_selected, copy_tree, next_data_range, read_xattrs, supports_reflink, CopyFilterCallback,
+    CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod,
 };
 pub use dir_stack::DirTraversalStack;
 pub use identity::{identity, InodeAndBirthTime};

@@ -60,6 +60,8 @@ pub struct ImageBuilder<'a> {
     /// The caches and temporary mounts that existed when `set_checkpoint` was last called.
     /// `ImageBuilder::undo` restores them when it reverts the changes made since then.
     pub(super) checkpoint_mounts: Option<Vec<BuildTimeMount>>,
+    /// Whether `/work` and `/run` are mounted. They are unmounted during a Dockerfile instruction.
+    pub(super) has_project_mounts: bool,
     /// Directories that were created only to serve as mount points.
     pub(super) created_mount_points: Vec<PathBuf>,
     /// The environment variables as they were before the first step.
@@ -75,7 +77,7 @@ pub struct ImageBuilder<'a> {
     /// Whether any later build step runs programs in the container. See `BuildStep::runs_programs`.
     pub(super) later_steps_run_programs: bool,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
-    force_rebuild: bool,
+    pub(super) force_rebuild: bool,
     /// The network namespace for build commands that must run without network access. It is created on first
     /// use.
     pub(super) network: Option<OwnedFd>,
@@ -113,6 +115,7 @@ impl<'a> ImageBuilder<'a> {
             images: job.images.clone(),
             mounted: Vec::new(),
             checkpoint_mounts: None,
+            has_project_mounts: true,
             created_mount_points: Vec::new(),
             initial_environ: BTreeMap::new(),
             stack,
@@ -300,7 +303,11 @@ impl<'a> ImageBuilder<'a> {
 
     /// Unmounts everything in the root filesystem and removes the temporary mount points.
     pub(super) fn unmount_all(&mut self) -> Result<(), VaggaError> {
-        mounts::detach(&self.root, &std::mem::take(&mut self.mounted))?;
+        mounts::detach(
+            &self.root,
+            &std::mem::take(&mut self.mounted),
+            self.has_project_mounts,
+        )?;
         for dir in std::mem::take(&mut self.created_mount_points).iter().rev() {
             match self.root.rmdir(dir) {
                 // Ignore a mount point directory that a build step has removed or added files to.

@@ -201,9 +201,29 @@ impl ImageBuilder<'_> {
         changed
     }
 
+    /// Calls `edit` with the overlay's upper directory, which may be changed only while the overlay is
+    /// unmounted. Returns the result of `edit`. The outer error means that the build cannot continue.
+    pub(super) fn edit_upper_dir(
+        &mut self,
+        edit: impl FnOnce(&ConfinedRootDir) -> io::Result<()>,
+    ) -> Result<io::Result<()>, VaggaError> {
+        let Some(stack) = self.stack.take() else {
+            return Ok(Err(io::ErrorKind::Unsupported.into()));
+        };
+        let result = self.unmount_root_and_submounts(&stack).and_then(|()| {
+            let edited = stack.changes().and_then(|upper| edit(&upper));
+            self.root = stack
+                .mount_current_upper_dir()
+                .with_path("mount", "the build's layers")?;
+            self.restore_submounts(&stack).map(|()| edited)
+        });
+        self.stack = Some(stack);
+        result
+    }
+
     /// Unmounts the root filesystem and all mounts inside it.
     fn unmount_root_and_submounts(&mut self, stack: &BuildOverlayLayerStack) -> Result<(), VaggaError> {
-        mounts::detach(&self.root, &self.mounted)?;
+        mounts::detach(&self.root, &self.mounted, self.has_project_mounts)?;
         self.unmount_root(stack)
     }
 
@@ -219,7 +239,13 @@ impl ImageBuilder<'_> {
 
     fn remount_root(&mut self, stack: &mut BuildOverlayLayerStack) -> Result<(), VaggaError> {
         self.root = stack.mount().with_path("mount", "the build's layers")?;
-        mounts::attach_staged(&self.root, &stack.stage()?)?;
+        self.restore_submounts(stack)
+    }
+
+    fn restore_submounts(&self, stack: &BuildOverlayLayerStack) -> Result<(), VaggaError> {
+        if self.has_project_mounts {
+            mounts::attach_staged(&self.root, &stack.stage()?)?;
+        }
         for mounted in &self.mounted {
             // Recreate the mount point if necessary. It may have been in an image layer that has since been
             // removed.

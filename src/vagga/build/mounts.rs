@@ -152,14 +152,18 @@ pub(super) fn bind_image(
         .map_err(|e| VaggaError::io(&format!("mount {source:?} at"), mount_point, &e))
 }
 
-/// Unmounts the recorded mounts in reverse order, followed by `/work` and `/run`.
-pub(super) fn detach(root: &ConfinedRootDir, mounted: &[BuildTimeMount]) -> Result<(), VaggaError> {
+/// Unmounts the recorded mounts in reverse order, followed by `/work` and `/run` if they are mounted.
+pub(super) fn detach(
+    root: &ConfinedRootDir,
+    mounted: &[BuildTimeMount],
+    has_project_mounts: bool,
+) -> Result<(), VaggaError> {
     let standard = ["/work", "/run"].map(Path::new);
     for mount_point in mounted
         .iter()
         .rev()
         .map(|mounted| mounted.mount_point.as_path())
-        .chain(standard)
+        .chain(standard.into_iter().filter(|_| has_project_mounts))
     {
         mount::umount(root, mount_point).with_path("unmount", mount_point)?;
     }

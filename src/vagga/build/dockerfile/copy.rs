@@ -12,6 +12,7 @@ use crate::sys::path::ConfinedRootDir;
 use crate::vagga::account::ImageUserAccount;
 use crate::vagga::archive::{decompress, is_tar, ArchiveUnpackOptions, UnpackedFileOwnership};
 use crate::vagga::build::builder::ImageBuilder;
+use crate::vagga::build::incremental_copy;
 use crate::vagga::build::step::archives::unpack;
 use crate::vagga::build::step::files::copy::{warn_about_skipped, FIXED_TIME};
 use crate::vagga::dockerfile::context::DockerBuildContext;
@@ -404,11 +405,15 @@ fn copy_files(
     target: &DockerfileCopyDestination,
     options: &DirTreeCopyOptions,
 ) -> Result<(), VaggaError> {
-    let stats = copy_selection(from, source, &b.root, path, options)?;
-    warn_about_skipped(b, &stats);
+    // `--chmod` changes the copies in place, so they must not be hard links.
     if target.chmod.is_none() {
+        let select = &mut entry_filter(source, options);
+        let stats = incremental_copy::copy(b, Some(from), &source.resolved_path, path, options, select);
+        warn_about_skipped(b, &stats.with_path(&format!("copy {:?} to", source.name), path)?);
         return Ok(());
     }
+    let stats = copy_selection(from, source, &b.root, path, options)?;
+    warn_about_skipped(b, &stats);
     walk(
         from,
         &source.resolved_path,
@@ -442,7 +447,22 @@ pub fn copy_selection(
     path: &Path,
     options: &DirTreeCopyOptions,
 ) -> Result<DirTreeCopyStats, VaggaError> {
-    let mut select = |path: &Path, stat: &FileStatMetadata| {
+    copy_selected(
+        from,
+        &source.resolved_path,
+        to,
+        path,
+        options,
+        &mut entry_filter(source, options),
+    )
+    .with_path(&format!("copy {:?} to", source.name), path)
+}
+
+fn entry_filter<'a>(
+    source: &'a ResolvedDockerCopySource,
+    options: &'a DirTreeCopyOptions,
+) -> impl FnMut(&Path, &FileStatMetadata) -> std::io::Result<CopyFilterDecision> + 'a {
+    |path, stat| {
         if options.reject_special_files && is_transient(path, stat) {
             return Ok(CopyFilterDecision::NONE);
         }
@@ -453,7 +473,5 @@ pub fn copy_selection(
             select: decision.select,
             descend: decision.descend,
         })
-    };
-    copy_selected(from, &source.resolved_path, to, path, options, &mut select)
-        .map_err(|e| VaggaError::io(&format!("copy {:?} to", source.name), path, &e))
+    }
 }

@@ -18,7 +18,9 @@ pub fn without_project_mounts<T>(
     for mount_point in ["/run", "/work"] {
         mount::umount(&b.root, mount_point).with_path("unmount", mount_point)?;
     }
+    b.has_project_mounts = false;
     let result = work(b);
+    b.has_project_mounts = true;
     for mount_point in ["/run", "/work"] {
         ensure_dir(&b.root, Path::new(mount_point))?;
     }

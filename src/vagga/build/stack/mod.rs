@@ -234,6 +234,14 @@ impl BuildOverlayLayerStack {
             copy_mode_and_owner(&upper, &top.stat("/")?)?;
         }
         self.upper = Some(upper.stat("/")?);
+        self.mount_current_upper_dir()
+    }
+
+    /// Mounts the overlay with the existing upper directory.
+    pub fn mount_current_upper_dir(&self) -> io::Result<ConfinedRootDir> {
+        let (part, upper) = (self.draft.root.subroot(self.upper_dir_name())?, self.changes()?);
+        // The work directory of a volatile overlay cannot be used twice.
+        part.remove_all("work")?;
         part.mkdir("work", 0o700)?;
         let work = part.subroot("work")?;
         let lower: Vec<_> = self

@@ -9,6 +9,7 @@ use crate::sys::fs::{
     FileStatMetadata, FileTimestamp,
 };
 use crate::sys::path::ConfinedRootDir;
+use crate::vagga::build::incremental_copy;
 use crate::vagga::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
@@ -66,9 +67,8 @@ impl BuildStep for CopyStep {
         if let Some(warning) = selection.warning() {
             b.progress.warn(warning);
         }
-        let from = b.root.try_clone().with_path("open", "/")?;
         let source = self.resolved_source(b)?;
-        let stats = copy(&from, &source, &b.root, &self.path, &self.options(), &selection);
+        let stats = self.copy_files(b, &source, &selection);
         let stats = stats.map_err(|e| {
             let in_project = self.source.is_relative() && b.project.root.join(&self.source).exists();
             let suggested_source = Path::new("/work").join(&self.source);
@@ -89,7 +89,7 @@ impl BuildStep for CopyStep {
                     *newest = stat.mtime.sec.max(*newest);
                     Ok(())
                 };
-            walk(&from, &source, &selection, &mut track_newest_mtime)
+            walk(&b.root, &source, &selection, &mut track_newest_mtime)
                 .map_err(|e| VaggaError::new(e.to_string()))?;
         }
         Ok(())
@@ -129,6 +129,19 @@ fn project_symlink_target(project: &ConfinedRootDir, source: &Path) -> Option<Pa
 }
 
 impl CopyStep {
+    fn copy_files(
+        &self,
+        b: &mut ImageBuilder,
+        source: &Path,
+        selection: &CompiledFileFilter,
+    ) -> Result<DirTreeCopyStats, VaggaError> {
+        b.root.lstat(source).with_path("read", source)?;
+        create_parent_dirs(&b.root, &self.path)?;
+        let mut select = |path: &Path, stat: &FileStatMetadata| filter_entry(selection, path, stat);
+        incremental_copy::copy(b, None, source, &self.path, &self.options(), &mut select)
+            .with_path(&format!("copy {source:?} to"), &self.path)
+    }
+
     /// Returns the path in the container to copy from. Like `cp`, follows a source that is a symlink within
     /// the project.
     fn resolved_source(&self, b: &mut ImageBuilder) -> Result<PathBuf, VaggaError> {
