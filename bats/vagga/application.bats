@@ -259,6 +259,39 @@ YAML
     [ ! -e "$export_dir" ]
 }
 
+@test "after a rebuild, _deploy exports only the changed directories, and the result equals a new export" {
+    write_project <<'YAML'
+containers:
+  app:
+    auto-clean: true
+    setup:
+    - !Tar { url: ./busybox.tar }
+    - !Sh mkdir -p /deps/one /deps/two/__pycache__; echo x | tee /deps/one/file /deps/two/m.py
+    - !Sh touch -d @1 /deps/two/m.py; printf 'MAGI\0\0\0\0\1\0\0\0' > /deps/two/__pycache__/m.cpython-313.pyc
+    - !Copy { source: /work/src, path: /app }
+    - !Sh . /app/script
+commands:
+  serve: !Supervise
+    children:
+      worker: !Command { container: app, run: [sleep, "100"], volumes: { /app: !BindRO /work/src } }
+YAML
+    mkdir src
+    touch src/script
+    commit
+    deploy
+    exec 7<.vagga/app/../export.shop/root/deps/one/file
+    for script in 'echo y > /deps/two/m.py' 'echo z > /deps/two/m.py' 'rm -r /deps/two; ln -s one /deps/two' true; do
+        # The second of two builds reuses the directory that holds the export.
+        [ "$script" != true ] || { echo : > src/script; vagga _build app; }
+        echo "$script" > src/script
+        deploy
+        [ /dev/fd/7 -ef .vagga/app/../export.shop/root/deps/one/file ]
+        updated=$(recorded app/files)
+        flock .vagga/app/../export.shop.lock vagga --on shop _deploy
+        diff "$RECORD/app/files" - <<< "$updated"
+    done
+}
+
 @test "mistakes in the deploy file are refused before the build" {
     shop
     refuses() {

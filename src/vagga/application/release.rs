@@ -59,7 +59,8 @@ pub fn deploy(
     let mut images = BTreeMap::new();
     checked_environ(&images)?;
     let ranges = containers.values().map(|c| ids::maps_for(&c.uids, &c.gids));
-    let ids = common_id_maps(&ranges.collect::<Result<Vec<_>, _>>()?)?;
+    let container_ids = ranges.collect::<Result<Vec<_>, _>>()?;
+    let ids = common_id_maps(&container_ids)?;
     let storage = ProjectStorage::open(project)?;
     let mut image_locks = Vec::new();
     for name in containers.keys() {
@@ -78,15 +79,15 @@ pub fn deploy(
         .join(format!(".tmp.{application}.deploy-{}", std::process::id()));
     hold_termination_signals();
     let lock = storage.lock_build(&dir, true)?;
-    let open_export = |(name, image): (&String, _)| {
-        CachedImageExport::open(image, application, dir.join("images").join(name))
+    let open_export = |((name, image), ids): ((&String, _), _)| {
+        CachedImageExport::open(&storage, image, ids, application, dir.join("images").join(name))
     };
     let release = ApplicationReleaseExport {
         project: &production,
         file: &file,
         files: &files,
         images: &images,
-        exports: images.iter().map(open_export).collect(),
+        exports: images.iter().zip(&container_ids).map(open_export).collect(),
     };
     let status = release.write(processes, &dir).and_then(|release_file| {
         let mut argv = Vec::from(["verwalter", "deploy", "--application", application].map(OsString::from));

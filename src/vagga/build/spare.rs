@@ -20,6 +20,9 @@ use crate::vagga::version::ContainerVersionHash;
 /// One spare is enough for a build. The second one replaces an image that a running service holds.
 const MAX_SPARES: usize = 2;
 
+/// Name prefix of the exports in an image's directory. A deployment can update the export of any version.
+pub const EXPORT_PREFIX: &str = "export.";
+
 /// A spare that no process uses.
 pub(super) struct SpareImage {
     dir: PathBuf,
@@ -56,7 +59,7 @@ impl SpareImage {
         self.verification.as_ref().map(|_| &self.layers[..])
     }
 
-    /// Replaces the empty root directory in `build_dir` with the spare's, and deletes the rest of the spare.
+    /// Moves the spare's root directory and exports into `build_dir`, and deletes the rest of the spare.
     /// Returns whether it has files with an owner other than root, or `None` if it has no files to reuse.
     pub fn move_into(&self, build_dir: &Path) -> io::Result<Option<bool>> {
         let taken = build_dir.join("spare");
@@ -69,6 +72,12 @@ impl SpareImage {
         let is_reused = !ImageFlag::LayersOnly.is_set(&taken) && !ImageFlag::LayersOnly.is_set(build_dir);
         if is_reused {
             fs::rename(taken.join("root"), build_dir.join("root"))?;
+        }
+        for entry in fs::read_dir(&taken)? {
+            let name = entry?.file_name();
+            if name.to_string_lossy().starts_with(EXPORT_PREFIX) {
+                fs::rename(taken.join(&name), build_dir.join(&name))?;
+            }
         }
         crate::sys::fs::remove_tree(&taken)?;
         Ok(is_reused.then_some(has_non_root_owner))
@@ -118,6 +127,15 @@ fn try_collect(storage: &ProjectStorage, container: &str, auto_clean: bool) -> R
         }
     }
     Ok(())
+}
+
+/// Returns the directories of all images and spares of `container`.
+pub fn images_and_spares(storage: &ProjectStorage, container: &str) -> Vec<PathBuf> {
+    [
+        image_dirs(storage, container),
+        image_dirs(storage, &spare_name(container)),
+    ]
+    .concat()
 }
 
 fn spare_name(container: &str) -> String {

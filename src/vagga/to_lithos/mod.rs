@@ -19,6 +19,7 @@
 //! An export never overwrites existing files and leaves nothing behind if it fails.
 
 pub mod export_cache;
+mod export_sync;
 mod health_checks;
 mod image_volumes;
 mod processes;
@@ -396,7 +397,7 @@ impl LithosExportWriter<'_> {
                 "/",
                 &image,
                 "/",
-                &export_cache::copy_options(FileCopyMethod::Copy),
+                &export_sync::copy_options(FileCopyMethod::Copy),
             )?;
             self.complete_image(&image)?;
             let outside = |map: &UserNamespaceIdMap, id| map.to_outside(id).unwrap_or(id);

@@ -220,8 +220,7 @@ impl ReleaseImageExport<'_> {
             .chain([Path::new(CONFIG_DIR)])
             .collect();
         writer.run_as_image_owner(&target.root(), || {
-            let built = ConfinedRootDir::open(image.root())?;
-            target.update(&built, writer.epoch, &rewritten, &output.mount_points, &add_files)?;
+            target.update(image, writer.epoch, &rewritten, &output.mount_points, &add_files)?;
             Ok(String::new())
         })?;
         Ok(has_volume)
