@@ -74,6 +74,21 @@ teardown() { carriers_end; }
     [ "$(ENTRY=10.77.0.12 took 60 spread image --version v5)" -gt 3000 ]
 }
 
+@test "the upload of a small change omits most of the image's index" {
+    carriers_new alpha
+    carriers_start alpha
+    seq 5000 | split -l 1 -a 4 - image/srv/
+    spread image --version v1
+    echo changed > image/srv/aaaa
+    before=$(received alpha)
+    run -0 spread image --version v2
+    second=$(image_of "$output")
+    took 60 has "$second" alpha
+    [ "$(< "$CLUSTER/alpha/srv/images/$second/srv/aaaa")" = changed ]
+    index_bytes=$(find "$CLUSTER/alpha" -path "*/index/$second" -printf %s)
+    [ $(($(received alpha) - before)) -lt $((index_bytes / 2)) ]
+}
+
 @test "a machine that was off, and one that is new, get the newest image only, without the machine that took it" {
     carriers_new "${NAMES[@]}"
     carriers_start alpha beta

@@ -43,7 +43,8 @@ pub fn digest_tree(root: &ConfinedRootDir) -> io::Result<String> {
     digest_tree_with(root, &|_| None)
 }
 
-/// Like `digest_tree`, but does not read a file for whose metadata `known_digest` returns the SHA-256.
+/// Like `digest_tree`, but does not open a file for whose metadata `known_digest` returns the SHA-256. Such a
+/// file must have no extended attributes.
 pub fn digest_tree_with(
     root: &ConfinedRootDir,
     known_digest: &dyn Fn(&FileStatMetadata) -> Option<[u8; 32]>,
@@ -85,12 +86,14 @@ fn entry_record(
             attributes = xattr::portable(visit.open()?.as_fd())?;
             ("dir", "-".into())
         }
-        FileKind::File => {
-            let file = File::from(visit.open()?);
-            attributes = xattr::portable(file.as_fd())?;
-            let digest = known_digest.map_or_else(|| hash_contents(Sha256::new(), &file, buffer), Ok)?;
-            ("file", digest.to_hex())
-        }
+        FileKind::File => match known_digest {
+            Some(digest) => ("file", digest.to_hex()),
+            None => {
+                let file = File::from(visit.open()?);
+                attributes = xattr::portable(file.as_fd())?;
+                ("file", hash_contents(Sha256::new(), &file, buffer)?.to_hex())
+            }
+        },
         FileKind::Symlink => {
             let text = at::read_link(visit.dir, visit.name)?;
             ("link", Sha256::digest(text.as_bytes()).to_hex())

@@ -1,7 +1,8 @@
 //! Remembers the digests of an image's files between scans, so that a scan reads only the changed files.
 //!
 //! A file counts as unchanged if its device, inode, size, mtime and ctime are the same. The cache is local to
-//! the sender of an image. Receivers verify every block against the image's index.
+//! the sender of an image. Receivers verify every block against the image's index. Files with extended
+//! attributes are not cached, so a scan does not have to open a cached file.
 //!
 //! The cache file has a header line, a record for each file, and the BLAKE2b-256 digest of both. A record
 //! consists of seven little-endian 64-bit numbers (see `identity`), the file's SHA-256 and its block digests.
@@ -9,21 +10,21 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
+use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
 use super::digest::{self, IndexHashAlgorithm, DIGEST_BYTES};
 use super::index::BLOCK_SIZE_BYTES;
 use crate::sys::fs::FileStatMetadata;
-#[cfg(feature = "verwalter")]
-use crate::sys::time::UnixTime;
 
 #[cfg(feature = "verwalter")]
-const HEADER: &[u8] = b"FILE-DIGESTS.v1\n";
+const HEADER: &[u8] = b"FILE-DIGESTS.v2\n";
 /// Minimum age of a file's ctime for caching. Timestamps are coarse, so a younger file could change again
 /// without getting a new ctime.
-#[cfg(feature = "verwalter")]
-const MIN_AGE_SECS: i64 = 2;
+const MIN_AGE: Duration = Duration::from_millis(50);
+/// The minimum age on a file system that stores only whole seconds.
+const MIN_AGE_IN_WHOLE_SECONDS: Duration = Duration::from_secs(2);
 
 type CachedFileIdentity = [u64; 7];
 
@@ -41,8 +42,8 @@ pub struct FileDigestCache {
     loaded: BTreeMap<CachedFileIdentity, ScannedFileDigests>,
     /// The entries of the files that the current scan has visited. Only these are saved.
     current: BTreeMap<CachedFileIdentity, ScannedFileDigests>,
-    /// Files with this ctime or a later one, in Unix seconds, are not cached.
-    ctime_limit_secs: i64,
+    /// The start of the current scan, since the Unix epoch.
+    scan_started_at: Duration,
 }
 
 fn identity(stat: &FileStatMetadata) -> CachedFileIdentity {
@@ -58,32 +59,36 @@ fn identity(stat: &FileStatMetadata) -> CachedFileIdentity {
     ]
 }
 
-impl FileDigestCache {
-    /// Returns the digests of `file`, and reads the file only if they are not cached. `block` is a buffer of
-    /// `BLOCK_SIZE_BYTES`.
-    pub(super) fn digests(
-        &mut self,
-        file: &mut File,
-        stat: &FileStatMetadata,
-        block: &mut [u8],
-    ) -> io::Result<ScannedFileDigests> {
+impl ScannedFileDigests {
+    /// Reads `file`, which has `size` bytes. `block` is a buffer of `BLOCK_SIZE_BYTES`.
+    pub fn compute(file: &mut File, size: u64, block: &mut [u8]) -> io::Result<ScannedFileDigests> {
         debug_assert_eq!(block.len() as u64, BLOCK_SIZE_BYTES);
-        let identity = identity(stat);
-        let digests = match self.loaded.get(&identity) {
-            Some(digests) => digests.clone(),
-            None => {
-                let mut content = Sha256::new();
-                let mut on_block = |part: &[u8]| content.update(part);
-                let hash = IndexHashAlgorithm::Blake2b;
-                let blocks = digest::hash_file_blocks(file, stat.size, hash, block, &mut on_block)?;
-                let content = content.finalize().into();
-                ScannedFileDigests { content, blocks }
-            }
+        let mut content = Sha256::new();
+        let mut on_block = |part: &[u8]| content.update(part);
+        let blocks = digest::hash_file_blocks(file, size, IndexHashAlgorithm::Blake2b, block, &mut on_block)?;
+        let content = content.finalize().into();
+        Ok(ScannedFileDigests { content, blocks })
+    }
+}
+
+impl FileDigestCache {
+    /// Returns the digests of a file that has not changed since the previous scan.
+    pub(super) fn get(&self, stat: &FileStatMetadata) -> Option<ScannedFileDigests> {
+        self.loaded.get(&identity(stat)).cloned()
+    }
+
+    /// Keeps the digests of a file for the next scan.
+    pub(super) fn insert(&mut self, stat: &FileStatMetadata, digests: ScannedFileDigests) {
+        let min_age = if stat.ctime.nsec == 0 {
+            MIN_AGE_IN_WHOLE_SECONDS
+        } else {
+            MIN_AGE
         };
-        if stat.ctime.sec < self.ctime_limit_secs {
-            self.current.insert(identity, digests.clone());
+        if Duration::new(stat.ctime.sec as u64, stat.ctime.nsec)
+            < self.scan_started_at.saturating_sub(min_age)
+        {
+            self.current.insert(identity(stat), digests);
         }
-        Ok(digests)
     }
 }
 
@@ -95,7 +100,7 @@ impl FileDigestCache {
         FileDigestCache {
             loaded: decode(&bytes).unwrap_or_default(),
             current: BTreeMap::new(),
-            ctime_limit_secs: UnixTime::now().as_secs() as i64 - MIN_AGE_SECS,
+            scan_started_at: std::time::UNIX_EPOCH.elapsed().unwrap_or_default(),
         }
     }
 
@@ -156,9 +161,12 @@ mod tests {
             std::fs::write(&path, vec![byte; 40_000]).unwrap();
             let mut cache = FileDigestCache::load(&cache_file);
             let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
-            let digests = cache.digests(&mut File::open(&path).unwrap(), stat, &mut block);
+            let digests = cache.get(stat).unwrap_or_else(|| {
+                ScannedFileDigests::compute(&mut File::open(&path).unwrap(), stat.size, &mut block).unwrap()
+            });
+            cache.insert(stat, digests.clone());
             cache.save(&cache_file).unwrap();
-            digests.unwrap()
+            digests
         };
         std::fs::write(&path, vec![0; 40_000]).unwrap();
         let mut stat = ConfinedRootDir::open(&temporary.0).unwrap().stat("file").unwrap();

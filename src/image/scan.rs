@@ -6,7 +6,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use super::description::{ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter};
-use super::digest_cache::FileDigestCache;
+use super::digest_cache::{FileDigestCache, ScannedFileDigests};
 use super::index::BLOCK_SIZE_BYTES;
 use crate::sys::at;
 use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
@@ -26,17 +26,17 @@ pub fn describe(
 
 /// Builds the image description (file list, checksums and metadata) of the paths below `root` for which
 /// `is_included` returns true. `is_included` must also return true for the parent directories of those paths.
-/// Files whose digests are in `cache` are not read.
+/// Files whose digests are in `cache` are not opened.
 pub fn describe_filtered(
     root: &ConfinedRootDir,
     map_owner: &dyn Fn(u32, u32) -> (u32, u32),
-    is_included: &dyn Fn(&std::path::Path) -> bool,
+    is_included: &dyn Fn(&DirWalkEntry<'_>) -> bool,
     cache: &mut FileDigestCache,
 ) -> io::Result<ImageIndexAndAttributes> {
     let mut writer = ImageMetadataWriter::default();
     let mut block = vec![0; BLOCK_SIZE_BYTES as usize];
     walk(root, &mut |visit| {
-        if visit.event == DirWalkEvent::LeaveDir || !is_included(visit.path) {
+        if visit.event == DirWalkEvent::LeaveDir || !is_included(visit) {
             return Ok(());
         }
         add_entry(&mut writer, visit, map_owner, cache, &mut block)
@@ -111,9 +111,14 @@ fn add_entry(
             writer.dir(visit.path, &attributes);
         }
         FileKind::File => {
-            let mut file = File::from(visit.open()?);
-            attributes.xattrs = xattr::portable(file.as_fd())?;
-            let digests = cache.digests(&mut file, stat, block)?;
+            let digests = match cache.get(stat) {
+                Some(digests) => digests,
+                None => {
+                    let mut file = File::from(visit.open()?);
+                    attributes.xattrs = xattr::portable(file.as_fd())?;
+                    ScannedFileDigests::compute(&mut file, stat.size, block)?
+                }
+            };
             writer.file(
                 visit.path,
                 stat.size,
@@ -121,6 +126,9 @@ fn add_entry(
                 &digests.content,
                 &attributes,
             );
+            if attributes.xattrs.is_empty() {
+                cache.insert(stat, digests);
+            }
         }
         FileKind::Symlink => {
             let target = at::read_link(visit.dir, visit.name)?;

@@ -5,7 +5,7 @@
 //! | `accept`, `sandbox`, `auth` | authorization of deployments, and the directories that receive them |
 //! | `release_variables`, `image_dir` | limits on the variables and the files of a release |
 //! | `application_sandboxes`, `application_release` | validation of an application's sandbox and of its processes |
-//! | `manifest`, `block_ranges`, `messages` | wire formats, in addition to `image::description` |
+//! | `manifest`, `block_ranges`, `index_delta`, `messages` | wire formats, in addition to `image::description` |
 //! | `reader`, `listing`, `rate_limit` | block reading, directory comparison and rate limiting for client and server |
 //! | `store` | local storage, assembly and retention of images |
 //! | `volumes` | finds the processes of an image that have persistent volumes |
@@ -25,6 +25,7 @@ pub mod block_ranges;
 pub mod client;
 pub mod exchange;
 pub mod image_dir;
+mod index_delta;
 pub mod ipc;
 pub mod listing;
 pub mod manifest;

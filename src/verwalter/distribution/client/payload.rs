@@ -18,7 +18,7 @@ use crate::image::scan::{describe_file, describe_filtered};
 use crate::image::signature::{self, ImageSignature};
 use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::sys::calendar::UtcDateTime;
-use crate::sys::fs::{for_each_entry, FileKind};
+use crate::sys::fs::{DirWalkEntry, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::manifest::{
@@ -294,9 +294,9 @@ fn scan_image(path: &Path, cache_file: Option<&Path>) -> io::Result<ImageIndexAn
         return describe_file(&File::open(path)?);
     }
     let root = ConfinedRootDir::open(path)?;
-    for_each_entry(&root, &mut |path, stat| {
-        let file_type = match stat.kind() {
-            FileKind::Dir | FileKind::File | FileKind::Symlink => return Ok(()),
+    let is_deployable = |entry: &DirWalkEntry<'_>| {
+        let file_type = match entry.stat.kind() {
+            FileKind::Dir | FileKind::File | FileKind::Symlink => return true,
             FileKind::CharDevice | FileKind::BlockDevice => "a device",
             FileKind::Fifo => "a named pipe",
             _ => "a socket",
@@ -304,12 +304,12 @@ fn scan_image(path: &Path, cache_file: Option<&Path>) -> io::Result<ImageIndexAn
         print_stderr(&format!(
             "skipping {}: it is {file_type}; only regular files, directories and symbolic links are \
              deployed\n",
-            path.display()
+            entry.path.display()
         ));
-        Ok(())
-    })?;
+        false
+    };
     let mut cache = cache_file.map(FileDigestCache::load).unwrap_or_default();
-    let description = describe_filtered(&root, &|uid, gid| (uid, gid), &|_| true, &mut cache)?;
+    let description = describe_filtered(&root, &|uid, gid| (uid, gid), &is_deployable, &mut cache)?;
     if let Some((file, Err(e))) = cache_file.map(|file| (file, cache.save(file))) {
         print_stderr(&format!(
             "cannot write the digest cache {}: {e}; the next deployment reads the image again\n",
@@ -343,8 +343,10 @@ fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageI
         ));
     }
     names.sort();
-    let is_chosen = |path: &Path| {
-        path.iter()
+    let is_chosen = |entry: &DirWalkEntry<'_>| {
+        entry
+            .path
+            .iter()
             .next()
             .is_none_or(|top| names.iter().any(|name| **name == *top))
     };

@@ -23,7 +23,7 @@ use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::messages::ImagePartsToUpload;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
 use crate::verwalter::distribution::reader::{self, ImageBlockReader};
-use crate::verwalter::distribution::{auth, block_ranges};
+use crate::verwalter::distribution::{auth, block_ranges, index_delta};
 
 /// Time without data from the node after which a request fails.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -225,7 +225,9 @@ impl<'a> ReleaseUploader<'a> {
                     (None, _) => continue,
                 };
                 match parts {
-                    ImagePartsToUpload::Description => self.upload_index(&name, &image.layout)?,
+                    ImagePartsToUpload::Description => {
+                        self.upload_index(&release.manifest.application, &name, &image.layout)?
+                    }
                     ImagePartsToUpload::Blocks(text) => {
                         let missing = self.decode_blocks(&text, &image.layout)?;
                         let is_shown = release.manifest.format < 2 || !missing.is_empty();
@@ -268,9 +270,23 @@ impl<'a> ReleaseUploader<'a> {
         Ok(ranges.into_iter().flatten().collect())
     }
 
-    fn upload_index(&mut self, name: &str, layout: &ImageBlockLayout) -> Result<(), ReleaseUploadError> {
+    fn upload_index(
+        &mut self,
+        application: &str,
+        name: &str,
+        layout: &ImageBlockLayout,
+    ) -> Result<(), ReleaseUploadError> {
         let index = layout.description();
-        let index = (index.index + &index.attributes).into_bytes();
+        let mut index = index.index + &index.attributes;
+        if index.len() as u64 > INITIAL_BATCH_BYTES {
+            match self.get(&format!("/v1/index_chunks/{application}")) {
+                Ok(known) => index = index_delta::abbreviate(&index, &known),
+                Err(error @ ReleaseUploadError::Unreachable(_)) => return Err(error),
+                // Nodes of version 0.10 need the complete index.
+                Err(_) => {}
+            }
+        }
+        let index = index.into_bytes();
         let mut offset = 0;
         while let Some(part) = index
             .get(offset..)

@@ -28,7 +28,9 @@ use crate::verwalter::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
-use crate::verwalter::distribution::{application_release, auth, block_ranges, listing, release_variables};
+use crate::verwalter::distribution::{
+    application_release, auth, block_ranges, index_delta, listing, release_variables,
+};
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
@@ -158,13 +160,37 @@ pub(super) fn handle_preflight(
     }))
 }
 
+/// Returns the indexes of the application's newest release, to which an uploaded index may refer.
+fn newest_indexes(process: &ImageDistributionProcess, application: &str) -> Vec<String> {
+    let releases = process.store.releases.for_application(application);
+    let images = releases.iter().take(1).flat_map(|release| release.images());
+    images
+        .filter_map(|image| process.store.indexes.read_serialized(image))
+        .collect()
+}
+
+pub(super) fn handle_index_chunks(
+    process: &mut ImageDistributionProcess,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    authorize_request(process, application, request, now)?;
+    let indexes = newest_indexes(process, application);
+    let chunks = indexes.iter().flat_map(|index| index_delta::chunks(index));
+    Ok(HttpResponse::json(&Vec::from_iter(
+        chunks.map(|(digest, _)| digest),
+    )))
+}
+
 pub(super) fn handle_index_upload(
     process: &mut ImageDistributionProcess,
     [image, offset, length]: [&&str; 3],
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+    let application = application_of(image).unwrap_or_default();
+    authorize_request(process, application, request, now)?;
     let bad_request = |reason: String| (400, reason);
     let number = |text: &str| {
         text.parse::<usize>()
@@ -178,7 +204,9 @@ pub(super) fn handle_index_upload(
                 .into(),
         )
     })?;
-    let mut bytes = take_upload(&mut process.uploads.partial, image).unwrap_or_default();
+    // An abbreviated and a complete upload of one index must not be mixed.
+    let upload_name = format!("{image}/{length}");
+    let mut bytes = take_upload(&mut process.uploads.partial, &upload_name).unwrap_or_default();
     // The image index is uploaded in chunks. If this chunk would leave a gap, drop it; the client is later
     // asked to send the index again. If it overlaps bytes that were already received, skip those bytes,
     // because concurrent uploads of one image are identical.
@@ -188,10 +216,17 @@ pub(super) fn handle_index_upload(
         .and_then(|overlap| request.body.get(overlap..));
     bytes.extend(new.unwrap_or_default());
     if bytes.len() >= length {
+        let Some(index) = index_delta::restore(
+            &String::from_utf8_lossy(&bytes),
+            &newest_indexes(process, application),
+        ) else {
+            // Another release has arrived meanwhile. The client is asked for the index again.
+            return Ok(HttpResponse::json(&0));
+        };
         push_upload(
             &mut process.uploads.complete,
             image,
-            ImageBlockLayout::parse(&String::from_utf8_lossy(&bytes)).map_err(|reason| {
+            ImageBlockLayout::parse(&index).map_err(|reason| {
                 bad_request(format!(
                     "the uploaded list of the image's files is invalid ({reason}); deploy again with the same \
                      verwalter version as the nodes"
@@ -199,7 +234,7 @@ pub(super) fn handle_index_upload(
             })?,
         )
     } else {
-        push_upload(&mut process.uploads.partial, image, bytes)
+        push_upload(&mut process.uploads.partial, &upload_name, bytes)
     }
     Ok(HttpResponse::json(&0))
 }

@@ -5,7 +5,8 @@
 //! |---|---|---|
 //! | `GET /v1/terms/APPLICATION` | deploy | returns the preflight information for a deployment |
 //! | `POST /v1/version` | deploy | accepts a release manifest and reports the missing data |
-//! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | deploy | accepts a chunk of an image index |
+//! | `GET /v1/index_chunks/APPLICATION` | deploy | returns the digests of the index chunks that an upload may omit |
+//! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | deploy | accepts a part of an image index |
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
@@ -55,6 +56,9 @@ pub(super) fn handle_request(
             deploy_api::handle_release_history(process, application, request, now)
         }
         (HttpMethod::Post, ["v1", "version"]) => deploy_api::handle_manifest_upload(process, request, now),
+        (HttpMethod::Get, ["v1", "index_chunks", application]) => {
+            deploy_api::handle_index_chunks(process, application, request, now)
+        }
         (HttpMethod::Put, ["v1", "index", image, offset, length]) => {
             deploy_api::handle_index_upload(process, [image, offset, length], request, now)
         }

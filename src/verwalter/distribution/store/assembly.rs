@@ -63,12 +63,13 @@ pub struct ImageAssembler {
     blocks_left: usize,
     search: Option<ReusableImageBlockSearch>,
     linked_files: VerifiedLinkedFiles,
+    /// Whether each entry that the search has visited became a hard link, and so already has its attributes.
+    is_linked: Vec<bool>,
 }
 
 /// The state of the search for files and blocks that can be reused from existing images.
 #[derive(Debug)]
 struct ReusableImageBlockSearch {
-    next_entry: usize,
     /// Paths of existing files, indexed by size, content digest and attributes.
     files: HashMap<FileDedupKey, Rc<Path>>,
     /// The file path and offset of each existing block, indexed by digest.
@@ -112,6 +113,7 @@ impl ImageAssembler {
             reserve,
             search: Some(ReusableImageBlockSearch::new(base_images)),
             linked_files: VerifiedLinkedFiles::default(),
+            is_linked: Vec::new(),
         };
         assembly.make_dirs().map_err(fail)?;
         Ok(assembly)
@@ -153,32 +155,44 @@ impl ImageAssembler {
     /// All reused data is read and verified, so that corruption does not spread to the new image. Fails on a
     /// write error.
     pub fn search_local_blocks(&mut self) -> Result<bool, String> {
-        let Some(mut search) = self.search.take() else {
+        let Some(search) = self.search.take() else {
             return Ok(true);
         };
         let started_at = MonotonicTime::now();
         let layout = Rc::clone(&self.layout);
-        while let Some(entry) = layout.entries.get(search.next_entry) {
+        while let Some(entry) = layout.entries.get(self.is_linked.len()) {
             if MonotonicTime::now() > started_at + SEARCH_TIME_SLICE {
                 self.search = Some(search);
                 return Ok(false);
             }
-            search.next_entry += 1;
-            self.reuse_local_data(entry, &search)
+            let is_linked = self
+                .reuse_local_data(entry, &search)
                 .map_err(|e| format!("{}: {}: {e}", self.image.name, entry.path.display()))?;
+            self.is_linked.push(is_linked);
         }
         Ok(true)
     }
 
+    /// Returns whether the whole file was hard-linked from another image.
     fn reuse_local_data(
         &mut self,
         entry: &ImageLayoutFileNode,
         search: &ReusableImageBlockSearch,
-    ) -> io::Result<()> {
+    ) -> io::Result<bool> {
         let ImageFileKind::File { size, content, .. } = entry.kind else {
-            return Ok(());
+            return Ok(false);
         };
         let numbers = self.layout.blocks_of(entry);
+        let same = search.files.get(&(size, content, entry.attributes.clone()));
+        if let Some(path) = same.filter(|_| size > 0) {
+            if self
+                .linked_files
+                .link_if_intact((&self.images, path), (&self.dir, &entry.path), content)?
+            {
+                numbers.for_each(|number| self.set_block_present(number, true));
+                return Ok(true);
+            }
+        }
         if let Ok(file) = self.dir.open_read(&entry.path) {
             for number in numbers.clone() {
                 self.set_block_present(number, self.file_contains_block(&file, number));
@@ -192,45 +206,13 @@ impl ImageAssembler {
                     .for_each(|number| self.set_block_present(number, false));
             }
         }
-        if self.has_all(numbers.clone()) && self.dir.exists(&entry.path) {
-            return Ok(());
-        }
-        let same = search.files.get(&(size, content, entry.attributes.clone()));
-        if let Some(path) = same.filter(|_| size > 0) {
-            if self.link_if_intact(path, &entry.path, content).unwrap_or(false) {
-                numbers.for_each(|number| self.set_block_present(number, true));
-                return Ok(());
-            }
-        }
         if !self.dir.exists(&entry.path) {
             self.dir.create_new(&entry.path, 0o600)?;
         }
         for number in numbers {
             self.copy_local_block(number, search)?;
         }
-        Ok(())
-    }
-
-    /// Hard-links a file of another image into this image, if its SHA-256 is `content`.
-    fn link_if_intact(&mut self, from: &Path, to: &Path, content: [u8; 32]) -> io::Result<bool> {
-        let file = self.images.open_read(from)?;
-        if self.linked_files.digest(&file)? != content {
-            return Ok(false);
-        }
-        self.link(from, to)?;
-        self.linked_files.record(&file, content);
-        Ok(true)
-    }
-
-    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let link = || {
-            self.images
-                .hard_link(from, Path::new(&self.temporary_name()).join(to))
-        };
-        match link() {
-            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => self.dir.unlink(to).and_then(|()| link()),
-            linked => linked,
-        }
+        Ok(false)
     }
 
     fn copy_local_block(&mut self, number: usize, search: &ReusableImageBlockSearch) -> io::Result<()> {
@@ -349,13 +331,8 @@ impl ImageAssembler {
     pub fn finish(&mut self) -> Result<(), String> {
         let name = &self.image.name;
         let fail = |context: &str, e: io::Error| format!("{name}: {context}: {e}");
-        for entry in self
-            .layout
-            .entries
-            .iter()
-            .rev()
-            .filter(|_| !self.layout.is_single_file())
-        {
+        let entries = self.layout.entries.iter().zip(&self.is_linked).rev();
+        for (entry, _) in entries.filter(|(_, is_linked)| !**is_linked && !self.layout.is_single_file()) {
             apply_metadata(&self.dir, entry).map_err(|e| fail(&entry.path.display().to_string(), e))?;
         }
         let found = if self.layout.is_single_file() {
@@ -466,7 +443,6 @@ pub fn write_signature_file(images: &Path, image: &ReleaseManifestImageRef) -> i
 impl ReusableImageBlockSearch {
     fn new(base_images: &[ReusableImage]) -> ReusableImageBlockSearch {
         let mut search = ReusableImageBlockSearch {
-            next_entry: 0,
             files: HashMap::new(),
             blocks: HashMap::new(),
         };
