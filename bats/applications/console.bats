@@ -40,7 +40,7 @@ page.click("button.primary", "Roll back")
 page.wait("dialog", "$(git rev-parse --short=10 HEAD^)")
 page.click("dialog button", "Cancel")
 confirm("button.primary", "Roll back")
-page.wait(".verdict.busy", "Rolling out")
+page.wait(".verdict.busy", "Rolling back to")
 page.wait("h1 .pill.good", "Healthy")
 page.wait("#releases tr:has(.pill.bad)", "by an operator")
 assert page.run("document.querySelectorAll('#releases .pill.bad').length") == 1
@@ -74,9 +74,15 @@ for number, node in enumerate(["alpha", "beta", "gamma"]):
         log.write(time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()) + f" shop/web.0: <b>needle {number}</b>\n")
     written = time.monotonic()
     page.wait(".output", f"{node} web.0 <b>needle {number}</b>")
-    print(f"a line from {node} appeared after {time.monotonic() - written:.2f} s")
+    delay = time.monotonic() - written
+    print(f"a line from {node} appeared after {delay:.2f} s")
+    assert delay < 2 * $TEST_TIMEOUT_SCALE
 page.wait("#logs p", "3 lines")
 assert page.run("document.querySelector('.output b')") is None
+page.click("#services tbody tr button", "View logs")
+page.wait("#logs p", "live from 1 node")
+assert page.run("document.querySelector('#logs select').value") == "cache"
+assert page.run("scrollY > 0 && document.querySelector('.tabs').getBoundingClientRect().top >= 0")
 PY
 }
 

@@ -16,6 +16,7 @@ const SECTION_TITLES = ["Services", "Metrics", "Releases", "Jobs", "Logs"];
 
 const name = decodeURIComponent(location.pathname.replace(/^.*\/application\//, ""));
 const summary = el("div");
+const tabs = el("nav", { class: "tabs" }, SECTION_TITLES.map(title => el("a", { href: `#${title.toLowerCase()}` }, title)));
 const sections = Object.fromEntries(SECTION_TITLES.map(title => [title, el("section", { id: title.toLowerCase() })]));
 const releases = new ReleaseHistory(name, render), charts = new ApplicationCharts(name, sections.Metrics);
 const logs = new ApplicationLogView(name, sections.Logs);
@@ -78,7 +79,7 @@ function rolloutProgress() {
     return pill(mark, `${node} ${text}`);
   };
   const updated = Object.keys(rollout.well ?? {}).length;
-  return notice("busy", `Rolling out ${version}`, el("span", {}, `${updated} of ${count(nodes.length, "node")} updated`), [
+  return notice("busy", releases.rolloutTitle(version), el("span", {}, `${updated} of ${count(nodes.length, "node")} updated`), [
     el("progress", { max: nodes.length, value: updated, "aria-label": "Rollout progress" }),
     el("div", { class: "actions" }, nodes.map(chip)),
     rollout.waits ? el("p", {}, `Waiting: ${rollout.waits}`) : null,
@@ -96,7 +97,7 @@ function serviceTile([service, process]) {
 function instanceRows() {
   const services = servicesOf(state.application).map(([service]) => service);
   return Object.entries(state.application.nodes).flatMap(([node, { version, scheduled, instances, is_drained }]) => services.flatMap(service => {
-    const row = { node, version, isDrained: is_drained }, reported = instances?.[service] ?? [];
+    const row = { node, service, version, isDrained: is_drained }, reported = instances?.[service] ?? [];
     if (!reported.length && scheduled[service]) return { ...row, name: service, mark: "warn", text: instances ? "not started" : "unknown" };
     return reported.map(instance => {
       const [mark, text, history] = fares(instance, Date.now());
@@ -120,7 +121,10 @@ const instanceTable = sortableTable({
       show: row => [pill(row.mark, row.text), row.history ? el("span", { class: "quiet" }, ` ${row.history}`) : null],
     },
     { name: "Release", value: row => row.version, show: row => el("code", {}, row.version), narrow: false },
-    { name: "", show: row => el("div", { class: "actions" }, drainButton(row.node, row.isDrained, "Drain node")) },
+    {
+      name: "",
+      show: row => el("div", { class: "actions" }, logsButton({ node: row.node, process: row.service }), drainButton(row.node, row.isDrained, "Drain node")),
+    },
   ],
 });
 
@@ -139,12 +143,11 @@ function jobRow([job, run]) {
 function render() {
   if (!state) return;
   const { status, application } = state;
-  Object.values(sections).forEach(section => { section.hidden = !application; });
+  [tabs, ...Object.values(sections)].forEach(section => { section.hidden = !application; });
   if (!application) {
     return show(summary, el("h1", {}, name), el("p", {}, "The schedule has no application with this name. ", el("a", { href: "/" }, "Back to the overview")));
   }
-  const tabs = SECTION_TITLES.map(title => el("a", { href: `#${title.toLowerCase()}` }, title));
-  show(summary, header(), el("div", { class: "problems" }, problems()), el("div", {}, rolloutProgress()), el("nav", { class: "tabs" }, tabs));
+  show(summary, header(), el("div", { class: "problems" }, problems()), el("div", {}, rolloutProgress()));
   show(sections.Services, sectionHeading("Services"), el("div", { class: "tiles service-tiles" }, servicesOf(application).map(serviceTile)),
     el("div", { class: "stacked" }, instanceTable(instanceRows())));
   show(sections.Releases, sectionHeading("Releases"), el("div", { class: "stacked" }, releases.table(application)));
@@ -167,7 +170,7 @@ function fetchFailureOutput() {
 }
 
 document.title = `${name} · verwalter`;
-document.querySelector("main").replaceChildren(summary, ...Object.values(sections));
+document.querySelector("main").replaceChildren(summary, tabs, ...Object.values(sections));
 document.addEventListener("acted", live("/v1/status", REFRESH_SECONDS, async status => {
   const { applications, isComplete } = await fetchApplications(status, `?name=${encodeURIComponent(name)}`);
   state = { status, application: Object.values(applications)[0], isComplete };

@@ -75,6 +75,13 @@ export class ReleaseHistory {
     ];
   }
 
+  /** A rollback or restart has a new version, which would otherwise look like another deployment. */
+  rolloutTitle(version) {
+    const release = this.#find(version);
+    if (release?.rollback_of) return `Rolling back to ${release.rollback_of}`;
+    return release?.restart_of ? "Restarting" : `Rolling out ${version}`;
+  }
+
   /** Asks for confirmation, and then starts a rollback or restart. The node refuses it if another release arrives meanwhile. */
   #confirm(operation, parameters, title, question) {
     const body = { ...parameters, newest: this.#releases[0].version };
