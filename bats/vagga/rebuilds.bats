@@ -111,10 +111,25 @@ links_unchanged_files() {
 
 @test "COPY stores only the changed files again" {
     project_that_copies '!Env {}'
-    printf '%s\n' 'FROM scratch' 'COPY --chown=0:6 src /app' > Dockerfile
+    printf '%s\n' 'FROM scratch' 'WORKDIR /app/partial' 'COPY --chown=0:6 src /app' 'CMD ["true"]' > Dockerfile
+    # The filter selects only a file in this directory, which must still get the new group.
+    printf '%s\n' src/partial '!src/partial/file' > .dockerignore
+    mkdir src/partial
+    touch src/partial/file
     echo 'containers: { c: { setup: &setup [ !Dockerfile Dockerfile ] }, fresh: { setup: *setup } }' > vagga.yaml
     check_copy
     links_unchanged_files
+}
+
+@test "a command after a repeated copy sees no hard links, and cannot change the previous image" {
+    project_that_copies '!SubConfig { path: sub.yaml, container: sub }'
+    for script in true 'test $(stat -c %h /app/edited) = 1; echo two >> /app/kept'; do
+        [ "$script" = true ] || exec 5<.vagga/c/app/kept
+        echo "containers: { sub: { setup: [ !Copy { source: /work/src, path: /app }, !Sh '$script' ] } }" > sub.yaml
+        build c
+    done
+    [ "$(cat <&5)" = one ]
+    [ "$(cat .vagga/c/app/kept)" = $'one\ntwo' ]
 }
 
 @test "a repeated copy follows a symlink in its destination" {

@@ -76,8 +76,10 @@ pub struct ImageBuilder<'a> {
     pub(super) input_state: BuildInputChangeTiming,
     /// Whether any later build step runs programs in the container. See `BuildStep::runs_programs`.
     pub(super) later_steps_run_programs: bool,
+    /// Whether the current step may hard-link files from the previous image. See `incremental_copy`.
+    pub(super) may_link_previous_files: bool,
     /// Whether this is a forced rebuild, which must not reuse results of earlier builds.
-    pub(super) force_rebuild: bool,
+    force_rebuild: bool,
     /// The network namespace for build commands that must run without network access. It is created on first
     /// use.
     pub(super) network: Option<OwnedFd>,
@@ -122,6 +124,7 @@ impl<'a> ImageBuilder<'a> {
             step_digests: job.step_digests.clone(),
             input_state: BuildInputChangeTiming::default(),
             later_steps_run_programs: false,
+            may_link_previous_files: false,
             force_rebuild: job.force,
             network: None,
             client: None,

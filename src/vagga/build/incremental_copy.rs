@@ -16,9 +16,21 @@ use crate::sys::fs::{
     FileCopyMethod, FileKind, FileStatMetadata,
 };
 use crate::sys::path::ConfinedRootDir;
+use crate::vagga::config::SetupStep;
+use crate::vagga::dockerfile::instruction::DockerfileOperation;
 use crate::vagga::layers;
 
 const COMPARE_BUFFER_BYTES: usize = 64 << 10;
+
+/// Returns whether `step` may run after files were linked. Programs such as gzip refuse files with several
+/// links. Also, not every step ends with a new layer, so a write to a file could reach the previous image.
+pub fn tolerates_hard_links(step: &SetupStep) -> bool {
+    match step {
+        SetupStep::Instruction(step) => !matches!(step.op, DockerfileOperation::Run(_)),
+        SetupStep::Copy(_) | SetupStep::Env(_) | SetupStep::Depends(_) | SetupStep::EnsureDir(_) => true,
+        _ => false,
+    }
+}
 
 /// Copies `source` to `target` in the build's root filesystem, like [`copy_selected`]. If `from` is `None`,
 /// the source is in that filesystem too. The caller must not hold a descriptor of it, because it is remounted.
@@ -68,12 +80,14 @@ struct UnchangedFileFinder<'a> {
     /// The path of each unchanged file relative to `target`, and its metadata in the previous image.
     files: Vec<(PathBuf, FileStatMetadata)>,
     inodes: HashSet<u64>,
+    /// The directories that the copy has created, relative to `target`.
+    copied_dirs: HashSet<PathBuf>,
     buffers: [Vec<u8>; 2],
 }
 
 impl<'a> UnchangedFileFinder<'a> {
     fn new(b: &ImageBuilder, target: &'a Path, options: &'a DirTreeCopyOptions) -> Option<Self> {
-        if b.force_rebuild || options.times.is_none() || !options.skip_xattrs {
+        if !b.may_link_previous_files || options.times.is_none() || !options.skip_xattrs {
             return None;
         }
         let image = ConfinedRootDir::open(b.storage.current_image(&b.name)?.root()).ok()?;
@@ -86,6 +100,7 @@ impl<'a> UnchangedFileFinder<'a> {
             options,
             files: Vec::new(),
             inodes: HashSet::new(),
+            copied_dirs: [PathBuf::new()].into(),
             buffers: [vec![0; COMPARE_BUFFER_BYTES], vec![0; COMPARE_BUFFER_BYTES]],
         })
     }
@@ -100,6 +115,15 @@ impl<'a> UnchangedFileFinder<'a> {
         path: &Path,
         stat: &FileStatMetadata,
     ) -> bool {
+        // A directory that the filter does not select is copied together with its first selected entry.
+        let dir = if stat.kind() == FileKind::Dir {
+            Some(path)
+        } else {
+            path.parent()
+        };
+        if dir.is_some_and(|dir| self.copied_dirs.insert(dir.into())) {
+            return false;
+        }
         // The copy must have the same hard links between its files as the source.
         if stat.kind() != FileKind::File || stat.nlink > 1 {
             return false;

@@ -11,6 +11,7 @@ use nix::sys::stat::{umask, Mode};
 
 use super::builder::ImageBuilder;
 use super::finish;
+use super::incremental_copy::tolerates_hard_links;
 use super::input_tracking::BuildInputChangeTiming;
 use super::spare::SpareImage;
 use super::timings::BuildTimingLog;
@@ -157,6 +158,8 @@ impl ContainerBuildJob<'_> {
             b.progress.start_step(&title);
             b.update_step_digest(n, s);
             b.later_steps_run_programs = self.config.setup.iter().skip(n + 1).any(|s| s.runs_programs());
+            b.may_link_previous_files =
+                !self.force && self.config.setup.iter().skip(n).all(tolerates_hard_links);
             s.execute(b)
                 .and_then(|()| {
                     if sandbox::is_interrupted() {
