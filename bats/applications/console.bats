@@ -62,7 +62,7 @@ PY
 }
 
 @test "the logs of all nodes are live and can be filtered" {
-    console <<PY
+    console >&3 <<PY
 import time
 page.click(".application", "shop")
 for node in "alpha", "beta", "gamma":
@@ -75,7 +75,7 @@ for number, node in enumerate(["alpha", "beta", "gamma"]):
     written = time.monotonic()
     page.wait(".output", f"{node} web.0 <b>needle {number}</b>")
     delay = time.monotonic() - written
-    print(f"a line from {node} appeared after {delay:.2f} s")
+    print(f"# a line from {node} appeared after {delay:.2f} s")
     assert delay < 2 * $TEST_TIMEOUT_SCALE
 page.wait("#logs p", "3 lines")
 assert page.run("document.querySelector('.output b')") is None

@@ -228,7 +228,7 @@ PY
         DAEMONS+=($!)
         start_verwalter --debug-force-leader
         within 30 sh -c 'for route in schedule peers; do curl -fs "$URL/v1/$route" | grep -q "\"n$0\"" || exit; done' "$nodes"
-        NODES=$nodes python3 - > "requests.$nodes" <<'PY'
+        NODES=$nodes python3 - > "requests.$nodes" 2>&3 <<'PY'
 import os, sys
 from browser import Browser
 
@@ -236,7 +236,7 @@ with Browser() as browser:
     page = browser.open(os.environ["URL"])
     page.wait("#nodes .usage")
     page.wait("td a", "role10")
-    print(f"{os.environ['NODES']} nodes: complete after {page.run('performance.now()'):.0f} ms", file=sys.stderr)
+    print(f"# {os.environ['NODES']} nodes: complete after {page.run('performance.now()'):.0f} ms", file=sys.stderr)
     page.click("#nodes th button", "Memory")
     assert page.wait("#nodes tbody .name") == "n" + os.environ["NODES"]
     print(sorted(set(page.run("performance.getEntriesByType('resource').map(entry => new URL(entry.name).pathname)"))))
