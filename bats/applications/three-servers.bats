@@ -34,6 +34,7 @@ teardown() {
 page.click(".application", "shop")
 confirm("button.primary", "Roll back")
 page.wait("#releases tr:has(.pill.good)", "Rollback to")
+page.wait(".facts", "rollback to v")
 PY
     within 30 serves one
 }

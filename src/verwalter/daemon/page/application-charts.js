@@ -16,6 +16,7 @@ const CHARTS = [
   { label: "CPU (100 % is one core)", unit: "%", metric: "cgroup.cpu.usage", scale: 1e-4, functions: [["NonNegativeDerivative"]] },
   { label: "Memory", unit: "B", metric: "cgroup.memory.working_set", scale: 1, functions: [] },
 ];
+const NO_DATA_HINT = "The charts need running instances with cgroups. Check that `cgroup-name` is not null in /etc/lithos/master.yaml.";
 
 const escapeRegex = text => text.replace(/[^\w-]/g, "\\$&");
 
@@ -79,6 +80,7 @@ export class ApplicationCharts {
       const missing = Object.values(machines).filter(machine => machine.error).map(machine => machine.name);
       this.#curves = CHARTS.map(chart => sumOverNodes(machines, services, chart, range.step));
       this.#error = missing.length ? `The charts lack the data of ${missing.join(", ")}.` : null;
+      if (this.#curves.every(({ times }) => !times.length)) this.#error ??= NO_DATA_HINT;
     } catch (error) {
       this.#error = `Cannot load the metrics: ${error.message}`;
     }

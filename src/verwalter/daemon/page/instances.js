@@ -31,7 +31,7 @@ export async function instancesOf(role, hosts, status, peers) {
 export function fares({ state, since: at, restarts, cause, crashes }, now) {
   const past = [cause, restarts ? count(restarts, "restart") : null].filter(Boolean).join(", ");
   const mark = crashes || state === "not ready" ? "bad" : state === "ready" ? "good" : "warn";
-  return [mark, crashes ? "crash loop" : `${state}${since(now, at)}`, past];
+  return [mark, crashes ? "crash loop" : state === "stopping" ? state : `${state}${since(now, at)}`, past];
 }
 
 export function instance(one, now) {

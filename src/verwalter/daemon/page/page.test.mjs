@@ -31,6 +31,7 @@ test("schedules are read whatever Lua makes of empty tables", () => {
 test("instances tell how they fare, and what the errors of a machine repeat is known", async () => {
   const { fares, subject } = await import("/instances.js");
   assert.deepEqual(fares({ state: "ready", since: 1000, restarts: 0 }, 61000), ["good", "ready for 1m", ""]);
+  assert.deepEqual(fares({ state: "stopping", since: 1000, restarts: 0 }, 61000), ["warn", "stopping", ""]);
   assert.deepEqual(fares({ state: "ready", since: 1000, restarts: 27, cause: "exit code 1", crashes: true }, 2000), ["bad", "crash loop", "exit code 1, 27 restarts"]);
   assert.deepEqual([subject({ node: "beta", role: "shop", daemon: "web" }), subject({ node: "beta" })], ["shop/web on beta", "beta"]);
 });

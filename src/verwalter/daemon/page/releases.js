@@ -70,6 +70,7 @@ export class ReleaseHistory {
     const release = this.#find(version), author = release && this.#authorOf(release);
     return [
       el("code", {}, version || "No release"),
+      release?.rollback_of ? el("span", {}, "rollback to ", el("code", {}, release.rollback_of)) : null,
       release?.commit ? el("span", {}, "commit ", el("code", {}, shortCommit(release)), author ? ` by ${author}` : null) : null,
       release ? el("span", {}, "deployed ", relativeTime(release.time)) : null,
     ];
