@@ -83,7 +83,8 @@ has_healthy_units() {
         on gamma sed -i '/^Restart=/d; /Directory=/d; s|/var/lib/cantal|/srv|' /run/systemd/system/broken.service
         on gamma systemctl daemon-reload
         run -1 on gamma systemctl start broken
-        eventually in_journal gamma broken 'cannot .*10.77.0.99' --invocation 0
+        # The program's name identifies its line. journald omits the invocation ID if it reads the line after the unit has stopped.
+        eventually in_journal gamma broken "^$unit.*: cannot .*10.77.0.99"
         on gamma systemctl reset-failed broken
     done
 }
