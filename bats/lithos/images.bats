@@ -72,6 +72,71 @@ refused() {
     contains "$output" 'does not match its signature'
 }
 
+# Moves the container files into the image img.v2, whose base image is img.v1.
+split_image() {
+    TOP=$L/images/img.v2
+    mkdir -p "$TOP/etc"
+    mv "$IMAGE/config" "$TOP/"
+    echo base | tee "$IMAGE/etc/one" > "$IMAGE/etc/two"
+    echo top > "$TOP/etc/two"
+    ln -s img.v1 "$TOP/.lithos-base"
+}
+
+look() { knot app/cmd.look.1 '{"instances":1,"image":"img.v2","config":"/config/look.yaml","kind":"Command"}'; }
+
+# bats test_tags=root
+@test "an image is mounted on its base image, and writable-root changes neither" {
+    script look <<< 'busybox grep " / " /proc/mounts; cat /etc/one /etc/two; echo written > /etc/one && cat /etc/one'
+    split_image
+    chmod 666 "$IMAGE/etc/one"
+    run look
+    contains "$output" '/ overlay ro,nosuid,nodev'
+    contains "$output" $'base\ntop'
+    contains "$output" 'Read-only file system'
+    echo 'writable-root: true' >> "$TOP/config/look.yaml"
+    sandbox <<< 'allow-exec-volumes: true'
+    run look
+    contains "$output" $'base\ntop\nwritten'
+    [ "$(cat "$IMAGE/etc/one")" = base ]
+    [ ! -e "$TOP/etc/one" ]
+}
+
+# bats test_tags=root
+@test "a base image must exist, belong to the same application and be signed" {
+    script look <<< true
+    split_image
+    cp -a "$IMAGE" "$L/images/other.v1"
+    for name in other.v1 ../images/img.v1 "$IMAGE" img.v1/bin img.v2 ..; do
+        ln -sfn "$name" "$TOP/.lithos-base"
+        refused 'must name another image in the same directory' look
+    done
+    ln -sfn img.v0 "$TOP/.lithos-base"
+    refused "cannot open its base image $L/images/img.v0" look
+    ln -sfn img.v1 "$TOP/.lithos-base"
+    sandbox <<< "image-keys: [$L/key.pub]"
+    sign "$TOP"
+    refused 'img.v1: is not signed' look
+    sign "$IMAGE"
+    look
+    touch "$IMAGE/added"
+    refused 'img.v1: does not match its signature' look
+}
+
+# bats test_tags=root
+@test "lithos_clean keeps a base image until no image refers to it" {
+    sleeper web
+    split_image
+    mkdir "$L/images/img.v3"
+    echo img.v3 > "$L/used"
+    sandbox <<< "used-images-list: $L/used"
+    clean() { lithos_clean -C "$L/master.yaml" --delete-unused && [ "$(cd "$L/images" && echo *)" = "$1" ]; }
+    echo 'web: {image: img.v2, config: /config/web.yaml}' | processes
+    clean 'img.v1 img.v2 img.v3'
+    echo 'web: {image: img.v3, config: /config/web.yaml}' | processes
+    clean 'img.v1 img.v3'
+    clean img.v3
+}
+
 squash() { mksquashfs "$IMAGE" "$L/images/$1" -quiet -no-progress -noI -noD -noF > /dev/null 2>&1; }
 loops() { losetup --noheadings --output BACK-FILE | grep -c "$L/" || true; }
 disks() { { [ -e /dev/loop-control ] && grep -qw squashfs /proc/filesystems; } || skip "no loop devices or no squashfs here"; }

@@ -24,3 +24,8 @@ pub mod signature;
 /// images.
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub const NEEDED_IMAGES_FILE: &str = ".needed";
+
+/// The symlink in an image's root directory that names its base image. verwalter adds it, and lithos mounts
+/// the image on top of the base image.
+#[cfg(any(feature = "lithos", feature = "verwalter"))]
+pub const BASE_IMAGE_LINK: &str = ".lithos-base";

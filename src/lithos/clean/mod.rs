@@ -22,6 +22,7 @@ use crate::cli::output::{print, print_stderr};
 use crate::cli::ParsedArgs;
 use crate::config::duration;
 use crate::lithos::config::master;
+use crate::lithos::image::base::base_image_name;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::error_hint::with_os_error_hint;
 use crate::sys::path::ConfinedRootDir;
@@ -165,12 +166,19 @@ fn list_or_delete_unused(
     let since = options
         .keep_recent
         .and_then(|age| SystemTime::now().checked_sub(age));
-    let images = candidates::list(&root, image_dir.levels, image_dir.image_files, since).map_err(|e| {
-        format!(
-            "cannot list the directory: {e}; check its permissions and image-dir-levels in the sandbox \
+    let list = |since| {
+        candidates::list(&root, image_dir.levels, image_dir.image_files, since).map_err(|e| {
+            format!(
+                "cannot list the directory: {e}; check its permissions and image-dir-levels in the sandbox \
              file"
-        )
-    })?;
+            )
+        })
+    };
+    // A base image stays for as long as any image refers to it, so that no image is left incomplete.
+    let base_of = |image: &PathBuf| base_image_name(&root.subroot(image).ok()?, image).ok()?;
+    let base_images: Vec<PathBuf> = list(None)?.iter().filter_map(base_of).collect();
+    let mut images = list(since)?;
+    images.retain(|image| !base_images.contains(image));
     let is_unused = |image: &&PathBuf| !image_dir.uses(image) && !protected.protects(&image_dir.dir, image);
     let is_selected = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
     for image in images.iter().filter(is_selected).filter(is_unused) {

@@ -3,6 +3,7 @@
 //! Images are untrusted. Every path is resolved beneath the image's directory descriptor, and every read has
 //! a size limit.
 
+pub mod base;
 mod digest_cache;
 pub mod disk;
 pub mod trust;
@@ -82,13 +83,23 @@ pub struct OpenedImage {
     /// The image's root directory. If the image is a squashfs or erofs file, it stays mounted for as long as
     /// this directory is open.
     pub root: ConfinedRootDir,
-    is_file: bool,
+    /// If `root` is an overlay, the directories of the image and of its base image.
+    pub layers: Vec<ConfinedRootDir>,
+    is_detached_mount: bool,
 }
 
 impl OpenedImage {
+    /// Returns the lower directories, highest first, for an overlay that shows the image.
+    pub fn overlay_layers(&self) -> Vec<BorrowedFd<'_>> {
+        match &self.layers[..] {
+            [] => vec![self.root.as_fd()],
+            layers => layers.iter().map(AsFd::as_fd).collect(),
+        }
+    }
+
     /// Returns the image's root as a detached mount, including all submounts.
     pub fn detach(&self) -> io::Result<OwnedFd> {
-        if self.is_file {
+        if self.is_detached_mount {
             self.root.as_fd().try_clone_to_owned()
         } else {
             mount::detached_private_bind(self.root.as_fd(), MountFlags::empty())
@@ -98,10 +109,42 @@ impl OpenedImage {
 
 /// Opens an image. The caller must already have validated the image name against the rules in the sandbox
 /// file. Symlinks in the image's path cannot escape `image-dir`, neither here nor later when the image is
-/// mounted.
+/// mounted. If the image has a base image, both must pass the same checks.
 ///
 /// An error is a single line that names the image.
 pub fn open(
+    master: &LithosMasterConfig,
+    sandbox: &SandboxConfig,
+    image: &str,
+    verification: ImageVerificationMode,
+) -> Result<OpenedImage, String> {
+    let top = open_without_base(master, sandbox, image, verification)?;
+    let path = sandbox.image_dir.join(image);
+    let fail = |reason: String| format!("image {}: {reason}", path.display());
+    let Some(name) = base::base_image_name(&top.root, Path::new(image)).map_err(fail)? else {
+        return Ok(top);
+    };
+    let base = open_without_base(master, sandbox, &name.to_string_lossy(), verification)
+        .map_err(|reason| fail(format!("cannot open its base {reason}")))?;
+    if top.is_detached_mount || base.is_detached_mount {
+        return Err(fail(format!(
+            "cannot use the base image {name:?}; both images must be directories"
+        )));
+    }
+    let overlay = mount::detached_overlay(&[top.root.as_fd(), base.root.as_fd()], None).map_err(|e| {
+        fail(format!(
+            "cannot mount it on its base image {name:?}: {e}; this needs root and overlayfs (`modprobe overlay`)"
+        ))
+    })?;
+    Ok(OpenedImage {
+        identity: top.identity,
+        root: ConfinedRootDir::from_fd(overlay, path),
+        layers: vec![top.root, base.root],
+        is_detached_mount: true,
+    })
+}
+
+fn open_without_base(
     master: &LithosMasterConfig,
     sandbox: &SandboxConfig,
     image: &str,
@@ -127,12 +170,14 @@ pub fn open(
         ImageDirOrFile::Directory(root) => Ok(OpenedImage {
             identity,
             root,
-            is_file: false,
+            layers: Vec::new(),
+            is_detached_mount: false,
         }),
         ImageDirOrFile::File(file, path) => disk::mount(&file).map_err(|e| fail(&e)).map(|top| OpenedImage {
             identity,
             root: ConfinedRootDir::from_fd(top, path),
-            is_file: true,
+            layers: Vec::new(),
+            is_detached_mount: true,
         }),
     }
 }

@@ -193,6 +193,7 @@ impl ContainerLauncher {
         let log_receiver = log_receiver.transpose().map_err(|e| log_error(e.to_string()))?;
         let mut keep = report.fds();
         keep.push(loaded.image.root.as_fd());
+        keep.extend(loaded.image.layers.iter().map(AsFd::as_fd));
         keep.extend(log_receiver.iter().flat_map(ReopenedLogFdReceiver::fds));
         let sockets = Self::collect_sockets(&spec, &keep, channel).map_err(log_error)?;
         Ok(ContainerLauncher {
@@ -333,7 +334,7 @@ impl ContainerLauncher {
         }));
         let base = if self.loaded.container.writable_root {
             let state_dir = self.loaded.master.state_dir().join(&self.spec.name);
-            writable_root::mount(&self.loaded.image.root, &state_dir).map_err(|e| {
+            writable_root::mount(&self.loaded.image, &state_dir).map_err(|e| {
                 format!(
                     "writable-root: cannot mount an overlay over the image: {e}; use a directory image on a \
                      kernel with overlayfs, or use `!Tmpfs` volumes instead"

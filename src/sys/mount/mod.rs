@@ -305,16 +305,16 @@ pub fn overlay_volatile(
     overlay_with(root, path, lower, upper, work, ",userxattr,volatile")
 }
 
-/// Creates a detached overlayfs mount like [`overlay`]. The caller must be root on the host.
+/// Creates a detached overlayfs mount like [`overlay`]. It is read-only without an upper and a work directory.
+/// The caller must be root on the host.
 pub fn detached_overlay(
-    lower: BorrowedFd<'_>,
-    upper: BorrowedFd<'_>,
-    work: BorrowedFd<'_>,
+    lower: &[BorrowedFd<'_>],
+    upper_and_work: Option<[BorrowedFd<'_>; 2]>,
 ) -> io::Result<OwnedFd> {
     detached_filesystem(
         "overlay",
         MountFlags::empty(),
-        &overlay_layer_options(&[lower], upper, work),
+        &overlay_layer_options(lower, upper_and_work),
     )
 }
 
@@ -326,12 +326,12 @@ fn overlay_with(
     work: BorrowedFd<'_>,
     extra_options: &str,
 ) -> io::Result<()> {
-    let mut options = overlay_layer_options(lower, upper, work);
+    let mut options = overlay_layer_options(lower, Some([upper, work]));
     options.push(extra_options);
     filesystem("overlay", root, path, MountFlags::empty(), &options)
 }
 
-fn overlay_layer_options(lower: &[BorrowedFd<'_>], upper: BorrowedFd<'_>, work: BorrowedFd<'_>) -> OsString {
+fn overlay_layer_options(lower: &[BorrowedFd<'_>], upper_and_work: Option<[BorrowedFd<'_>; 2]>) -> OsString {
     // Pass `/proc/self/fd` paths, because the real paths may contain the separators `,` and `:` or exceed the
     // one-page limit on options.
     let mut options = OsString::from("lowerdir=");
@@ -341,10 +341,12 @@ fn overlay_layer_options(lower: &[BorrowedFd<'_>], upper: BorrowedFd<'_>, work: 
         }
         options.push(at::proc_fd_path(*fd));
     }
-    options.push(",upperdir=");
-    options.push(at::proc_fd_path(upper));
-    options.push(",workdir=");
-    options.push(at::proc_fd_path(work));
+    if let Some([upper, work]) = upper_and_work {
+        options.push(",upperdir=");
+        options.push(at::proc_fd_path(upper));
+        options.push(",workdir=");
+        options.push(at::proc_fd_path(work));
+    }
     options
 }
 

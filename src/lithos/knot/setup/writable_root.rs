@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use crate::lithos::image::OpenedImage;
 use crate::sys::mount;
 use crate::sys::path::ConfinedRootDir;
 
@@ -12,16 +13,16 @@ use crate::sys::path::ConfinedRootDir;
 const LAYERS_DIR: &str = ".writable-root";
 
 /// Returns a detached, writable view of `image`. `state_dir` is the container's new state directory.
-pub fn mount(image: &ConfinedRootDir, state_dir: &Path) -> io::Result<OwnedFd> {
+pub fn mount(image: &OpenedImage, state_dir: &Path) -> io::Result<OwnedFd> {
     let state = ConfinedRootDir::open(state_dir)?;
     state.mkdir(LAYERS_DIR, 0o700)?;
     let layers = state.subroot(LAYERS_DIR)?;
     layers.mkdir("work", 0o700)?;
     layers.mkdir("upper", 0o700)?;
     // The overlay's root directory gets the owner and mode of the upper directory.
-    let top = image.stat("/")?;
+    let top = image.root.stat("/")?;
     layers.chown("upper", top.uid, top.gid)?;
     layers.chmod("upper", top.mode & 0o777)?;
     let (upper, work) = (layers.open_dir("upper")?, layers.open_dir("work")?);
-    mount::detached_overlay(image.as_fd(), upper.as_fd(), work.as_fd())
+    mount::detached_overlay(&image.overlay_layers(), Some([upper.as_fd(), work.as_fd()]))
 }

@@ -1,0 +1,27 @@
+//! Finds the base image on top of which a directory image is mounted.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::image::BASE_IMAGE_LINK;
+use crate::sys::path::ConfinedRootDir;
+
+/// Returns the name of the base image of `image`, whose own name is `name`. Both names are relative to `image-dir`.
+///
+/// Applications can share an image directory, so the image `APP.ID` can refer only to another image `APP.*`.
+pub fn base_image_name(image: &ConfinedRootDir, name: &Path) -> Result<Option<PathBuf>, String> {
+    let target = match image.read_link(BASE_IMAGE_LINK) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput) => {
+            return Ok(None)
+        }
+        target => target.map_err(|e| format!("cannot read {BASE_IMAGE_LINK}: {e}"))?,
+    };
+    let is_sibling = target.file_name() == Some(target.as_os_str()) && target.file_name() != name.file_name();
+    if !is_sibling || target.file_stem() != name.file_stem() {
+        return Err(format!(
+            "cannot use {target:?} as the base image; {BASE_IMAGE_LINK} must name another image in the same \
+             directory, whose name differs only after the last dot"
+        ));
+    }
+    Ok(Some(name.with_file_name(target)))
+}
