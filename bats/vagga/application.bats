@@ -22,11 +22,18 @@ if args[0] == "deploy":
     for name, image in release["images"].items():
         shutil.rmtree(record / name, ignore_errors=True)
         shutil.copytree(image + "/config", record / name)
-        with open(record / name / "files", "w") as listing:
-            for path in sorted(pathlib.Path(image).rglob("*")):
-                s = path.lstat()
-                digest = hashlib.md5(path.read_bytes()).hexdigest() if s.st_mode >> 12 == 8 else "-"
-                print(f"/{path.relative_to(image)} {s.st_mode:o} {s.st_uid}:{s.st_gid} {s.st_mtime_ns} {digest}", file=listing)
+        base = release["base_images"][name]
+        pathlib.Path(base["summary"]).touch()
+        # Like an overlay, `files` shows an entry of the top image in place of the base image's entry.
+        for listing, roots in {"base": [base["path"]], "top": [image], "files": [base["path"], image]}.items():
+            entries = {path.relative_to(root): path for root in roots for path in pathlib.Path(root).rglob("*")}
+            with open(record / name / listing, "w") as output:
+                for relative, path in sorted(entries.items()):
+                    s = path.lstat()
+                    digest = hashlib.md5(path.read_bytes()).hexdigest() if s.st_mode >> 12 == 8 else "-"
+                    print(f"/{relative} {s.st_mode:o} {s.st_uid}:{s.st_gid} {s.st_mtime_ns} {digest}", file=output)
+        for bytecode in pathlib.Path(image).rglob("*.pyc"):
+            shutil.copy(bytecode, record / name)
     if os.environ.get("HANG"):
         (record / "waiting").touch()
         time.sleep(60)
@@ -268,8 +275,8 @@ containers:
     - !Tar { url: ./busybox.tar }
     - !Sh mkdir -p /deps/one /deps/two/__pycache__; echo x | tee /deps/one/file /deps/two/m.py
     - !Sh touch -d @1 /deps/two/m.py; printf 'MAGI\0\0\0\0\1\0\0\0' > /deps/two/__pycache__/m.cpython-313.pyc
-    - !Copy { source: /work/src, path: /app }
-    - !Sh . /app/script
+    - !Depends src/script
+    - !Sh . /work/src/script
 commands:
   serve: !Supervise
     children:
@@ -289,6 +296,69 @@ YAML
         updated=$(recorded app/files)
         flock .vagga/app/../export.shop.lock vagga --on shop _deploy
         diff "$RECORD/app/files" - <<< "$updated"
+    done
+}
+
+# The script src/script runs after the sources were copied.
+layered_project() {
+    write_project <<YAML
+containers:
+  app:
+    auto-clean: true
+    setup:
+    - !Tar { url: ./busybox.tar }
+    - !Sh mkdir -p /deps/many /deps/old /srv/site/cache; ln -s srv /link; chown 7 /srv/site/cache; touch /deps/m.py /deps/gone /deps/old/file
+    - !Sh cd /deps/many; touch 1 2; touch -d @1 /deps/m.py
+    - !Copy { source: /work/src, path: /app }
+    - !Sh . /app/script
+commands:
+  serve: !Supervise
+    children:
+      worker: !Command { container: app, work-dir: /, run: [sleep, "100"], volumes: { /link/site: !BindRO /work/site } }
+YAML
+    mkdir -p src site/cache
+    touch src/script site/cache/page
+    commit
+}
+
+@test "the base image and the top image together equal the built image with the project's files" {
+    layered_project
+    cat > src/script <<'SCRIPT'
+rm -r /deps/gone /deps/old
+mkdir /deps/old /deps/__pycache__
+echo new | tee /deps/old/new /deps/many/1
+printf 'MAGI\0\0\0\0\1\0\0\0' > /deps/__pycache__/m.cpython-313.pyc
+SCRIPT
+    deploy
+    diff <(cd .vagga/app && find app deps bin | sort) <(grep -oE '^/(app|deps|bin)[^ ]*' "$RECORD/app/files" | cut -c 2- | sort)
+    grep -q "^/deps/many/1 .* $(md5sum <<< new | cut -d' ' -f1)" "$RECORD/app/files"
+    lacks "$(recorded app/top)" /deps/many/2
+    lacks "$(recorded app/base)" /app/
+    # The project's files follow the image's symlink, and an existing directory keeps its owner.
+    for entry in '/link 120777' '/srv/site/cache 40755 7:0' '/srv/site/cache/page 100644 0:0'; do grep -q "^$entry " "$RECORD/app/files"; done
+    # The bytecode stays valid, although an earlier layer has its source file.
+    source_time=$(od -An -j 8 -N 4 -t u4 "$RECORD/app/m.cpython-313.pyc" | xargs)
+    grep -q "^/deps/m.py .* ${source_time}000000000 " "$RECORD/app/files"
+
+    base=$(recorded app/base)
+    echo true >> src/script
+    deploy
+    diff "$RECORD/app/base" - <<< "$base"
+
+    # A command with many results belongs to the base image, which then has the deleted file again.
+    echo 'cd /app; seq 2001 | xargs touch' > src/script
+    deploy
+    contains "$(recorded app/base)" /app/2001
+    contains "$(recorded app/base)" /deps/gone
+}
+
+@test "_deploy refuses to export a layer that was edited after the build" {
+    layered_project
+    for file in deps/gone app/script; do
+        vagga _build --force app
+        echo edited | tee .vagga/.layers/*/diff/$file
+        run ! vagga --on shop _deploy
+        contains "$output" 'modified after its build; run `vagga _build --force app`'
     done
 }
 

@@ -39,6 +39,9 @@ pub struct ReleaseProcess {
     pub kind: ReleaseProcessKind,
     /// The name of one of the release's images. The container file is `/config/PROCESS.yaml` in that image.
     pub image: String,
+    /// The name of the release's image on top of which `image` is mounted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_image: Option<String>,
     /// The number of instances of a service in the whole cluster.
     pub instances: u32,
     /// The TCP port to which the requests for a domain go.

@@ -262,25 +262,26 @@ impl ImageBlockLayout {
         self
     }
 
-    /// Returns a copy of the layout with an additional empty top-level directory.
-    pub fn with_empty_directory(
+    /// Returns a copy of the layout with an additional top-level symlink or empty directory.
+    pub fn with_entry(
         &self,
         name: &Path,
+        kind: ImageFileKind,
         attributes: ImageFileExtraAttributes,
     ) -> Result<ImageBlockLayout, String> {
         let mut layout = self.clone();
-        let position = layout
-            .entries
-            .partition_point(|entry| compare_walk_order(entry, name, true) == Ordering::Less);
+        let position = layout.entries.partition_point(|entry| {
+            compare_walk_order(entry, name, kind == ImageFileKind::Dir) == Ordering::Less
+        });
         layout.entries.insert(
             position,
             ImageLayoutFileNode {
                 path: name.into(),
-                kind: ImageFileKind::Dir,
+                kind,
                 attributes,
             },
         );
-        // Each block refers to its file by the file's position in the entry list, and the new directory has
+        // Each block refers to its file by the file's position in the entry list, and the new entry has
         // shifted these positions. Serialize and parse the layout again to renumber them.
         let description = layout.description();
         ImageBlockLayout::parse(&(description.index + &description.attributes))

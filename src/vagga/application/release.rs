@@ -21,6 +21,7 @@ use crate::vagga::clean::remove_trees;
 use crate::vagga::config::{CommandScriptOrArgv, VaggaProject};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids::{self, ContainerIdMaps};
+use crate::vagga::layers::{has_layers, image_layers};
 use crate::vagga::options::ContainerRebuildPolicy;
 use crate::vagga::run::planning::home::FALLBACK_HOME;
 use crate::vagga::sandbox::hold_termination_signals;
@@ -64,7 +65,11 @@ pub fn deploy(
     let storage = ProjectStorage::open(project)?;
     let mut image_locks = Vec::new();
     for name in containers.keys() {
-        let image = build::ensure_for_export(project, &storage, name, mode)?;
+        let mut image = build::ensure(project, &storage, name, mode, false)?;
+        // The export verifies the layers that it reads. Without layers, it has to read the image itself.
+        if image_layers::stack(&image.dir).is_some_and(|ids| !has_layers(&storage.layers(), &ids)) {
+            image = build::ensure_for_export(project, &storage, name, mode)?;
+        }
         image_locks.push(storage.use_image(&image));
         images.insert(name.clone(), image);
     }
@@ -188,7 +193,7 @@ impl ApplicationReleaseExport<'_> {
             project_files::add_writable_dirs(process, &self.file.config.writable);
         }
         let (mut released, mut paths, mut notes) = (ReleaseProcesses::new(), BTreeMap::new(), Vec::new());
-        let mut digest_caches = BTreeMap::new();
+        let mut base_images = BTreeMap::new();
         std::fs::create_dir_all(dir).with_path("create", dir)?;
         for ((container, image), target) in self.images.iter().zip(&self.exports) {
             let members = processes
@@ -211,8 +216,8 @@ impl ApplicationReleaseExport<'_> {
             let has_volume_by_name = export.write(target, &mut notes);
             hold_termination_signals();
             let has_volume_by_name = has_volume_by_name?;
-            paths.insert(container, target.root().to_string_lossy().into_owned());
-            digest_caches.insert(container, target.digest_cache().to_string_lossy().into_owned());
+            paths.insert(container, target.top_image.to_string_lossy().into_owned());
+            base_images.insert(container, target.base_image_entry());
             for member in members {
                 if let Some(&has_volume) = has_volume_by_name.get(&member.name) {
                     let entry = released
@@ -234,8 +239,7 @@ impl ApplicationReleaseExport<'_> {
         process::validate(&released).map_err(VaggaError::new)?;
         let mut variables = project_files::checkout_variables(self.project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
-        let text =
-            json!({"images": paths, "digest_caches": digest_caches, "variables": variables}).to_string();
+        let text = json!({"images": paths, "base_images": base_images, "variables": variables}).to_string();
         let path = dir.join("release.json");
         crate::sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
         Ok(path.into())

@@ -159,7 +159,7 @@ fn update_pyc_timestamp(
 }
 
 /// Returns the source path of a bytecode file, for example `d/m.py` for `d/__pycache__/m.cpython-313.pyc`.
-fn pyc_source_path(path: &Path) -> Option<PathBuf> {
+pub fn pyc_source_path(path: &Path) -> Option<PathBuf> {
     let cache = path.parent()?;
     let module = path.file_name()?.as_bytes().split(|b| *b == b'.').next()?;
     let name = [module, b".py"].concat();

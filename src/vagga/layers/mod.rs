@@ -20,6 +20,7 @@ mod inventory;
 mod key;
 mod listing;
 mod marker;
+mod merged;
 mod store;
 mod update;
 
@@ -29,5 +30,6 @@ pub use inventory::{inventory, select_for_pruning, LayerCachePrunePolicy};
 pub use key::{merged_key, tools_key, BuildLayerCacheKey, CommonLayerKeyFields, LayerCacheKeyChain};
 pub use listing::listing;
 pub use marker::{BuildLayerId, BuildLayerMetadata};
+pub use merged::{merged_entries, merged_subdir};
 pub use store::{has_layers, BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};
 pub use update::update;

@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::AsFd;
-use std::path::Path;
 
-use super::apply::{is_opaque, is_whiteout};
+use super::merged::{lookup, merged_subdir, visible_entry, MergedDir};
 use crate::sys::at;
 use crate::sys::fs::{
     copy_tree, read_xattrs, DirTreeCopyOptions, FileCopyMethod, FileKind, FileStatMetadata,
@@ -19,9 +18,6 @@ use crate::sys::path::ConfinedRootDir;
 
 /// Limits the recursion, which keeps one descriptor open per layer and level.
 const MAX_DEPTH: usize = 100;
-
-/// The same directory in each layer that contributes to it, lowest first.
-type MergedDir = [ConfinedRootDir];
 
 /// Updates `target` from the layers `old` to the layers `new`, both lowest first. If `old` is `None`, the
 /// contents of `target` are unknown and every entry is compared. Returns whether a visited entry has an owner
@@ -121,43 +117,6 @@ fn count_shared(old: &MergedDir, new: &MergedDir) -> io::Result<usize> {
         shared += 1;
     }
     Ok(shared)
-}
-
-fn lookup(dir: &ConfinedRootDir, name: &OsStr) -> io::Result<Option<FileStatMetadata>> {
-    match dir.lstat(name) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        stat => stat.map(Some),
-    }
-}
-
-/// Returns the entry `name` that an overlay mount would show, and the directory that provides it.
-fn visible_entry<'a>(
-    dirs: &'a MergedDir,
-    name: &OsStr,
-) -> io::Result<Option<(&'a ConfinedRootDir, FileStatMetadata)>> {
-    for dir in dirs.iter().rev() {
-        if let Some(stat) = lookup(dir, name)? {
-            return Ok((!is_whiteout(&stat)).then_some((dir, stat)));
-        }
-    }
-    Ok(None)
-}
-
-/// Opens the subdirectories `name` that an overlay mount would merge, lowest first.
-fn merged_subdir(dirs: &MergedDir, name: &OsStr) -> io::Result<Vec<ConfinedRootDir>> {
-    let mut merged = Vec::new();
-    for (index, dir) in dirs.iter().enumerate().rev() {
-        match lookup(dir, name)?.map(|stat| stat.kind()) {
-            None => continue,
-            Some(FileKind::Dir) => merged.push(dir.subroot(name)?),
-            Some(_) => break,
-        }
-        if index > 0 && is_opaque(dir, Path::new(name))? {
-            break;
-        }
-    }
-    merged.reverse();
-    Ok(merged)
 }
 
 fn copy_dir_attributes(source: &ConfinedRootDir, target: &ConfinedRootDir) -> io::Result<()> {

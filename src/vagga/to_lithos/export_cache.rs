@@ -1,10 +1,11 @@
-//! Keeps the export of a container between deployments, so that `_deploy` rewrites only the project files, the
-//! container files and the directories that a rebuild has changed.
+//! Keeps the exported base image of a container between deployments. `_deploy` does not visit its files unless
+//! its layers have changed. The top image is written again for each deployment.
 //!
 //! ```text
-//! .roots/NAME.HASH/export.APP/root      the exported image; most files are hard links to the built image
+//! .roots/NAME.HASH/export.APP/root      the base image; most files are hard links to the layers
 //! .roots/NAME.HASH/export.APP/key       the inputs of `root`, as JSON; missing while `root` is being changed
 //! .roots/NAME.HASH/export.APP/digests   the digest cache of `verwalter deploy`
+//! .roots/NAME.HASH/export.APP/summary   the image ID, which `verwalter deploy` deletes if `root` does not match
 //! .roots/NAME.HASH/export.APP.lock      locked for the whole deployment
 //! ```
 //!
@@ -17,24 +18,28 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::export_sync::{self, copy_options, ExportedDirFingerprints};
-use crate::sys::fs::{copy_tree, for_each_entry, lock, FileCopyMethod, FileKind, FileLock};
+use super::export_sync::{self, ExportedDirFingerprints};
+use super::image_split::SplitImage;
+use super::times;
+use crate::sys::fs::{lock, FileLock};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::boot_id;
 use crate::vagga::build::spare::{images_and_spares, EXPORT_PREFIX};
 use crate::vagga::config::version::CURRENT_VERSION;
 use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::layers::{image_layers, BuildLayerCache};
 use crate::vagga::storage::lock::lock_path;
 use crate::vagga::storage::{is_real_dir, metadata, ContainerImage, ProjectStorage};
 
 const ROOT_DIR: &str = "root";
 const KEY_FILE: &str = "key";
 const DIGESTS_FILE: &str = "digests";
+const SUMMARY_FILE: &str = "summary";
 
 /// The directory that holds the export of one image for one application.
 pub struct CachedImageExport {
     dir: PathBuf,
+    /// The temporary directory of the top image.
+    pub top_image: PathBuf,
     layer_cache_dir: PathBuf,
     _lock: Option<FileLock>,
 }
@@ -44,8 +49,8 @@ pub struct CachedImageExport {
 struct CachedExportInputs {
     /// The export is discarded if this description of its settings changes.
     settings: String,
-    /// Identifies the build of the exported image.
-    build: String,
+    /// Identifies the layers of the base image and the paths that it omits.
+    contents: String,
     directories: ExportedDirFingerprints,
 }
 
@@ -74,142 +79,84 @@ impl CachedImageExport {
                 || std::fs::create_dir(&kept).is_ok()
         });
         CachedImageExport {
+            top_image: temporary.join("top"),
             dir: if lock.is_some() { kept } else { temporary },
             layer_cache_dir: storage.layers(),
             _lock: lock,
         }
     }
 
-    pub fn root(&self) -> PathBuf {
-        self.dir.join(ROOT_DIR)
+    /// Returns the entry of `base_images` in the release file.
+    pub fn base_image_entry(&self) -> serde_json::Value {
+        let path = |name: &str| self.dir.join(name).to_string_lossy().into_owned();
+        serde_json::json!({"path": path(ROOT_DIR), "digest_cache": path(DIGESTS_FILE), "summary": path(SUMMARY_FILE)})
     }
 
-    pub fn digest_cache(&self) -> PathBuf {
-        self.dir.join(DIGESTS_FILE)
-    }
-
-    /// Makes the export equal to `image`, and calls `add_files`. Runs as the container's root user.
-    ///
-    /// `add_files` may write at or below the paths `rewritten`, and may create the directories `mount_points`.
+    /// Exports `image`, and calls `add_files` with the top image. Runs as the container's root user.
     pub(super) fn update(
         &self,
         image: &ContainerImage,
         epoch: i64,
-        rewritten: &BTreeSet<&Path>,
-        mount_points: &BTreeSet<PathBuf>,
-        add_files: &dyn Fn(&ConfinedRootDir) -> io::Result<()>,
+        add_files: &dyn Fn(&SplitImage, &ConfinedRootDir) -> io::Result<()>,
     ) -> io::Result<()> {
-        std::fs::create_dir_all(&self.dir)?;
+        let split = SplitImage::open(image, &self.layer_cache_dir)?;
+        std::fs::create_dir_all(&self.top_image)?;
+        let top = ConfinedRootDir::open(&self.top_image)?;
+        let omitted = split.write_top_layers(&top)?;
+        add_files(&split, &top)?;
+        self.update_base(&split, &omitted, epoch)
+    }
+
+    fn update_base(&self, split: &SplitImage, omitted: &BTreeSet<PathBuf>, epoch: i64) -> io::Result<()> {
         let dir = ConfinedRootDir::open(&self.dir)?;
-        let built = ConfinedRootDir::open(image.root())?;
-        let added_paths = rewritten
-            .iter()
-            .copied()
-            .chain(mount_points.iter().map(PathBuf::as_path));
-        let symlinks = added_paths
-            .flat_map(Path::ancestors)
-            .map(|path| built.read_link(path).ok());
         // The export is not flushed to disk, so a power failure may have truncated its files.
-        let (boot, symlinks) = (boot_id(), Vec::from_iter(symlinks));
-        let settings =
-            format!("{CURRENT_VERSION} {epoch} {rewritten:?} {mount_points:?} {symlinks:?} {boot}");
-        let is_restorable = can_restore(&built, rewritten);
+        let settings = format!("{CURRENT_VERSION} {epoch} {}", boot_id());
+        let layer_ids = Vec::from_iter(split.base_layers.iter().map(|layer| &layer.id));
+        let contents = format!("{layer_ids:?} {omitted:?}");
         let previous = dir
             .open_read(KEY_FILE)
             .and_then(io::read_to_string)
             .unwrap_or_default();
-        let previous = serde_json::from_str::<CachedExportInputs>(&previous).ok();
-        let previous =
-            previous.filter(|old| is_restorable && old.settings == settings && is_real_dir(&self.root()));
+        // Without a summary, the files of the previous export cannot be trusted.
+        let previous = serde_json::from_str::<CachedExportInputs>(&previous)
+            .ok()
+            .filter(|old| {
+                old.settings == settings && dir.exists(SUMMARY_FILE) && is_real_dir(&self.dir.join(ROOT_DIR))
+            });
+        if previous.as_ref().is_some_and(|old| old.contents == contents) {
+            return Ok(());
+        }
+        split.verify(&split.base_layers)?;
         dir.remove_all(KEY_FILE)?;
-        let build = image_layers::build_identity(&image.dir);
-        let reused = previous.and_then(|previous| {
-            if previous.build == build {
-                return Some(previous.directories);
-            }
-            let synced = self.sync(image, epoch, &previous.directories);
-            synced
+        dir.remove_all(SUMMARY_FILE)?;
+        let sync = |up_to_date: &ExportedDirFingerprints| {
+            export_sync::sync(
+                &split.base_layers,
+                omitted,
+                &dir.subroot(ROOT_DIR)?,
+                epoch,
+                up_to_date,
+            )
+        };
+        let updated = previous.and_then(|previous| {
+            sync(&previous.directories)
                 .inspect_err(|e| log::info!("cannot update the previous export: {e}"))
                 .ok()
         });
-        let directories = match reused {
+        let directories = match updated {
             Some(directories) => directories,
             None => {
                 dir.remove_all(ROOT_DIR)?;
                 dir.mkdir(ROOT_DIR, 0o755)?;
-                self.sync(image, epoch, &BTreeSet::new())?
+                sync(&BTreeSet::new())?
             }
         };
-        let root = dir.subroot(ROOT_DIR)?;
-        if !is_restorable {
-            return add_files(&root);
-        }
-        // A new export takes this step too. The step changes the modification times of the parent directories,
-        // and the image ID must not depend on whether the export was reused.
-        for path in rewritten {
-            root.remove_all(path)?;
-            if built.exists(path) {
-                copy_tree(&built, path, &root, path, &copy_options(FileCopyMethod::Copy))?;
-            }
-        }
-        add_files(&root)?;
+        times::set_content_based_times(&dir.subroot(ROOT_DIR)?, epoch)?;
         let inputs = serde_json::to_vec(&CachedExportInputs {
             settings,
-            build,
+            contents,
             directories,
         })?;
         dir.create_new(KEY_FILE, 0o644)?.write_all(&inputs)
     }
-
-    fn sync(
-        &self,
-        image: &ContainerImage,
-        epoch: i64,
-        previous: &ExportedDirFingerprints,
-    ) -> io::Result<ExportedDirFingerprints> {
-        let (built, export) = (
-            ConfinedRootDir::open(image.root())?,
-            ConfinedRootDir::open(self.root())?,
-        );
-        let (cache, ids) = (
-            BuildLayerCache::open(&self.layer_cache_dir).ok(),
-            image_layers::stack(&image.dir),
-        );
-        let layers = cache.as_ref().zip(ids.as_ref()).and_then(|(cache, ids)| {
-            ids.iter()
-                .map(|id| Some((&*id.build_id, cache.open_existing(id)?)))
-                .collect()
-        });
-        // An image whose layers are unavailable counts as one layer.
-        let build = image_layers::build_identity(&image.dir);
-        let layers = layers.unwrap_or(vec![(&*build, built.try_clone()?)]);
-        export_sync::sync(&built, &layers, &export, epoch, previous)
-    }
-}
-
-/// Returns whether restoring `paths` from the image undoes every write to them. That is not certain if a write
-/// can follow a symlink, which may come from the image or from the project files of an enclosing path.
-fn can_restore(image: &ConfinedRootDir, paths: &BTreeSet<&Path>) -> bool {
-    paths.iter().all(|path| {
-        let is_nested = path.ancestors().skip(1).any(|parent| paths.contains(parent));
-        !is_nested
-            && match image.lstat(path).map(|stat| stat.kind()) {
-                Ok(FileKind::Dir) => {
-                    path.parent().is_some() && links_only_to_files(image, path).unwrap_or(false)
-                }
-                Ok(kind) => kind == FileKind::File,
-                Err(e) => e.kind() == io::ErrorKind::NotFound,
-            }
-    })
-}
-
-/// Returns whether all symlinks below `dir` point to regular files. A copy replaces those instead of following
-/// them.
-fn links_only_to_files(image: &ConfinedRootDir, dir: &Path) -> io::Result<bool> {
-    let mut result = true;
-    for_each_entry(&image.subroot(dir)?, &mut |path, stat| {
-        result &= stat.kind() != FileKind::Symlink || image.stat(dir.join(path))?.kind() == FileKind::File;
-        Ok(())
-    })?;
-    Ok(result)
 }

@@ -1,4 +1,4 @@
-//! Updates an export from one build of a container to another, and rewrites only the directories that differ.
+//! Updates an exported base image to another list of layers, and rewrites only the directories that differ.
 //!
 //! Sizes and times cannot reveal a change, because vagga gives files fixed times. The fingerprint of a directory
 //! therefore includes the IDs of the layers that contain it. It also includes the metadata of the directory's
@@ -9,36 +9,37 @@ use std::ffi::OsString;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use super::image_split::{roots, ExportedLayer};
 use super::times;
 use crate::sys::fs::{
     copy_selected, read_xattrs, CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind,
     FileStatMetadata,
 };
 use crate::sys::path::ConfinedRootDir;
+use crate::vagga::layers::{merged_entries, merged_subdir};
 
 /// The fingerprints of all directories of an image.
 pub type ExportedDirFingerprints = BTreeSet<u64>;
 
-/// A layer's ID, and one of its directories.
-pub type IdentifiedLayerDir<'a> = (&'a str, ConfinedRootDir);
-
-/// Makes `export` equal to `image`, which consists of `layers`. The directories in `previous` are up to date.
+/// Makes `export` equal to `layers` without the paths `omitted`. The directories in `previous` are up to date.
 /// After an error, `export` is inconsistent and must be emptied.
 pub fn sync(
-    image: &ConfinedRootDir,
-    layers: &[IdentifiedLayerDir],
+    layers: &[ExportedLayer],
+    omitted: &BTreeSet<PathBuf>,
     export: &ConfinedRootDir,
     epoch: i64,
     previous: &ExportedDirFingerprints,
 ) -> io::Result<ExportedDirFingerprints> {
     let mut synchronizer = ExportSynchronizer {
+        layers,
+        omitted,
         epoch,
         previous,
         current: BTreeSet::new(),
     };
-    synchronizer.sync_dir(Path::new("/"), image, layers, export, false)?;
+    synchronizer.sync_dir(Path::new("/"), &roots(layers)?, export, false)?;
     Ok(synchronizer.current)
 }
 
@@ -52,6 +53,8 @@ pub fn copy_options(method: FileCopyMethod) -> DirTreeCopyOptions {
 }
 
 struct ExportSynchronizer<'a> {
+    layers: &'a [ExportedLayer],
+    omitted: &'a BTreeSet<PathBuf>,
     epoch: i64,
     previous: &'a ExportedDirFingerprints,
     current: ExportedDirFingerprints,
@@ -61,17 +64,22 @@ impl ExportSynchronizer<'_> {
     fn sync_dir(
         &mut self,
         path: &Path,
-        image: &ConfinedRootDir,
-        layers: &[IdentifiedLayerDir],
+        dirs: &[ConfinedRootDir],
         export: &ConfinedRootDir,
         is_forced: bool,
     ) -> io::Result<()> {
-        let mut entries = BTreeMap::new();
-        for entry in image.read_dir("/")? {
-            let stat = image.lstat(&entry.name)?;
-            entries.insert(entry.name, stat);
-        }
-        let fingerprint = fingerprint(path, &image.lstat("/")?, layers, &entries);
+        let highest = dirs.last().ok_or(io::ErrorKind::NotFound)?;
+        let mut entries = merged_entries(dirs)?;
+        entries.retain(|name, _| !self.omitted.contains(&path.join(name)));
+        let contributes =
+            |layer: &&ExportedLayer| dirs.iter().any(|dir| dir.path().starts_with(layer.root.path()));
+        let layer_ids: Vec<&str> = self
+            .layers
+            .iter()
+            .filter(contributes)
+            .map(|layer| &*layer.id)
+            .collect();
+        let fingerprint = fingerprint(path, &highest.lstat("/")?, &layer_ids, &entries);
         self.current.insert(fingerprint);
         let has_changed = is_forced || !self.previous.contains(&fingerprint);
         if has_changed {
@@ -82,31 +90,30 @@ impl ExportSynchronizer<'_> {
             if is_new {
                 export.mkdir(name, 0o700)?;
             }
-            let mut sublayers = Vec::new();
-            for (id, dir) in layers {
-                if dir.lstat(name).is_ok_and(|stat| stat.kind() == FileKind::Dir) {
-                    sublayers.push((*id, dir.subroot(name)?));
-                }
-            }
             // The export writes the time of each Python source file into its bytecode.
             let is_forced = is_new || has_changed && name == "__pycache__";
             self.sync_dir(
                 &path.join(name),
-                &image.subroot(name)?,
-                &sublayers,
+                &merged_subdir(dirs, name)?,
                 &export.subroot(name)?,
                 is_forced,
             )?;
         }
         if has_changed {
-            self.add_missing_files(image, export)?;
+            dirs.iter()
+                .try_for_each(|dir| self.add_missing_files(dir, &entries, export))?;
         }
         Ok(())
     }
 
-    /// Hard-links the files that the export leaves unchanged, and copies the others. Also copies the attributes
-    /// of the directory itself.
-    fn add_missing_files(&self, image: &ConfinedRootDir, export: &ConfinedRootDir) -> io::Result<()> {
+    /// Hard-links the `wanted` files that the export leaves unchanged, and copies the other `wanted` files. Also
+    /// copies the attributes of the directory itself.
+    fn add_missing_files(
+        &self,
+        image: &ConfinedRootDir,
+        wanted: &BTreeMap<OsString, FileStatMetadata>,
+        export: &ConfinedRootDir,
+    ) -> io::Result<()> {
         let xattrs = |dir: &ConfinedRootDir| read_xattrs(dir.as_fd(), &DirTreeCopyOptions::default());
         if !self.previous.is_empty() && !xattrs(export)?.is_empty() && xattrs(export)? != xattrs(image)? {
             return Err(io::Error::other(format!(
@@ -125,7 +132,11 @@ impl ExportSynchronizer<'_> {
                     let is_copied =
                         stat.kind() != FileKind::File || times::may_change(path, stat.mtime, self.epoch);
                     Ok(CopyFilterDecision {
-                        select: is_copied == (method == FileCopyMethod::Copy) && !export.exists(path),
+                        select: wanted
+                            .get(path.as_os_str())
+                            .is_some_and(|wanted| wanted.same_file(stat))
+                            && is_copied == (method == FileCopyMethod::Copy)
+                            && !export.exists(path),
                         descend: false,
                     })
                 },
@@ -161,14 +172,13 @@ fn remove_outdated_entries(
 fn fingerprint(
     path: &Path,
     dir: &FileStatMetadata,
-    layers: &[IdentifiedLayerDir],
+    layer_ids: &[&str],
     entries: &BTreeMap<OsString, FileStatMetadata>,
 ) -> u64 {
     let mut hasher = DefaultHasher::new();
     let attributes =
         |stat: &FileStatMetadata| (stat.mode, stat.uid, stat.gid, stat.mtime.sec, stat.mtime.nsec);
-    (path, attributes(dir)).hash(&mut hasher);
-    layers.iter().for_each(|(id, _)| id.hash(&mut hasher));
+    (path, attributes(dir), layer_ids).hash(&mut hasher);
     for (name, stat) in entries {
         (
             name,

@@ -21,6 +21,7 @@
 pub mod export_cache;
 mod export_sync;
 mod health_checks;
+mod image_split;
 mod image_volumes;
 mod processes;
 pub mod release;
@@ -46,7 +47,7 @@ use translate::{
     CONFIG_DIR,
 };
 
-use super::build::{self, reproducibility};
+use super::build;
 use super::config::command::ContainerCommandConfig;
 use super::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject};
 use super::failure::VaggaError;
@@ -456,7 +457,6 @@ impl LithosExportWriter<'_> {
         for path in &self.output.mount_points {
             to.mkdir_all(path, 0o755)?;
         }
-        reproducibility::clamp(to, self.epoch)?;
         times::set_content_based_times(to, self.epoch)
     }
 }

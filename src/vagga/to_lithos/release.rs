@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::export_cache::CachedImageExport;
+use super::image_split::SplitImage;
 use super::translate::{translate, ExportedProcessKind, LithosExportContainer, CONFIG_DIR};
 use super::{
     fail, image_volumes, path_error, process_with_init_commands, resolve_argv, tmpfs, volume_init,
@@ -44,14 +45,15 @@ impl ExportedProjectFileSelection {
         self.contains(path) || below.any(|other| other.starts_with(path))
     }
 
-    /// Copies the selected files at or below `source` to `target`. The copies do not depend on the owners,
-    /// umask and modification times of the checkout.
+    /// Copies the selected files at or below `source` to `target` in the top image `to`. The copies do not depend
+    /// on the owners, umask and modification times of the checkout.
     fn copy(
         &self,
         from: &ConfinedRootDir,
         source: &Path,
         to: &ConfinedRootDir,
         target: &Path,
+        image: &SplitImage,
     ) -> io::Result<()> {
         let options = DirTreeCopyOptions {
             mode: CopyPermissionPolicy::Umask(0o022),
@@ -61,13 +63,18 @@ impl ExportedProjectFileSelection {
             skip_xattrs: true,
             ..DirTreeCopyOptions::default()
         };
+        image.copy_up(to, target)?;
         to.mkdir_all(target.parent().unwrap_or(target), 0o755)?;
         let absolute = Path::new("/").join(source);
-        copy_selected(from, absolute, to, target, &options, &mut |path, stat| {
-            let path = source.join(path);
+        copy_selected(from, absolute, to, target, &options, &mut |relative, stat| {
+            let path = source.join(relative);
+            let descend = stat.kind() == FileKind::Dir && self.reaches(&path);
+            if descend {
+                image.copy_up(to, &target.join(relative))?;
+            }
             Ok(CopyFilterDecision {
                 select: self.contains(&path),
-                descend: stat.kind() == FileKind::Dir && self.reaches(&path),
+                descend,
             })
         })
         .map(drop)
@@ -207,20 +214,25 @@ impl ReleaseImageExport<'_> {
             ids: &ids,
             epoch: self.project.settings.source_date_epoch,
         };
-        let add_files = |to: &ConfinedRootDir| {
+        let add_files = |split: &SplitImage, to: &ConfinedRootDir| {
+            let configs = output
+                .configs
+                .iter()
+                .map(|(name, _)| Path::new(CONFIG_DIR).join(format!("{name}.yaml")));
+            for path in configs
+                .chain([CONFIG_DIR.into()])
+                .chain(output.mount_points.iter().cloned())
+            {
+                split.copy_up(to, &path)?;
+            }
             let from = ConfinedRootDir::open(&self.project.root)?;
             for (target, source) in &copies {
-                self.files.copy(&from, source, to, target)?;
+                self.files.copy(&from, source, to, target, split)?;
             }
             writer.complete_image(to)
         };
-        let rewritten = copies
-            .keys()
-            .map(PathBuf::as_path)
-            .chain([Path::new(CONFIG_DIR)])
-            .collect();
-        writer.run_as_image_owner(&target.root(), || {
-            target.update(image, writer.epoch, &rewritten, &output.mount_points, &add_files)?;
+        writer.run_as_image_owner(&image.root(), || {
+            target.update(image, writer.epoch, &add_files)?;
             Ok(String::new())
         })?;
         Ok(has_volume)

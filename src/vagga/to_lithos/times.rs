@@ -18,8 +18,10 @@ use crate::vagga::build::reproducibility;
 use crate::vagga::build::step::files::copy::FIXED_TIME;
 
 /// Replaces the fixed modification times that vagga gives to the files of an image. Each new time is derived
-/// from a hash of the file's content. It lies between `epoch` and about six months before `epoch`.
+/// from a hash of the file's content. It lies between `epoch` and about six months before `epoch`. Times after
+/// `epoch` are replaced too.
 pub fn set_content_based_times(root: &ConfinedRootDir, epoch: i64) -> io::Result<()> {
+    reproducibility::clamp(root, epoch)?;
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
     reproducibility::change_times(root, &|visit, time| {
         let is_file = visit.event == DirWalkEvent::Leaf && visit.stat.kind() == FileKind::File;

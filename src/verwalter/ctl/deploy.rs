@@ -15,7 +15,7 @@ use crate::cli::columns::table;
 use crate::cli::ParsedArgs;
 use crate::config::{duration, number};
 use crate::sys::hostnames;
-use crate::verwalter::distribution::client::DeployOptions;
+use crate::verwalter::distribution::client::{DeployOptions, LocalBaseImage};
 use crate::verwalter::distribution::ipc::ImageRetentionReason;
 use crate::verwalter::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
 use crate::verwalter::distribution::DISTRIBUTION_PORT_OFFSET;
@@ -33,9 +33,9 @@ const MIN_RATE_BYTES_PER_SEC: i64 = 10_000;
 struct DeployReleaseFile {
     /// The path of each image, by the key that the processes use for it.
     images: BTreeMap<String, PathBuf>,
-    /// The path of an image's digest cache, by the same key.
+    /// The base image of an image, by the same key.
     #[serde(default)]
-    digest_caches: BTreeMap<String, PathBuf>,
+    base_images: BTreeMap<String, LocalBaseImage>,
     #[serde(default)]
     variables: Map<String, Value>,
 }
@@ -46,7 +46,16 @@ fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
         Ok(file) if file.images.is_empty() => {
             Err(format!("{path}: `images` is empty; list at least one image"))
         }
-        Ok(file) => Ok(file),
+        Ok(file) => match file
+            .base_images
+            .keys()
+            .find(|key| !file.images.contains_key(*key))
+        {
+            Some(key) => Err(format!(
+                "{path}: `base_images` has the unknown key {key:?}; use a key of `images`"
+            )),
+            None => Ok(file),
+        },
         Err(e) => Err(format!(
             "{path}: invalid release file: {e}; expected a JSON object with `images` and `variables`"
         )),
@@ -63,7 +72,7 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Re
         let mut file = read_release_file(path)?;
         file.variables.append(&mut deployment.variables);
         (deployment.release_images, deployment.variables) = (file.images, file.variables);
-        deployment.digest_caches = file.digest_caches;
+        deployment.base_images = file.base_images;
     }
     let resolved: Vec<_> = parsed
         .values(VerwalterCtlOption::To)
@@ -149,7 +158,7 @@ fn parse_deployment(
     Ok(DeployOptions {
         path: path.unwrap_or_default().into(),
         release_images: BTreeMap::new(),
-        digest_caches: BTreeMap::new(),
+        base_images: BTreeMap::new(),
         removed_applications: parsed.values(VerwalterCtlOption::Remove).into_iter().collect(),
         application: application.into(),
         addresses: Vec::new(),

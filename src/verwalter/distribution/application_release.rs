@@ -34,10 +34,10 @@ pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProc
         ReleaseProcesses::deserialize(value).map_err(|e| format!("invalid variable `processes`: {e}"))?;
     process::validate(&processes)?;
     for (name, process) in &processes {
-        if !manifest.images.iter().any(|image| image.name == process.image) {
+        let mut used = std::iter::once(&process.image).chain(&process.base_image);
+        if let Some(unknown) = used.find(|used| manifest.images.iter().all(|image| image.name != **used)) {
             return Err(format!(
-                "process {name:?}: {:?} is not an image of this release; use one of its images",
-                process.image
+                "process {name:?}: {unknown:?} is not an image of this release; use one of its images"
             ));
         }
     }
@@ -171,6 +171,10 @@ pub(super) mod tests {
             ),
             (
                 json!({"web": {"image": "shop.000000000000"}}),
+                "not an image of this release",
+            ),
+            (
+                json!({"web": {"image": WEB_IMAGE, "base_image": "bank.3f9a12c4d5e6"}}),
                 "not an image of this release",
             ),
             (json!({"../web": {"image": WEB_IMAGE}}), "invalid name"),

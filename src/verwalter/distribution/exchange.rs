@@ -500,8 +500,16 @@ impl ImageTransferStateMachine {
             .downloads
             .values()
             .any(|download| now < download.last_progress_at + ZONE_STALL_TIMEOUT);
+        let peer_count = self.peers.len();
         if let Some(peer) = self.peers.get_mut(request.peer_name()) {
-            peer.record_outcome(request, outcome, &mut self.random, is_progressing, now);
+            peer.record_outcome(
+                request,
+                outcome,
+                &mut self.random,
+                is_progressing,
+                peer_count,
+                now,
+            );
         }
     }
 

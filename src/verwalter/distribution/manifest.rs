@@ -29,7 +29,7 @@ const SIGNATURE_PREFIX: &str = "verwalter-version-v1\n";
 /// Maximum size of a signed manifest. Each process has its own copy of its environment variables.
 pub const MAX_MANIFEST_BYTES: usize = 512 << 10;
 const MAX_FORMAT_1_BYTES: usize = 64 << 10;
-const MAX_IMAGES: usize = 32;
+const MAX_IMAGES: usize = 64;
 /// Maximum length of an application name or version name.
 const MAX_NAME_BYTES: usize = 64;
 /// Maximum length of a string in the variables of a release that is signed with a deploy key.
@@ -202,6 +202,12 @@ impl SignedReleaseManifest {
 
     pub fn images(&self) -> &[ReleaseManifestImageRef] {
         &self.manifest.images
+    }
+
+    /// Returns whether a process of the release has the base image `name`.
+    pub fn has_base_image(&self, name: &str) -> bool {
+        let mut processes = self.processes().into_iter().flatten();
+        processes.any(|(_, process)| process.base_image.as_deref() == Some(name))
     }
 
     pub fn image_names(&self) -> impl Iterator<Item = &String> {

@@ -4,6 +4,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `payload` | builds the image index and the manifest for the receiving node |
+//! | `base_image` | describes an unchanged base image without reading it |
 //! | `redeploy` | rollbacks and restarts, which repeat an earlier release |
 //! | `applications` | checks the applications of a configuration before it is sent |
 //! | `architecture` | checks that the nodes' CPU architecture matches the images |
@@ -13,6 +14,7 @@
 
 mod applications;
 mod architecture;
+mod base_image;
 mod omitted;
 mod outcome;
 pub(super) mod payload;
@@ -29,6 +31,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value};
 
+pub use self::base_image::LocalBaseImage;
 use self::outcome::{RolloutMonitor, EXIT_UNFINISHED};
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
 use self::redeploy::RepeatedRelease;
@@ -45,6 +48,7 @@ use crate::sys::time::MonotonicTime;
 
 /// Interval between two requests for the rollout status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for which the client keeps retrying while no node responds, measured from the last response of any
 /// node.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,8 +61,8 @@ pub struct DeployOptions {
     pub path: PathBuf,
     /// The images of a release file by their keys. If there are any, `path` is not used.
     pub release_images: BTreeMap<String, PathBuf>,
-    /// The files that keep the digests of `release_images` between deployments, by the same keys.
-    pub digest_caches: BTreeMap<String, PathBuf>,
+    /// The base images of `release_images`, by the same keys.
+    pub base_images: BTreeMap<String, LocalBaseImage>,
     /// The application to deploy, or `CONFIGURATION` for a configuration deployment.
     pub application: String,
     /// Addresses of the nodes to try, in order. The first node that responds receives the upload.
@@ -178,6 +182,11 @@ pub fn read_key(path: &std::path::Path) -> Result<Ed25519PrivateKey, String> {
     file::load_user_key(path).map_err(|e| format!("cannot use key file {}: {e}", path.display()))
 }
 
+/// Returns a polling interval that grows with the time since `started_at`, so that short work is noticed quickly.
+fn poll_interval(started_at: MonotonicTime, max: Duration) -> Duration {
+    (MonotonicTime::now().duration_since(started_at) / 8).clamp(MIN_POLL_INTERVAL, max)
+}
+
 fn print_line(line: &str) {
     // Ignore write errors: a closed stdout must not abort a deployment.
     let _ = print(&format!("{line}\n"));
@@ -262,7 +271,7 @@ impl DeploySession<'_> {
             }
         };
         if release.is_configuration() && self.monitor.is_none() {
-            self.compare_directories(&release, &images[0].layout, &preflight);
+            self.compare_directories(&release, images[0].layout()?, &preflight);
         }
         if self.deployment.is_dry_run {
             return Ok(0);
@@ -334,6 +343,7 @@ impl DeploySession<'_> {
         }
         let fail = |e: std::io::Error| ReleaseUploadError::Fatal(format!("signals: {e}"));
         let signals = SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;
+        let started_at = MonotonicTime::now();
         let result = loop {
             let status: Result<ReleaseRolloutStatus, ReleaseUploadError> =
                 uploader.get(&format!("/v1/follow/{}", release.name()));
@@ -364,7 +374,12 @@ impl DeploySession<'_> {
             if let Some(code) = code {
                 break Ok(code);
             }
-            poll::wait(&[signals.fd()], Some(Instant::now() + STATUS_POLL_INTERVAL)).map_err(fail)?;
+            let interval = if status.nodes.values().any(|node| node.image_fraction < 1.0) {
+                poll_interval(started_at, STATUS_POLL_INTERVAL)
+            } else {
+                STATUS_POLL_INTERVAL
+            };
+            poll::wait(&[signals.fd()], Some(Instant::now() + interval)).map_err(fail)?;
         };
         signals.release().map_err(fail)?;
         result

@@ -1,6 +1,7 @@
 //! Prepares the data of a deployment. The files are scanned only once. The file owners (UIDs and GIDs), the
 //! image name and the signatures depend on the receiving node, and are computed for that node.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
@@ -8,14 +9,16 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
+use super::upload::ReleaseUploadError;
 use super::{architecture, read_key, DeployOptions};
 use crate::application::process::PROCESSES_VARIABLE;
 use crate::cli::output::print_stderr;
 use crate::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
 use crate::image::digest_cache::FileDigestCache;
-use crate::image::layout::ImageBlockLayout;
+use crate::image::layout::{ImageBlockLayout, ImageFileKind};
 use crate::image::scan::{describe_file, describe_filtered};
 use crate::image::signature::{self, ImageSignature};
+use crate::image::BASE_IMAGE_LINK;
 use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::{DirWalkEntry, FileKind};
@@ -48,7 +51,45 @@ struct ScannedLocalImage {
 pub struct ImageToUpload {
     pub name: String,
     pub path: PathBuf,
-    pub layout: ImageBlockLayout,
+    layout: LazyImageLayout,
+}
+
+pub type LazyImageLayout = LazyCell<ImageScanResult, Box<dyn FnOnce() -> ImageScanResult>>;
+type ImageScanResult = Result<ImageBlockLayout, String>;
+
+impl ImageToUpload {
+    /// Returns the image's files and blocks. For a base image, the first call may have to scan them.
+    pub fn layout(&self) -> Result<&ImageBlockLayout, ReleaseUploadError> {
+        self.layout
+            .as_ref()
+            .map_err(|reason| ReleaseUploadError::Fatal(reason.clone()))
+    }
+}
+
+/// The distinct images of a release, in the forms that its manifest and its upload need.
+#[derive(Default)]
+struct ReleaseImageList {
+    references: Vec<ReleaseManifestImageRef>,
+    architectures: BTreeMap<String, String>,
+    uploads: Vec<ImageToUpload>,
+}
+
+impl ReleaseImageList {
+    fn add(
+        &mut self,
+        image: ReleaseManifestImageRef,
+        architecture: Option<String>,
+        path: &Path,
+        layout: LazyImageLayout,
+    ) {
+        if self.references.iter().all(|other| other.id != image.id) {
+            let (name, path) = (image.name.clone(), path.into());
+            self.architectures
+                .extend(architecture.map(|architecture| (name.clone(), architecture)));
+            self.uploads.push(ImageToUpload { name, path, layout });
+            self.references.push(image);
+        }
+    }
 }
 
 /// The scanned images or configuration of a release that is ready to be signed and uploaded.
@@ -74,14 +115,9 @@ impl ScannedLocalImage {
         let described = if is_configuration {
             scan_configuration(path, directories)
         } else {
-            scan_image(path, options.digest_caches.get(key).map(PathBuf::as_path))
+            scan_image(path, None)
         };
-        let described = described.map_err(|e| fail(&e))?;
-        if let Some(reason) = described.exceeded_limit {
-            return Err(fail(&reason));
-        }
-        let mut layout = ImageBlockLayout::parse(&(described.index + &described.attributes))
-            .map_err(|e| fail(&format!("cannot be deployed: {e}; remove or change that file")))?;
+        let mut layout = parse_description(path, described)?;
         if is_configuration && layout.size() > MAX_CONFIGURATION_BYTES {
             return Err(fail(
                 &"the configuration is larger than the limit of 32 MiB; move large files into an image",
@@ -101,7 +137,10 @@ impl ScannedLocalImage {
             path: path.into(),
             architecture: architecture::of_image(path, &layout).filter(|_| !is_configuration),
             layout,
-            signature: if is_configuration || options.sign_key.is_some() {
+            signature: if is_configuration
+                || options.sign_key.is_some()
+                || options.base_images.contains_key(key)
+            {
                 None
             } else {
                 read_signature_file(path)?
@@ -147,7 +186,7 @@ impl ScannedReleaseFiles {
             ..ImageFileExtraAttributes::default()
         };
         let layout = &mut self.images[0].layout;
-        *layout = layout.with_empty_directory(name.as_ref(), attributes)?;
+        *layout = layout.with_entry(name.as_ref(), ImageFileKind::Dir, attributes)?;
         self.directories.push(name.into());
         self.directories.sort();
         Ok(())
@@ -181,39 +220,60 @@ impl ScannedReleaseFiles {
         let is_image = options.application != CONFIGURATION;
         let (mut ids, mut variables) = (None, options.variables.clone());
         let has_processes = !options.release_images.is_empty() && variables.contains_key(PROCESSES_VARIABLE);
-        let (mut images, mut uploads) = (Vec::<ReleaseManifestImageRef>::new(), Vec::new());
-        let mut names = Vec::new();
-        let mut architectures = BTreeMap::new();
+        let sign = |digest: &str| {
+            let signature = ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), digest);
+            Some(signature.filter(|_| is_image)?.to_string().trim_end().to_owned())
+        };
+        let reference = |id: &str, signature| ReleaseManifestImageRef {
+            name: image_name(&options.application, id),
+            id: id.into(),
+            signature,
+        };
+        let (mut list, mut names) = (ReleaseImageList::default(), BTreeMap::new());
         for scanned in &self.images {
-            let mut layout = scanned.layout.clone();
+            let (mut layout, mut architecture) =
+                (scanned.layout.clone(), scanned.architecture.map(String::from));
+            let (mut fields, mut base) = (Map::new(), None);
+            if let Some(local) = options.base_images.get(&scanned.key) {
+                let (summary, base_layout) = local.describe(&preflight.ids)?;
+                let image = reference(&summary.id, sign(&summary.content_digest));
+                layout = with_base_link(&layout, &scanned.path, &image.name)?;
+                // A project can contain programs for other architectures that it never runs.
+                architecture = architecture.filter(|_| summary.architecture.is_none());
+                fields.insert("base_image".into(), image.name.clone().into());
+                base = Some((image, summary.architecture, &local.path, base_layout));
+            }
             if is_image && scanned.signature.is_none() && !layout.is_single_file() {
                 layout = layout.with_attributes(|file| preflight.ids.apply(file));
                 ids = Some(preflight.ids.clone());
             }
-            let name = image_name(&options.application, &layout.id);
-            names.push((&*scanned.key, name.clone()));
-            if images.iter().any(|image| image.id == layout.id) {
-                continue;
-            }
-            if let Some(architecture) = scanned.architecture {
-                architectures.insert(name.clone(), architecture.into());
-            }
-            let sign =
-                || ImageSignature::sign(self.sign_key.as_ref().unwrap_or(key), &layout.content_digest());
-            images.push(ReleaseManifestImageRef {
-                name: name.clone(),
-                id: layout.id.clone(),
-                signature: scanned
+            let image = reference(
+                &layout.id,
+                scanned
                     .signature
                     .clone()
-                    .or_else(|| Some(sign().filter(|_| is_image)?.to_string().trim_end().into())),
-            });
-            let path = scanned.path.clone();
-            uploads.push(ImageToUpload { name, path, layout });
+                    .or_else(|| sign(&layout.content_digest())),
+            );
+            fields.insert("image".into(), image.name.clone().into());
+            names.insert(&*scanned.key, fields);
+            list.add(
+                image,
+                architecture,
+                &scanned.path,
+                LazyCell::new(Box::new(|| Ok(layout))),
+            );
+            if let Some((image, architecture, path, layout)) = base {
+                list.add(image, architecture, path, layout);
+            }
         }
         if has_processes {
             replace_image_keys(&mut variables, &names);
         }
+        let ReleaseImageList {
+            references: images,
+            architectures,
+            uploads,
+        } = list;
         variables.extend(is_image.then(|| ("image".into(), images[0].name.clone().into())));
         // An application's release can fail for a temporary reason, such as a database that is down.
         let is_retry = has_processes && preflight.has_newest_failed;
@@ -251,15 +311,38 @@ impl ScannedReleaseFiles {
     }
 }
 
-/// Replaces the `image` of each process, which is a key in the release file, with the image's name.
-fn replace_image_keys(variables: &mut Map<String, Value>, names: &[(&str, String)]) {
+/// Adds the symlink that names the base image. The name depends on the node's ID maps, so the exported
+/// directory at `path` cannot contain the symlink.
+fn with_base_link(layout: &ImageBlockLayout, path: &Path, base_image: &str) -> ImageScanResult {
+    let link = ImageFileKind::Link(base_image.into());
+    layout
+        .with_entry(
+            BASE_IMAGE_LINK.as_ref(),
+            link,
+            ImageFileExtraAttributes::default(),
+        )
+        .map_err(|e| {
+            format!(
+                "{}: cannot add a base image ({e}); use a directory without {BASE_IMAGE_LINK}",
+                path.display()
+            )
+        })
+}
+
+/// Replaces the `image` of each process, which is a key in the release file, with the fields that `names` has
+/// for that key: the names of the image and of its base image.
+fn replace_image_keys(variables: &mut Map<String, Value>, names: &BTreeMap<&str, Map<String, Value>>) {
     let processes = variables
         .get_mut(PROCESSES_VARIABLE)
         .and_then(Value::as_object_mut);
     let processes = processes.into_iter().flat_map(Map::values_mut);
-    for image in processes.filter_map(|process| process.get_mut("image")) {
-        if let Some((_, name)) = names.iter().find(|(key, _)| image.as_str() == Some(key)) {
-            *image = name.clone().into();
+    for process in processes.filter_map(Value::as_object_mut) {
+        if let Some(fields) = process
+            .get("image")
+            .and_then(|key| names.get(key.as_str()?))
+            .cloned()
+        {
+            process.extend(fields);
         }
     }
 }
@@ -289,7 +372,21 @@ pub fn sign_manifest(
     SignedReleaseManifest::parse(&release.text)
 }
 
-fn scan_image(path: &Path, cache_file: Option<&Path>) -> io::Result<ImageIndexAndAttributes> {
+/// Validates the result of scanning the image at `path`. Error messages include the path.
+pub(super) fn parse_description(
+    path: &Path,
+    described: io::Result<ImageIndexAndAttributes>,
+) -> ImageScanResult {
+    let fail = |reason: String| format!("{}: {reason}", path.display());
+    let described = described.map_err(|e| fail(e.to_string()))?;
+    if let Some(reason) = described.exceeded_limit {
+        return Err(fail(reason));
+    }
+    ImageBlockLayout::parse(&(described.index + &described.attributes))
+        .map_err(|e| fail(format!("cannot be deployed: {e}; remove or change that file")))
+}
+
+pub(super) fn scan_image(path: &Path, cache_file: Option<&Path>) -> io::Result<ImageIndexAndAttributes> {
     if path.is_file() {
         return describe_file(&File::open(path)?);
     }

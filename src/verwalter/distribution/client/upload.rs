@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 
 use super::payload::ImageToUpload;
-use super::print_line;
 use super::progress::UploadProgressBar;
+use super::{poll_interval, print_line};
 use crate::application::process::ReleaseProcessKind;
 use crate::cli::units::size;
 use crate::cluster::api_client::{
@@ -37,7 +37,7 @@ const INITIAL_BATCH_BYTES: u64 = 64 << 10;
 /// Maximum number of upload rounds. In each round, the node reports which data it still lacks and the client
 /// sends that data. The upload fails when the limit is exceeded.
 const MAX_UPLOAD_ROUNDS: usize = 5;
-/// Polling interval while the node searches its existing images for reusable blocks.
+/// Maximum polling interval while the node searches its existing images for reusable blocks.
 const SEARCH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum size of a response. The largest one contains all manifests of an application.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
@@ -210,6 +210,7 @@ impl<'a> ReleaseUploader<'a> {
         node_name: Option<&String>,
     ) -> Result<bool, ReleaseUploadError> {
         let mut rounds: BTreeMap<&String, usize> = BTreeMap::new();
+        let started_at = MonotonicTime::now();
         let mut summarized = BTreeSet::new();
         while rounds.values().all(|count| *count < MAX_UPLOAD_ROUNDS) {
             let (mut has_sent, mut is_searching) = (false, false);
@@ -226,18 +227,21 @@ impl<'a> ReleaseUploader<'a> {
                 };
                 match parts {
                     ImagePartsToUpload::Description => {
-                        self.upload_index(&release.manifest.application, &name, &image.layout)?
+                        self.upload_index(&release.manifest.application, &name, image.layout()?)?
+                    }
+                    ImagePartsToUpload::Blocks(text) if text.is_empty() && release.manifest.format > 1 => {
+                        continue
                     }
                     ImagePartsToUpload::Blocks(text) => {
-                        let missing = self.decode_blocks(&text, &image.layout)?;
-                        let is_shown = release.manifest.format < 2 || !missing.is_empty();
-                        if let Some(node) = node_name.filter(|_| is_shown && summarized.insert(&image.name)) {
-                            print_line(&upload_summary(release, image, &missing, node));
+                        let layout = image.layout()?;
+                        let missing = self.decode_blocks(&text, layout)?;
+                        if let Some(node) = node_name.filter(|_| summarized.insert(&image.name)) {
+                            print_line(&upload_summary(release, &name, layout, &missing, node));
                         }
                         if missing.is_empty() {
                             continue;
                         }
-                        self.upload_blocks(&name, &image.layout, &image.path, &missing)?;
+                        self.upload_blocks(&name, layout, &image.path, &missing)?;
                     }
                     ImagePartsToUpload::Unknown | ImagePartsToUpload::Images(_) => {
                         is_searching = true;
@@ -249,7 +253,7 @@ impl<'a> ReleaseUploader<'a> {
             }
             match (has_sent, is_searching) {
                 (true, _) => {}
-                (false, true) => std::thread::sleep(SEARCH_POLL_INTERVAL),
+                (false, true) => std::thread::sleep(poll_interval(started_at, SEARCH_POLL_INTERVAL)),
                 (false, false) => return Ok(!rounds.is_empty()),
             }
         }
@@ -325,25 +329,29 @@ impl<'a> ReleaseUploader<'a> {
 
 fn upload_summary(
     release: &SignedReleaseManifest,
-    image: &ImageToUpload,
+    image: &str,
+    layout: &ImageBlockLayout,
     missing: &[usize],
     node: &str,
 ) -> String {
     let processes = release.processes().into_iter().flatten();
     let users: Vec<&str> = processes
-        .filter(|(_, process)| process.image == image.name && process.kind != ReleaseProcessKind::Command)
+        .filter(|(_, process)| process.image == image || process.base_image.as_deref() == Some(image))
+        .filter(|(_, process)| process.kind != ReleaseProcessKind::Command)
         .map(|(name, _)| &**name)
         .collect();
     format!(
         "{}: {} in {} files, uploading {} to {node}",
         if users.is_empty() {
-            image.name.clone()
+            image.into()
+        } else if release.has_base_image(image) {
+            format!("base image of {}", users.join(", "))
         } else {
             users.join(", ")
         },
-        size(image.layout.size()),
-        image.layout.file_count(),
-        size(total_block_bytes(&image.layout, missing))
+        size(layout.size()),
+        layout.file_count(),
+        size(total_block_bytes(layout, missing))
     )
 }
 

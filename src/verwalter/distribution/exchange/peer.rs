@@ -10,8 +10,10 @@ use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::messages::NodeReleaseAnnouncement;
 use crate::verwalter::election::timing::random_duration;
 
-/// Minimum interval between two announcements to the same peer.
-const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between two announcements to the same peer grows with the number of peers, because every node
+/// sends every change to all of them.
+const ANNOUNCE_INTERVAL_PER_PEER: Duration = Duration::from_millis(10);
+const MAX_ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
 /// Initial and maximum exponential backoff after a peer had none of the requested data. A new announcement
 /// from the peer resets it.
 const NOT_AVAILABLE_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(30));
@@ -86,6 +88,7 @@ impl ImageDistributionPeer {
         outcome: ImagePeerRequestResult,
         random: &mut SeededRng,
         is_progressing: bool,
+        peer_count: usize,
         now: MonotonicTime,
     ) {
         let backoff = |(first, max): (Duration, Duration), attempts: u32| {
@@ -109,7 +112,8 @@ impl ImageDistributionPeer {
         self.unreachable_count = 0;
         match (request, outcome) {
             (ImageTransferPeerRequest::Announce(_, count), _) => {
-                (self.acked_revision, self.next_announce_at) = (*count, now + ANNOUNCE_INTERVAL)
+                let interval = (ANNOUNCE_INTERVAL_PER_PEER * peer_count as u32).min(MAX_ANNOUNCE_INTERVAL);
+                (self.acked_revision, self.next_announce_at) = (*count, now + interval)
             }
             (_, ImagePeerRequestResult::NotAvailable) => {
                 self.next_request_at = backoff(NOT_AVAILABLE_BACKOFF, self.not_available_count);

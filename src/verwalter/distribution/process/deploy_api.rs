@@ -44,6 +44,8 @@ const MAX_PENDING_INDEX_UPLOADS: usize = 4;
 pub(super) struct PendingIndexUploads {
     partial: VecDeque<(String, Vec<u8>)>,
     complete: VecDeque<(String, ImageBlockLayout)>,
+    /// The images of the manifest that was uploaded last, by application.
+    offered_images: BTreeMap<String, Vec<ReleaseManifestImageRef>>,
 }
 
 fn take_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str) -> Option<T> {
@@ -160,11 +162,19 @@ pub(super) fn handle_preflight(
     }))
 }
 
-/// Returns the indexes of the application's newest release, to which an uploaded index may refer.
+/// Returns the indexes to which an uploaded index may refer. They belong to the images of the application's newest
+/// release that the uploaded release replaces.
 fn newest_indexes(process: &ImageDistributionProcess, application: &str) -> Vec<String> {
     let releases = process.store.releases.for_application(application);
     let images = releases.iter().take(1).flat_map(|release| release.images());
+    let offered = process
+        .uploads
+        .offered_images
+        .get(application)
+        .into_iter()
+        .flatten();
     images
+        .filter(|image| offered.clone().all(|kept| kept.id != image.id))
         .filter_map(|image| process.store.indexes.read_serialized(image))
         .collect()
 }
@@ -282,12 +292,22 @@ pub(super) fn handle_manifest_upload(
     if is_new {
         check_application(process, &release, &sandbox, by_owner).map_err(|reason| (403, reason))?;
     }
+    process
+        .uploads
+        .offered_images
+        .insert(release.manifest.application.clone(), release.images().to_vec());
     // The release is stored only after all of its images have passed the checks. Missing indexes come first,
     // so that no image is checked again for each of them.
     let mut images: Vec<&ReleaseManifestImageRef> = release.images().iter().collect();
     images.sort_by_key(|image| process.store.indexes.has(image));
     for image in images {
-        let is_checked = !is_new && release.images().len() > 1 && process.store.indexes.has(image);
+        // The files of an installed base image passed the checks when they arrived. Only a signature for
+        // `image-keys` can differ between releases, and the top image is checked against the ID maps.
+        let is_installed_base = release.has_base_image(&image.name)
+            && process.store.path(&image.name).is_some()
+            && !sandbox.has_image_keys();
+        let is_checked =
+            (!is_new || is_installed_base) && release.images().len() > 1 && process.store.indexes.has(image);
         if !is_checked && !accept_index(process, image, &release, &sandbox, is_new)? {
             return respond([(image.name.clone(), ImagePartsToUpload::Description)].into());
         }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use nix::fcntl::OFlag;
 
 use self::disk_space::{check_free_space, dedup_key, FileDedupKey};
-pub use self::disk_space::{check_space_for_image, sufficient_base_images};
+pub use self::disk_space::{check_space_for_image, sufficient_reusable_images};
 use self::linked_files::VerifiedLinkedFiles;
 use crate::image::content_digest;
 use crate::image::layout::{
@@ -85,7 +85,7 @@ impl ImageAssembler {
         images: &Path,
         image: &ReleaseManifestImageRef,
         layout: &Rc<ImageBlockLayout>,
-        base_images: &[ReusableImage],
+        reusable_images: &[ReusableImage],
         reserve: DiskSpaceReserve,
     ) -> Result<ImageAssembler, String> {
         let fail = |e: io::Error| {
@@ -94,7 +94,7 @@ impl ImageAssembler {
                 images.join(&image.name).display()
             )
         };
-        check_space_for_image(images, &image.name, layout, base_images, reserve)?;
+        check_space_for_image(images, &image.name, layout, reusable_images, reserve)?;
         let mut builder = fs::DirBuilder::new();
         let temporary = format!("{PARTIAL_IMAGE_PREFIX}{}", image.name);
         builder
@@ -111,7 +111,7 @@ impl ImageAssembler {
             images,
             image: image.clone(),
             reserve,
-            search: Some(ReusableImageBlockSearch::new(base_images)),
+            search: Some(ReusableImageBlockSearch::new(reusable_images)),
             linked_files: VerifiedLinkedFiles::default(),
             is_linked: Vec::new(),
         };
@@ -441,13 +441,13 @@ pub fn write_signature_file(images: &Path, image: &ReleaseManifestImageRef) -> i
 }
 
 impl ReusableImageBlockSearch {
-    fn new(base_images: &[ReusableImage]) -> ReusableImageBlockSearch {
+    fn new(reusable_images: &[ReusableImage]) -> ReusableImageBlockSearch {
         let mut search = ReusableImageBlockSearch {
             files: HashMap::new(),
             blocks: HashMap::new(),
         };
         // The first image takes precedence. The last one is the oldest, which this release may cause to be deleted.
-        for base in base_images.iter().rev() {
+        for base in reusable_images.iter().rev() {
             for entry in &base.layout.entries {
                 let Some(identity) = dedup_key(entry) else {
                     continue;

@@ -56,7 +56,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for which the data of an interrupted upload is kept.
 const PARTIAL_UPLOAD_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of existing images that are searched for blocks of a new image.
-const MAX_BASE_IMAGES: usize = 3;
+const MAX_REUSABLE_IMAGES: usize = 3;
 
 /// The releases and images that are stored on this node.
 #[derive(Debug)]
@@ -321,7 +321,7 @@ impl ImageStore {
                 &sandbox.image_dir,
                 reference,
                 &layout,
-                &self.base_images(&sandbox.image_dir, &layout, release),
+                &self.reusable_images(&sandbox.image_dir, name, &layout, release),
                 rules.disk_reserve,
             )
         });
@@ -338,10 +338,11 @@ impl ImageStore {
         }
     }
 
-    /// Returns the newest complete images in `dir`, from which the new image `layout` of `release` can reuse blocks.
-    fn base_images(
+    /// Returns the newest complete images in `dir`, from which the new image `name` of `release` can reuse blocks.
+    fn reusable_images(
         &self,
         dir: &Path,
+        name: &str,
         layout: &ImageBlockLayout,
         release: &SignedReleaseManifest,
     ) -> Vec<ReusableImage> {
@@ -352,17 +353,21 @@ impl ImageStore {
         let mut images: Vec<&LocallyStoredImage> = complete.collect();
         images.sort_by(|a, b| b.release.recency().cmp(&a.release.recency()));
         // Any image of the newest release may be the predecessor of the new image.
-        let count = MAX_BASE_IMAGES + images.first().map_or(0, |image| image.release.images().len() - 1);
+        let count = MAX_REUSABLE_IMAGES + images.first().map_or(0, |image| image.release.images().len() - 1);
         images.truncate(count);
+        // The index of a base image can be larger than a whole top image, and they rarely share files.
+        if !release.has_base_image(name) {
+            images.retain(|image| !image.release.has_base_image(&image.reference.name));
+        }
         // The predecessor is most likely an image that the release no longer uses.
         images.sort_by_key(|image| release.images().contains(&image.reference));
-        let to_base_image = |image: &LocallyStoredImage| {
+        let to_reusable_image = |image: &LocallyStoredImage| {
             Some(ReusableImage {
                 name: image.reference.name.clone(),
                 layout: self.indexes.get(&image.reference)?,
             })
         };
-        assembly::sufficient_base_images(layout, images.into_iter().filter_map(to_base_image))
+        assembly::sufficient_reusable_images(layout, images.into_iter().filter_map(to_reusable_image))
     }
 
     /// Removes the partially downloaded images that this node no longer needs, and received configurations
@@ -408,7 +413,7 @@ impl ImageStore {
             &sandbox.image_dir,
             name,
             layout,
-            &self.base_images(&sandbox.image_dir, layout, release),
+            &self.reusable_images(&sandbox.image_dir, name, layout, release),
             rules.disk_reserve,
         )
     }

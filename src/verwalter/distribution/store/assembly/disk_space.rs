@@ -11,41 +11,41 @@ use crate::sys::fs::space;
 use crate::verwalter::distribution::accept::DiskSpaceReserve;
 
 /// Checks that the disk of the directory `images` has enough free space for a new image. Files that can be
-/// hard-linked from the existing `base_images` need no space.
+/// hard-linked from the existing `reusable_images` need no space.
 ///
 /// The check is skipped if the download has already started.
 pub fn check_space_for_image(
     images: &Path,
     name: &str,
     layout: &ImageBlockLayout,
-    base_images: &[ReusableImage],
+    reusable_images: &[ReusableImage],
     reserve: DiskSpaceReserve,
 ) -> Result<(), String> {
     if images.join(format!("{PARTIAL_IMAGE_PREFIX}{name}")).exists() {
         return Ok(());
     }
-    check_free_space(images, name, unshared_bytes(layout, base_images), reserve)
+    check_free_space(images, name, unshared_bytes(layout, reusable_images), reserve)
 }
 
 /// Takes `candidates` until they contain 99% of `layout`. Parsing a further index costs more than it can save,
 /// because an index has about 1% of the size of its image.
-pub fn sufficient_base_images(
+pub fn sufficient_reusable_images(
     layout: &ImageBlockLayout,
     candidates: impl Iterator<Item = ReusableImage>,
 ) -> Vec<ReusableImage> {
-    let mut base_images = Vec::new();
+    let mut reusable_images = Vec::new();
     for candidate in candidates {
-        base_images.push(candidate);
-        if unshared_bytes(layout, &base_images) <= layout.size() / 100 {
+        reusable_images.push(candidate);
+        if unshared_bytes(layout, &reusable_images) <= layout.size() / 100 {
             break;
         }
     }
-    base_images
+    reusable_images
 }
 
-/// Returns the total size of the files that cannot be hard-linked from `base_images`.
-fn unshared_bytes(layout: &ImageBlockLayout, base_images: &[ReusableImage]) -> u64 {
-    let all = base_images.iter().flat_map(|other| &other.layout.entries);
+/// Returns the total size of the files that cannot be hard-linked from `reusable_images`.
+fn unshared_bytes(layout: &ImageBlockLayout, reusable_images: &[ReusableImage]) -> u64 {
+    let all = reusable_images.iter().flat_map(|other| &other.layout.entries);
     let shared: HashSet<FileDedupKey> = all.filter_map(dedup_key).collect();
     let files = layout.entries.iter().filter_map(dedup_key);
     let new_files = files.filter(|file| !shared.contains(file));

@@ -37,13 +37,13 @@ fn start_assembly(
     images: &Path,
     name: &str,
     layout: &Rc<ImageBlockLayout>,
-    base_images: &[ReusableImage],
+    reusable_images: &[ReusableImage],
 ) -> ImageAssembler {
     let mut assembly = ImageAssembler::start(
         images,
         &manifest_image(name, layout),
         layout,
-        base_images,
+        reusable_images,
         DiskSpaceReserve::Size(0),
     )
     .unwrap();
@@ -154,7 +154,10 @@ fn no_index_is_loaded_after_the_predecessor() {
         name: "shop.1".into(),
         layout: Rc::clone(layout),
     });
-    assert_eq!(sufficient_base_images(&layout(&image), &mut candidates).len(), 2);
+    assert_eq!(
+        sufficient_reusable_images(&layout(&image), &mut candidates).len(),
+        2
+    );
     assert_eq!(candidates.count(), 1);
 }
 

@@ -56,7 +56,11 @@ function Application.fingerprint(_, process)
 end
 
 function Application:images(version)
-    return func.keys(func.map_to_dict(function(_, process) return process.image, true end, self.memory.releases[version] or {}))
+    local names = {}
+    for _, process in pairs(self.memory.releases[version] or {}) do
+        for _, name in ipairs { process.image, process.base_image } do names[name] = true end
+    end
+    return func.keys(names)
 end
 
 function Application:has_images(host, version)

@@ -1,0 +1,51 @@
+#!/usr/bin/env bats
+# A release reuses the base images of its containers.
+# bats file_tags=root,young,system
+load shop
+
+setup_file() { shop_create alpha; }
+teardown_file() { cluster_destroy; }
+setup() { shop_reset; }
+teardown() { shop_report; }
+
+# Prints the path of the base image that has the file FILE.
+base_image_with() { compgen -G "$CLUSTER/alpha/lib/lithos/images/shop/*/$1" | sed "s|/$1\$||" | grep .; }
+
+# Prints the number of file system calls with which the workstation deploys VERSION.
+count_release_calls() {
+    echo "$1" >www/version
+    workstation strace -f -e trace=%file -o "$CLUSTER/home/trace" vagga --on shop _deploy >&2 || return
+    grep -vc resumed "$CLUSTER/home/trace"
+}
+
+@test "the cost of a one-file release does not depend on the size of the image" {
+    small=$(count_release_calls two)
+    sed -i '0,/^    - !Tar .*/s//&\n    - !Sh mkdir \/deps \&\& cd \/deps \&\& for n in $(seq 3000); do echo $n >$n; done/' vagga.yaml
+    run -0 release three
+    contains "$output" 'base image of migrate, web, worker'
+    base=$(base_image_with deps/1)
+    # Reading a file would update this old access time, and linking it would update its ctime.
+    touch -a -d 2001-01-01 "$base/deps/1"
+    before=$(stat -c '%x %z' "$base/deps/1")
+
+    large=$(count_release_calls four)
+    echo "$small and $large calls"
+    [ "$large" -lt "$((small + 300))" ]
+    serves four
+    [ "$(base_image_with deps/1)" = "$base" ]
+    [ "$(stat -c '%x %z' "$base/deps/1")" = "$before" ]
+    prints '^3000$' shop _run app cat /deps/3000
+}
+
+@test "a lost base image is uploaded again, but never with modified files" {
+    sed -i '0,/^    - !Tar .*/s//&\n    - !Sh echo intact >\/marker/' vagga.yaml
+    release five
+    mv "$(base_image_with marker)" "$CLUSTER/alpha/lib/lost"
+    echo edited >.vagga/app/../export.shop/root/marker
+    run ! release six
+    contains "$output" 'modified after its export; deploy again'
+    serves five
+    release six
+    serves six
+    prints '^intact$' shop _run app cat /marker
+}

@@ -1,0 +1,185 @@
+//! Splits a built image into a large base image and a small top image, which lithos mounts as one overlay.
+//!
+//! A release that changes only source files changes only the top image. Images cannot contain whiteouts, so the
+//! base image omits the files that the top layers delete.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+
+use super::export_sync::copy_options;
+use crate::sys::fs::{copy_selected, for_each_entry, CopyFilterDecision, FileCopyMethod, FileKind};
+use crate::sys::path::ConfinedRootDir;
+use crate::vagga::build::reproducibility::pyc_source_path;
+use crate::vagga::layers::{self, image_layers, BuildLayerCache, BuildLayerFingerprint, BuildLayerId};
+use crate::vagga::storage::ContainerImage;
+
+/// Every deployment copies and hashes the top layers, so their total size is limited.
+const MAX_TOP_ENTRIES: u64 = 10_000;
+const MAX_TOP_BYTES: u64 = 128 << 20;
+/// The files of other steps than copies count this many times towards the limits, because large results of
+/// commands are usually installed dependencies.
+const COMMAND_OUTPUT_WEIGHT: u64 = 5;
+
+/// One layer of a built image.
+pub struct ExportedLayer {
+    pub id: String,
+    pub root: ConfinedRootDir,
+    /// `None` for a whole image whose layers are unavailable.
+    content: Option<BuildLayerFingerprint>,
+    is_copy: bool,
+}
+
+/// The layers of the base image and of the top image, both lowest first.
+pub struct SplitImage {
+    container: String,
+    built: ConfinedRootDir,
+    pub base_layers: Vec<ExportedLayer>,
+    top_layers: Vec<ExportedLayer>,
+    /// Keeps other processes from removing the layers.
+    _cache: Option<BuildLayerCache>,
+}
+
+impl SplitImage {
+    pub fn open(image: &ContainerImage, layer_cache_dir: &Path) -> io::Result<SplitImage> {
+        let built = ConfinedRootDir::open(image.root())?;
+        let cache = BuildLayerCache::open(layer_cache_dir).ok();
+        let open_layer = |id: BuildLayerId| {
+            let metadata = cache.as_ref()?.load(&id.key)?;
+            Some(ExportedLayer {
+                root: cache.as_ref()?.open_existing(&id)?,
+                id: id.build_id,
+                content: metadata.content,
+                is_copy: is_copy_step(&metadata.step),
+            })
+        };
+        let layers =
+            image_layers::stack(&image.dir).and_then(|ids| ids.into_iter().map(open_layer).collect());
+        let mut base_layers = layers.unwrap_or(vec![ExportedLayer {
+            id: image_layers::build_identity(&image.dir),
+            root: built.try_clone()?,
+            content: None,
+            is_copy: false,
+        }]);
+        Ok(SplitImage {
+            container: image.name.clone(),
+            built,
+            top_layers: base_layers.split_off(first_top_layer(&base_layers)),
+            base_layers,
+            _cache: cache,
+        })
+    }
+
+    /// Fails if the files of `layers` have changed since the build, for example through `.vagga/NAME`.
+    pub fn verify(&self, layers: &[ExportedLayer]) -> io::Result<()> {
+        for layer in layers.iter().filter(|layer| layer.content.is_some()) {
+            if Some(BuildLayerFingerprint::compute(&layer.root)?) != layer.content {
+                return Err(io::Error::other(format!(
+                    "the files of container {0:?} were modified after its build; run `vagga _build --force {0}`",
+                    self.container
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the top layers into the empty directory `top`. Returns the paths that the base image must omit.
+    pub fn write_top_layers(&self, top: &ConfinedRootDir) -> io::Result<BTreeSet<PathBuf>> {
+        self.verify(&self.top_layers)?;
+        self.copy_entry(top, Path::new("/"))?;
+        for layer in &self.top_layers {
+            layers::apply(&layer.root, top, FileCopyMethod::Copy)?;
+        }
+        let mut deleted = BTreeSet::new();
+        self.find_deleted(top, Path::new("/"), &roots(&self.base_layers)?, &mut deleted)?;
+        // The export changes the time of a Python file, and can update only the bytecode in the same image.
+        let mut sources = Vec::new();
+        for_each_entry(top, &mut |path, _| {
+            sources.extend(pyc_source_path(path));
+            Ok(())
+        })?;
+        sources.iter().try_for_each(|source| self.copy_up(top, source))?;
+        Ok(deleted)
+    }
+
+    /// `base_dirs` holds the directory `dir` of each base layer that contributes to it.
+    fn find_deleted(
+        &self,
+        top: &ConfinedRootDir,
+        dir: &Path,
+        base_dirs: &[ConfinedRootDir],
+        deleted: &mut BTreeSet<PathBuf>,
+    ) -> io::Result<()> {
+        for name in layers::merged_entries(base_dirs)?.keys() {
+            let path = dir.join(name);
+            if !self.built.exists(&path) {
+                deleted.insert(path);
+            } else if top.lstat(&path).is_ok_and(|stat| stat.kind() == FileKind::Dir) {
+                self.find_deleted(top, &path, &layers::merged_subdir(base_dirs, name)?, deleted)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the directories, symlinks and the file along `path` into `top`. A write to `path` in `top` then
+    /// has the same result as in the whole image.
+    pub fn copy_up(&self, top: &ConfinedRootDir, path: &Path) -> io::Result<()> {
+        let mut prefix = PathBuf::from("/");
+        for component in path.components() {
+            prefix.push(component);
+            if !matches!(component, Component::Normal(_)) {
+                continue;
+            } else if !self.built.exists(&prefix) {
+                break;
+            } else if !top.exists(&prefix) {
+                self.copy_entry(top, &prefix)?;
+            }
+            match self.built.read_link(&prefix) {
+                // `stat` fails for a symlink loop.
+                Ok(target) if self.built.stat(&prefix).is_ok() => {
+                    self.copy_up(top, &prefix.with_file_name(target))?
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies a file, a symlink, or a directory without its entries.
+    fn copy_entry(&self, top: &ConfinedRootDir, path: &Path) -> io::Result<()> {
+        let options = copy_options(FileCopyMethod::Copy);
+        copy_selected(&self.built, path, top, path, &options, &mut |_, _| {
+            Ok(CopyFilterDecision::NONE)
+        })
+        .map(drop)
+    }
+}
+
+pub fn roots(layers: &[ExportedLayer]) -> io::Result<Vec<ConfinedRootDir>> {
+    layers.iter().map(|layer| layer.root.try_clone()).collect()
+}
+
+/// `description` is the result of `SetupStep::describe`, which layers have recorded since version 0.10.
+fn is_copy_step(description: &str) -> bool {
+    let first_word = description.split(' ').next().unwrap_or_default();
+    ["!Copy", "!Build", "COPY", "ADD"]
+        .iter()
+        .any(|name| name.eq_ignore_ascii_case(first_word))
+}
+
+/// Returns the position of the earliest copy step from which the remaining layers fit into a top image.
+fn first_top_layer(layers: &[ExportedLayer]) -> usize {
+    let (mut first, mut entries, mut bytes) = (layers.len(), 0, 0);
+    for (position, layer) in layers.iter().enumerate().skip(1).rev() {
+        let Some(content) = &layer.content else { break };
+        let weight = if layer.is_copy { 1 } else { COMMAND_OUTPUT_WEIGHT };
+        entries += weight * content.entries;
+        bytes += weight * content.bytes;
+        if entries > MAX_TOP_ENTRIES || bytes > MAX_TOP_BYTES {
+            break;
+        } else if layer.is_copy {
+            first = position;
+        }
+    }
+    first
+}
