@@ -82,20 +82,20 @@ split_image() {
     ln -s img.v1 "$TOP/.lithos-base"
 }
 
-look() { knot app/cmd.look.1 '{"instances":1,"image":"img.v2","config":"/config/look.yaml","kind":"Command"}'; }
+probe() { knot app/cmd.probe.1 '{"instances":1,"image":"img.v2","config":"/config/probe.yaml","kind":"Command"}'; }
 
 # bats test_tags=root
 @test "an image is mounted on its base image, and writable-root changes neither" {
-    script look <<< 'busybox grep " / " /proc/mounts; cat /etc/one /etc/two; echo written > /etc/one && cat /etc/one'
+    script probe <<< 'busybox grep " / " /proc/mounts; cat /etc/one /etc/two; echo written > /etc/one && cat /etc/one'
     split_image
     chmod 666 "$IMAGE/etc/one"
-    run look
+    run probe
     contains "$output" '/ overlay ro,nosuid,nodev'
     contains "$output" $'base\ntop'
     contains "$output" 'Read-only file system'
-    echo 'writable-root: true' >> "$TOP/config/look.yaml"
+    echo 'writable-root: true' >> "$TOP/config/probe.yaml"
     sandbox <<< 'allow-exec-volumes: true'
-    run look
+    run probe
     contains "$output" $'base\ntop\nwritten'
     [ "$(cat "$IMAGE/etc/one")" = base ]
     [ ! -e "$TOP/etc/one" ]
@@ -103,23 +103,25 @@ look() { knot app/cmd.look.1 '{"instances":1,"image":"img.v2","config":"/config/
 
 # bats test_tags=root
 @test "a base image must exist, belong to the same application and be signed" {
-    script look <<< true
+    script probe <<< true
     split_image
     cp -a "$IMAGE" "$L/images/other.v1"
     for name in other.v1 ../images/img.v1 "$IMAGE" img.v1/bin img.v2 ..; do
         ln -sfn "$name" "$TOP/.lithos-base"
-        refused 'must name another image in the same directory' look
+        refused 'must name another image in the same directory' probe
     done
     ln -sfn img.v0 "$TOP/.lithos-base"
-    refused "cannot open its base image $L/images/img.v0" look
+    refused "cannot open the base image: image $L/images/img.v0" probe
+    ln -s img.v1 "$L/images/img.v0"
+    refused 'not files or symlinks' probe
     ln -sfn img.v1 "$TOP/.lithos-base"
     sandbox <<< "image-keys: [$L/key.pub]"
     sign "$TOP"
-    refused 'img.v1: is not signed' look
+    refused 'img.v1: is not signed' probe
     sign "$IMAGE"
-    look
+    probe
     touch "$IMAGE/added"
-    refused 'img.v1: does not match its signature' look
+    refused 'img.v1: does not match its signature' probe
 }
 
 # bats test_tags=root
@@ -132,6 +134,7 @@ look() { knot app/cmd.look.1 '{"instances":1,"image":"img.v2","config":"/config/
     clean() { lithos_clean -C "$L/master.yaml" --delete-unused && [ "$(cd "$L/images" && echo *)" = "$1" ]; }
     echo 'web: {image: img.v2, config: /config/web.yaml}' | processes
     clean 'img.v1 img.v2 img.v3'
+    lithos_clean -C "$L/master.yaml" --used | grep img.v1
     echo 'web: {image: img.v3, config: /config/web.yaml}' | processes
     clean 'img.v1 img.v3'
     clean img.v3

@@ -333,7 +333,8 @@ SCRIPT
     diff <(cd .vagga/app && find app deps bin | sort) <(grep -oE '^/(app|deps|bin)[^ ]*' "$RECORD/app/files" | cut -c 2- | sort)
     grep -q "^/deps/many/1 .* $(md5sum <<< new | cut -d' ' -f1)" "$RECORD/app/files"
     lacks "$(recorded app/top)" /deps/many/2
-    lacks "$(recorded app/base)" /app/
+    # The first layer has the host's /etc/hosts, which the last layer overwrites.
+    for path in /app/ /deps/many/1 /etc/hosts /etc/resolv.conf; do lacks "$(recorded app/base)" "$path"; done
     # The project's files follow the image's symlink, and an existing directory keeps its owner.
     for entry in '/link 120777' '/srv/site/cache 40755 7:0' '/srv/site/cache/page 100644 0:0'; do grep -q "^$entry " "$RECORD/app/files"; done
     # The bytecode stays valid, although an earlier layer has its source file.
@@ -342,12 +343,17 @@ SCRIPT
 
     base=$(recorded app/base)
     echo true >> src/script
+    vagga _build app
+    # Only the layers are verified, so the export must not depend on the image's directory.
+    rm .vagga/app/deps/many/2
     deploy
     diff "$RECORD/app/base" - <<< "$base"
 
-    # A command with many results belongs to the base image, which then has the deleted file again.
+    # A step that creates many files belongs to the base image, which then has the deleted file again.
     echo 'cd /app; seq 2001 | xargs touch' > src/script
+    touch .vagga/app/../export.shop/root/bin/stray
     deploy
+    lacks "$(recorded app/base)" stray
     contains "$(recorded app/base)" /app/2001
     contains "$(recorded app/base)" /deps/gone
 }

@@ -176,15 +176,16 @@ fn list_or_delete_unused(
     };
     // A base image stays for as long as any image refers to it, so that no image is left incomplete.
     let base_of = |image: &PathBuf| base_image_name(&root.subroot(image).ok()?, image).ok()?;
-    let base_images: Vec<PathBuf> = list(None)?.iter().filter_map(base_of).collect();
-    let mut images = list(since)?;
-    images.retain(|image| !base_images.contains(image));
+    let base_images = || list(None).map(|all| Vec::from_iter(all.iter().filter_map(base_of)));
+    let (mut images, referenced) = (list(since)?, base_images()?);
+    images.retain(|image| !referenced.contains(image));
     let is_unused = |image: &&PathBuf| !image_dir.uses(image) && !protected.protects(&image_dir.dir, image);
     let is_selected = |image: &&PathBuf| options.only.is_empty() || options.only.contains(image);
     for image in images.iter().filter(is_selected).filter(is_unused) {
         match options.action {
             // Deletion is slow, so an image may have come back into use since the initial scan.
-            ImageCleanupAction::Delete if !is_still_unused(options, image_dir, image)? => {}
+            ImageCleanupAction::Delete
+                if !is_still_unused(options, image_dir, image)? || base_images()?.contains(image) => {}
             ImageCleanupAction::Delete => {
                 delete(&root, image_dir, image).map_err(|e| format!("cannot delete {image:?}: {e}"))?;
                 report_deleted(options, &image_dir.dir.join(image))?;

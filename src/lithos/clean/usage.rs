@@ -13,9 +13,11 @@ use super::retention::{self, ImageRetentionPolicy};
 use crate::cli::output::print_stderr;
 use crate::lithos::config::sandboxes::{self, SandboxConfigFileRef};
 use crate::lithos::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
+use crate::lithos::image::base::base_image_name;
 use crate::lithos::tree::configuration::last_good;
 use crate::lithos::{history, running};
 use crate::sys::calendar;
+use crate::sys::path::ConfinedRootDir;
 
 /// The `image` field of the JSON configuration of a container instance.
 #[derive(Deserialize)]
@@ -87,6 +89,11 @@ pub fn scan_image_dirs(
         if needed.try_exists().unwrap_or(true) {
             add_list(image_dir, &needed);
         }
+        let base_of = |image: &PathBuf| {
+            base_image_name(&ConfinedRootDir::open(image_dir.dir.join(image)).ok()?, image).ok()?
+        };
+        let base_images: Vec<PathBuf> = image_dir.used.iter().filter_map(base_of).collect();
+        image_dir.used.extend(base_images);
         protected.add_path(&image_dir.dir);
         image_dir
             .used

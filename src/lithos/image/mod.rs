@@ -125,15 +125,17 @@ pub fn open(
         return Ok(top);
     };
     let base = open_without_base(master, sandbox, &name.to_string_lossy(), verification)
-        .map_err(|reason| fail(format!("cannot open its base {reason}")))?;
-    if top.is_detached_mount || base.is_detached_mount {
+        .map_err(|reason| fail(format!("cannot open the base image: {reason}")))?;
+    // `lithos_clean` can recognize the layers of a running overlay only by their names.
+    let is_plain_dir = |layer: &OpenedImage| !layer.is_detached_mount && !layer.root.path().is_symlink();
+    if !is_plain_dir(&top) || !is_plain_dir(&base) {
         return Err(fail(format!(
-            "cannot use the base image {name:?}; both images must be directories"
+            "cannot use the base image {name:?}; both images must be directories, not files or symlinks"
         )));
     }
     let overlay = mount::detached_overlay(&[top.root.as_fd(), base.root.as_fd()], None).map_err(|e| {
         fail(format!(
-            "cannot mount it on its base image {name:?}: {e}; this needs root and overlayfs (`modprobe overlay`)"
+            "cannot mount the overlay with base image {name:?}: {e}; run lithos as root, on a kernel with overlayfs"
         ))
     })?;
     Ok(OpenedImage {

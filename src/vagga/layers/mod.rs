@@ -30,6 +30,6 @@ pub use inventory::{inventory, select_for_pruning, LayerCachePrunePolicy};
 pub use key::{merged_key, tools_key, BuildLayerCacheKey, CommonLayerKeyFields, LayerCacheKeyChain};
 pub use listing::listing;
 pub use marker::{BuildLayerId, BuildLayerMetadata};
-pub use merged::{merged_entries, merged_subdir};
+pub use merged::{merged_entries, merged_subdir, visible_entry};
 pub use store::{has_layers, BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};
 pub use update::update;

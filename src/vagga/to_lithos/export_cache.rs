@@ -27,6 +27,7 @@ use crate::sys::proc::boot_id;
 use crate::vagga::build::spare::{images_and_spares, EXPORT_PREFIX};
 use crate::vagga::config::version::CURRENT_VERSION;
 use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::layers::BuildLayerFingerprint;
 use crate::vagga::storage::lock::lock_path;
 use crate::vagga::storage::{is_real_dir, metadata, ContainerImage, ProjectStorage};
 
@@ -52,6 +53,8 @@ struct CachedExportInputs {
     /// Identifies the layers of the base image and the paths that it omits.
     contents: String,
     directories: ExportedDirFingerprints,
+    /// Reveals manual edits of the export before it is updated.
+    files: BuildLayerFingerprint,
 }
 
 impl CachedImageExport {
@@ -138,6 +141,8 @@ impl CachedImageExport {
                 up_to_date,
             )
         };
+        let fingerprint = || BuildLayerFingerprint::compute(&dir.subroot(ROOT_DIR)?);
+        let previous = previous.filter(|old| fingerprint().is_ok_and(|files| files == old.files));
         let updated = previous.and_then(|previous| {
             sync(&previous.directories)
                 .inspect_err(|e| log::info!("cannot update the previous export: {e}"))
@@ -156,6 +161,7 @@ impl CachedImageExport {
             settings,
             contents,
             directories,
+            files: fingerprint()?,
         })?;
         dir.create_new(KEY_FILE, 0o644)?.write_all(&inputs)
     }

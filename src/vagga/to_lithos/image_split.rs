@@ -1,7 +1,8 @@
 //! Splits a built image into a large base image and a small top image, which lithos mounts as one overlay.
 //!
 //! A release that changes only source files changes only the top image. Images cannot contain whiteouts, so the
-//! base image omits the files that the top layers delete.
+//! base image omits the files that the top layers delete. It also omits overwritten files, which can contain
+//! private data such as the `/etc/hosts` of the build host.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,9 +18,11 @@ use crate::vagga::storage::ContainerImage;
 /// Every deployment copies and hashes the top layers, so their total size is limited.
 const MAX_TOP_ENTRIES: u64 = 10_000;
 const MAX_TOP_BYTES: u64 = 128 << 20;
-/// The files of other steps than copies count this many times towards the limits, because large results of
-/// commands are usually installed dependencies.
+/// The layer of any step other than a copy counts this many times towards the limits, because such a layer
+/// usually contains installed dependencies if it is large.
 const COMMAND_OUTPUT_WEIGHT: u64 = 5;
+/// The kernel's limit for the symlinks in one path.
+const MAX_SYMLINKS: usize = 40;
 
 /// One layer of a built image.
 pub struct ExportedLayer {
@@ -33,7 +36,8 @@ pub struct ExportedLayer {
 /// The layers of the base image and of the top image, both lowest first.
 pub struct SplitImage {
     container: String,
-    built: ConfinedRootDir,
+    /// The root directories of all layers.
+    roots: Vec<ConfinedRootDir>,
     pub base_layers: Vec<ExportedLayer>,
     top_layers: Vec<ExportedLayer>,
     /// Keeps other processes from removing the layers.
@@ -42,7 +46,6 @@ pub struct SplitImage {
 
 impl SplitImage {
     pub fn open(image: &ContainerImage, layer_cache_dir: &Path) -> io::Result<SplitImage> {
-        let built = ConfinedRootDir::open(image.root())?;
         let cache = BuildLayerCache::open(layer_cache_dir).ok();
         let open_layer = |id: BuildLayerId| {
             let metadata = cache.as_ref()?.load(&id.key)?;
@@ -57,13 +60,13 @@ impl SplitImage {
             image_layers::stack(&image.dir).and_then(|ids| ids.into_iter().map(open_layer).collect());
         let mut base_layers = layers.unwrap_or(vec![ExportedLayer {
             id: image_layers::build_identity(&image.dir),
-            root: built.try_clone()?,
+            root: ConfinedRootDir::open(image.root())?,
             content: None,
             is_copy: false,
         }]);
         Ok(SplitImage {
             container: image.name.clone(),
-            built,
+            roots: roots(&base_layers)?,
             top_layers: base_layers.split_off(first_top_layer(&base_layers)),
             base_layers,
             _cache: cache,
@@ -86,73 +89,100 @@ impl SplitImage {
     /// Copies the top layers into the empty directory `top`. Returns the paths that the base image must omit.
     pub fn write_top_layers(&self, top: &ConfinedRootDir) -> io::Result<BTreeSet<PathBuf>> {
         self.verify(&self.top_layers)?;
-        self.copy_entry(top, Path::new("/"))?;
+        let root = Path::new("/");
+        copy_entry(self.roots.last().ok_or(io::ErrorKind::NotFound)?, root, top, root)?;
         for layer in &self.top_layers {
             layers::apply(&layer.root, top, FileCopyMethod::Copy)?;
         }
-        let mut deleted = BTreeSet::new();
-        self.find_deleted(top, Path::new("/"), &roots(&self.base_layers)?, &mut deleted)?;
-        // The export changes the time of a Python file, and can update only the bytecode in the same image.
+        let hidden = hidden_paths(top, root, &roots(&self.base_layers)?, &self.roots)?;
+        // Copy the source of each `.pyc` file into the top image, so that both timestamps are updated together.
         let mut sources = Vec::new();
         for_each_entry(top, &mut |path, _| {
             sources.extend(pyc_source_path(path));
             Ok(())
         })?;
         sources.iter().try_for_each(|source| self.copy_up(top, source))?;
-        Ok(deleted)
-    }
-
-    /// `base_dirs` holds the directory `dir` of each base layer that contributes to it.
-    fn find_deleted(
-        &self,
-        top: &ConfinedRootDir,
-        dir: &Path,
-        base_dirs: &[ConfinedRootDir],
-        deleted: &mut BTreeSet<PathBuf>,
-    ) -> io::Result<()> {
-        for name in layers::merged_entries(base_dirs)?.keys() {
-            let path = dir.join(name);
-            if !self.built.exists(&path) {
-                deleted.insert(path);
-            } else if top.lstat(&path).is_ok_and(|stat| stat.kind() == FileKind::Dir) {
-                self.find_deleted(top, &path, &layers::merged_subdir(base_dirs, name)?, deleted)?;
-            }
-        }
-        Ok(())
+        Ok(hidden)
     }
 
     /// Copies the directories, symlinks and the file along `path` into `top`. A write to `path` in `top` then
     /// has the same result as in the whole image.
     pub fn copy_up(&self, top: &ConfinedRootDir, path: &Path) -> io::Result<()> {
-        let mut prefix = PathBuf::from("/");
-        for component in path.components() {
-            prefix.push(component);
-            if !matches!(component, Component::Normal(_)) {
-                continue;
-            } else if !self.built.exists(&prefix) {
-                break;
-            } else if !top.exists(&prefix) {
-                self.copy_entry(top, &prefix)?;
-            }
-            match self.built.read_link(&prefix) {
-                // `stat` fails for a symlink loop.
-                Ok(target) if self.built.stat(&prefix).is_ok() => {
-                    self.copy_up(top, &prefix.with_file_name(target))?
+        let (mut resolved, mut rest) = (PathBuf::from("/"), path.to_path_buf());
+        // The merged directory of each component of `resolved`.
+        let mut parents: Vec<Vec<ConfinedRootDir>> = Vec::new();
+        let mut symlink_count = 0;
+        while let Some(component) = rest.components().next().filter(|_| symlink_count <= MAX_SYMLINKS) {
+            let mut remaining: PathBuf = rest.components().skip(1).collect();
+            match component {
+                Component::RootDir => (resolved, parents) = ("/".into(), Vec::new()),
+                Component::ParentDir => {
+                    resolved.pop();
+                    parents.pop();
+                }
+                Component::Normal(name) => {
+                    let dirs = parents.last().unwrap_or(&self.roots);
+                    let Some((source, stat)) = layers::visible_entry(dirs, name)? else {
+                        break;
+                    };
+                    if !top.exists(resolved.join(name)) {
+                        copy_entry(source, name.as_ref(), top, &resolved.join(name))?;
+                    }
+                    if stat.kind() == FileKind::Symlink {
+                        remaining = source.read_link(name)?.join(remaining);
+                        symlink_count += 1;
+                    } else {
+                        parents.push(layers::merged_subdir(dirs, name)?);
+                        resolved.push(name);
+                    }
                 }
                 _ => {}
             }
+            rest = remaining;
         }
         Ok(())
     }
+}
 
-    /// Copies a file, a symlink, or a directory without its entries.
-    fn copy_entry(&self, top: &ConfinedRootDir, path: &Path) -> io::Result<()> {
-        let options = copy_options(FileCopyMethod::Copy);
-        copy_selected(&self.built, path, top, path, &options, &mut |_, _| {
-            Ok(CopyFilterDecision::NONE)
-        })
-        .map(drop)
+/// Copies a file, a symlink, or a directory without its entries.
+fn copy_entry(from: &ConfinedRootDir, source: &Path, to: &ConfinedRootDir, target: &Path) -> io::Result<()> {
+    let options = copy_options(FileCopyMethod::Copy);
+    copy_selected(from, source, to, target, &options, &mut |_, _| {
+        Ok(CopyFilterDecision::NONE)
+    })
+    .map(drop)
+}
+
+/// Returns the paths below `dir` that the top layers delete or overwrite. `base_dirs` is `dir` in the base
+/// layers, and `all_dirs` is `dir` in all layers.
+fn hidden_paths(
+    top: &ConfinedRootDir,
+    dir: &Path,
+    base_dirs: &[ConfinedRootDir],
+    all_dirs: &[ConfinedRootDir],
+) -> io::Result<BTreeSet<PathBuf>> {
+    let mut hidden = BTreeSet::new();
+    let visible = layers::merged_entries(all_dirs)?;
+    for (name, stat) in layers::merged_entries(base_dirs)? {
+        let path = dir.join(&name);
+        match top
+            .lstat(&path)
+            .map(|replacement| (replacement.kind(), stat.kind()))
+        {
+            Ok((FileKind::Dir, FileKind::Dir)) => {
+                let subdirs = |dirs| layers::merged_subdir(dirs, &name);
+                hidden.extend(hidden_paths(
+                    top,
+                    &path,
+                    &subdirs(base_dirs)?,
+                    &subdirs(all_dirs)?,
+                )?);
+            }
+            Err(_) if visible.contains_key(&name) => {}
+            _ => _ = hidden.insert(path),
+        }
     }
+    Ok(hidden)
 }
 
 pub fn roots(layers: &[ExportedLayer]) -> io::Result<Vec<ConfinedRootDir>> {

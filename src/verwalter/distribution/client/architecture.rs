@@ -17,6 +17,12 @@ pub fn of_image(path: &Path, layout: &ImageBlockLayout) -> Option<&'static str> 
     architecture::detect(&root, executables.map(|entry| entry.path.as_path()))
 }
 
+/// Returns whether an image and its base image at `base_path` have programs for different architectures.
+pub fn is_mixed(top: Option<&str>, base: Option<&str>, base_path: &Path) -> bool {
+    let base = base.or_else(|| architecture::of_base_system(&ConfinedRootDir::open(base_path).ok()?));
+    top.zip(base).is_some_and(|(top, base)| top != base)
+}
+
 /// Fails if an image cannot run on the nodes that may be scheduled to run it.
 ///
 /// The built-in scheduler places an application on any node, so all nodes must match. A custom scheduler can

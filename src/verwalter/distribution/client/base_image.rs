@@ -18,7 +18,7 @@ pub struct LocalBaseImage {
     pub path: PathBuf,
     /// The file that keeps the digests of the image's files between deployments.
     digest_cache: PathBuf,
-    /// The file that keeps a `BaseImageSummary`. A program that changes the image must delete it first.
+    /// The file that keeps a `BaseImageSummary`. A program that changes the image must delete this file first.
     summary: PathBuf,
 }
 

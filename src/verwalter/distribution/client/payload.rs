@@ -235,11 +235,13 @@ impl ScannedReleaseFiles {
                 (scanned.layout.clone(), scanned.architecture.map(String::from));
             let (mut fields, mut base) = (Map::new(), None);
             if let Some(local) = options.base_images.get(&scanned.key) {
-                let (summary, base_layout) = local.describe(&preflight.ids)?;
+                let (mut summary, base_layout) = local.describe(&preflight.ids)?;
                 let image = reference(&summary.id, sign(&summary.content_digest));
                 layout = with_base_link(&layout, &scanned.path, &image.name)?;
-                // A project can contain programs for other architectures that it never runs.
-                architecture = architecture.filter(|_| summary.architecture.is_none());
+                if architecture::is_mixed(scanned.architecture, summary.architecture.as_deref(), &local.path)
+                {
+                    (architecture, summary.architecture) = (None, None);
+                }
                 fields.insert("base_image".into(), image.name.clone().into());
                 base = Some((image, summary.architecture, &local.path, base_layout));
             }

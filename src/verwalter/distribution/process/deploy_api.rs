@@ -162,8 +162,8 @@ pub(super) fn handle_preflight(
     }))
 }
 
-/// Returns the indexes to which an uploaded index may refer. They belong to the images of the application's newest
-/// release that the uploaded release replaces.
+/// Returns the indexes of the application's newest release, to which an uploaded index may refer. Images that
+/// the uploaded release still uses are omitted, because they are not predecessors of a new image.
 fn newest_indexes(process: &ImageDistributionProcess, application: &str) -> Vec<String> {
     let releases = process.store.releases.for_application(application);
     let images = releases.iter().take(1).flat_map(|release| release.images());

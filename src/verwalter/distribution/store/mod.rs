@@ -355,9 +355,9 @@ impl ImageStore {
         // Any image of the newest release may be the predecessor of the new image.
         let count = MAX_REUSABLE_IMAGES + images.first().map_or(0, |image| image.release.images().len() - 1);
         images.truncate(count);
-        // The index of a base image can be larger than a whole top image, and they rarely share files.
+        // A top image rarely shares files with the base images of its release, whose indexes are large.
         if !release.has_base_image(name) {
-            images.retain(|image| !image.release.has_base_image(&image.reference.name));
+            images.retain(|image| !release.has_base_image(&image.reference.name));
         }
         // The predecessor is most likely an image that the release no longer uses.
         images.sort_by_key(|image| release.images().contains(&image.reference));
