@@ -217,8 +217,8 @@ impl ReleaseImageExport<'_> {
         let add_files = |split: &SplitImage, to: &ConfinedRootDir| {
             let configs = output
                 .configs
-                .iter()
-                .map(|(name, _)| Path::new(CONFIG_DIR).join(format!("{name}.yaml")));
+                .keys()
+                .map(|name| Path::new(CONFIG_DIR).join(format!("{name}.yaml")));
             for path in configs
                 .chain([CONFIG_DIR.into()])
                 .chain(output.mount_points.iter().cloned())
