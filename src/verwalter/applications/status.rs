@@ -10,6 +10,7 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::sys::time::UnixTime;
+use crate::verwalter::events::ClusterEvent;
 
 /// The schedule key that maps application names to [`ApplicationStatus`].
 pub const KEY: &str = "application_status";
@@ -23,6 +24,16 @@ pub fn has_application_state(schedule: &Map<String, Value>) -> bool {
     schedule
         .get(STATE_KEY)
         .is_some_and(|state| state["written_by"] == "toolbox/applications")
+}
+
+/// Returns the `changes` of `schedule` and of the schedules shortly before it.
+pub fn recent_changes(schedule: &Map<String, Value>) -> Vec<ClusterEvent> {
+    let state = schedule
+        .get(STATE_KEY)
+        .filter(|_| has_application_state(schedule));
+    state
+        .and_then(|state| Vec::deserialize(&state["recent_changes"]).ok())
+        .unwrap_or_default()
 }
 
 /// Returns the time at which the next scheduled command of any application is due.

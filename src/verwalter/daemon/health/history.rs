@@ -10,9 +10,11 @@ use serde_json::Value;
 use super::instances::InstanceHealthTracker;
 use crate::cluster::ClockReading;
 use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::applications::status::recent_changes;
 use crate::verwalter::daemon::membership::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
 use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
+use crate::verwalter::schedule::ClusterSchedule;
 
 /// The attributes of a cluster problem that the event history compares. A change in any of them is an event.
 #[derive(Clone, PartialEq, Eq)]
@@ -33,6 +35,7 @@ pub struct ClusterEventRecorder {
     /// The current cluster problems, indexed by subject.
     problems: BTreeMap<String, RecordedClusterProblem>,
     schedule: String,
+    schedule_time: Option<UnixTime>,
     error: Option<String>,
 }
 
@@ -45,6 +48,7 @@ impl ClusterEventRecorder {
             leaderless_since: None,
             problems: BTreeMap::new(),
             schedule: String::new(),
+            schedule_time: None,
             error: None,
         }
     }
@@ -81,13 +85,24 @@ impl ClusterEventRecorder {
         }
         let stable = network.exchange().stable();
         if let Some(schedule) = stable.filter(|schedule| schedule.stamp().hash != self.schedule) {
-            self.schedule.clone_from(&schedule.stamp().hash);
-            let changes = schedule.data().get("changes").and_then(Value::as_array);
-            for change in changes.into_iter().flatten().filter_map(Value::as_str) {
-                // Use the schedule's timestamp as the time of the event. All nodes then record an identical
-                // event, and the log can discard duplicates.
-                self.add(schedule.stamp().timestamp, change);
+            self.record_schedule_changes(schedule);
+        }
+    }
+
+    fn record_schedule_changes(&mut self, schedule: &ClusterSchedule) {
+        self.schedule.clone_from(&schedule.stamp().hash);
+        let previous_time = self.schedule_time.replace(schedule.stamp().timestamp);
+        // This node may have skipped some schedules since the previous one.
+        for change in recent_changes(schedule.data()) {
+            if previous_time.is_some_and(|time| time < change.time) {
+                self.add(change.time, &change.text);
             }
+        }
+        let changes = schedule.data().get("changes").and_then(Value::as_array);
+        for change in changes.into_iter().flatten().filter_map(Value::as_str) {
+            // Use the schedule's timestamp as the time of the event. All nodes then record an identical
+            // event, and the log can discard duplicates.
+            self.add(schedule.stamp().timestamp, change);
         }
     }
 
@@ -234,6 +249,28 @@ mod tests {
             "beta is up again",
         ];
         assert_eq!(texts, expected);
+    }
+
+    #[test]
+    fn changes_of_a_skipped_schedule_are_recorded_once() {
+        let t = TestTempDir::new();
+        let mut history = ClusterEventRecorder::new(&t.0);
+        let (texts, mut recent) = (["first", "skipped", "last"], Vec::new());
+        for (time, text) in (1..).zip(texts) {
+            recent.push(json!({"time": time, "text": text}));
+            let state = json!({"written_by": "toolbox/applications", "recent_changes": recent});
+            let data =
+                serde_json::from_value(json!({"changes": [text], "application_state": state})).unwrap();
+            let schedule =
+                ClusterSchedule::new(data, UnixTime::from_millis(time), "1".repeat(32).parse().unwrap());
+            if text != "skipped" {
+                history.record_schedule_changes(&schedule);
+            }
+        }
+        assert_eq!(
+            Vec::from_iter(history.all().into_iter().map(|event| event.text)),
+            texts
+        );
     }
 
     #[test]

@@ -26,6 +26,7 @@ local MEMORY_TABLES = {
 }
 -- A new leader that lacks an application removes it only after this many milliseconds, because its configuration may be outdated.
 local REMOVAL_DELAY = 60000
+local MAX_RECENT_CHANGES = 20
 -- The records of a removed application are kept for this many milliseconds, because its sandbox may be missing only briefly.
 local RECORD_RETENTION = 600000
 
@@ -298,6 +299,19 @@ local function set_role(nodes, host, name, variables)
     nodes[host].roles[name] = variables
 end
 
+-- Returns the `changes` of the latest schedules, each with the timestamp of its schedule. Schedules can follow each other so quickly
+-- that a busy node skips one, and its event history would otherwise lack those changes.
+local function recent_changes(schedule, parent, stored, now)
+    local recent = func.copy(stored.recent_changes or {})
+    -- A message that every run repeats must not make every schedule differ from its parent.
+    local is_repeated = func.map_to_dict(function(_, text) return text, true end, parent.changes or {})
+    for _, text in ipairs(schedule.changes or {}) do
+        if not is_repeated[text] then table.insert(recent, { time = now, text = text }) end
+        if #recent > MAX_RECENT_CHANGES then table.remove(recent, 1) end
+    end
+    return recent[1] and recent
+end
+
 -- Adds all applications and their network to `plan`.
 function applications.place(plan)
     local parent, stored = find_parent(plan.state)
@@ -337,7 +351,10 @@ function applications.place(plan)
     table.insert(plan.finishers, function(schedule)
         for _, role in ipairs(unreachable_roles) do set_role(schedule.nodes, table.unpack(role)) end
         schedule.upgrades, schedule.application_status = func.dict_or_nil(schedule.upgrades), func.dict_or_nil(statuses)
-        schedule.application_state = { written_by = MODULE_NAME, members = members, applications = memories, next_run_at = next_run_at }
+        schedule.application_state = {
+            written_by = MODULE_NAME, members = members, applications = memories, next_run_at = next_run_at,
+            recent_changes = recent_changes(schedule, parent, stored, plan.state.now),
+        }
     end)
 end
 

@@ -463,4 +463,16 @@ function tests.a_custom_role_is_restarted_node_by_node()
     same(world:step { role = "shop", action = "rolling-restart" }.restarts.shop, nil)
 end
 
+function tests.a_schedule_has_the_changes_of_the_preceding_schedules()
+    local world, all = simulation.new(), {}
+    for number = 1, 8 do
+        world:deploy("shop", "v" .. number, shop("shop." .. number))
+        for _ = 1, 40 do
+            for _, text in ipairs(world:step().changes or {}) do table.insert(all, { time = world.now, text = text }) end
+        end
+    end
+    assert(#all > 20)
+    same(world.schedule.application_state.recent_changes, { table.unpack(all, #all - 19) })
+end
+
 return tests
