@@ -163,7 +163,8 @@ PY
 
     touch "$DATA/web.fail"
     run -4 on restart app/web
-    contains "$output" 'app/web.2 failed (restarting, exit code 3'
+    # The next start may already have begun when the command reads the state.
+    grep -E 'app/web\.2 failed \((re)?starting, exit code 3' <<< "$output"
     [ "$(knot_of app/web.0)" = "$other" ]
     eventually grep -q 'ERROR. app/web.2 is in a crash loop' "$L/log/master.log"
     rm "$DATA/web.fail" "$DATA/web.go"

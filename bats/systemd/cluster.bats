@@ -45,6 +45,13 @@ has_healthy_units() {
         grep -E 'not permitted|ermission denied|Read-only file|notification message|Unknown key'
 }
 
+# The daemons and containers have exited. verwalter lets a running render finish after the daemon has exited.
+has_stopped_everything() {
+    run -1 on "$1" pgrep 'lithos_(tree|knot)|cantal|httpd'
+    [ "$(main_pid "$1" verwalter)" = 0 ]
+    within 30 prints '^0$' on "$1" pgrep -c 'lithos|verwalter'
+}
+
 @test "the package and the archive's installer leave the same host, with no service enabled" {
     diff "$CLUSTER"/{alpha,beta}/installed
     run -0 cat "$CLUSTER/beta/installed"
@@ -105,14 +112,14 @@ has_healthy_units() {
 @test "leader changes, releases, rollbacks, failed roles and alerts reach the journal" {
     echo 'exit 1' >worker.sh
     run -10 release broken
-    in_journal alpha verwalter 'receiving release shop'
+    eventually in_journal alpha verwalter 'receiving release shop'
     for node in $NODES; do
         for event in 'became the leader' 'shop: v[0-9.]+ on ' 'shop: v[0-9.]+ failed on .*rolling back'; do
             eventually in_journal "$node" verwalter "$event"
         done
     done
     worker_failed() { for node in $NODES; do in_journal "$node" lithos shop/worker --priority warning && return; done; }
-    worker_failed
+    eventually worker_failed
     within 60 serves one
 
     # The role cannot replace its processes file while that is a mount point.
@@ -163,6 +170,8 @@ has_healthy_units() {
     migrations=$(rows migrations)
     server_reboot $NODES
     within 90 serves one
+    # Caddy and web start from saved files. A command also needs verwalter and the database.
+    within 90 shop _run app wget -qO- 'http://db:5432/cgi-bin/table?migrations'
     run -0 --separate-stderr shop query migrations
     [ "$output" = "$migrations" ]
     for node in $NODES; do
@@ -185,7 +194,7 @@ has_healthy_units() {
 
 @test "remove stops a node, a reinstallation restores it, and purge removes its keys and lists what it keeps" {
     on alpha apt-get remove -y orchestration
-    run -1 on alpha pgrep 'lithos|cantal|verwalter|httpd'
+    has_stopped_everything alpha
     install_package alpha "$CLUSTER/current.deb"
     on alpha systemctl is-enabled lithos cantal verwalter verwalter-network
     within 90 serves one
@@ -202,7 +211,7 @@ has_healthy_units() {
     [ -n "$(rows migrations)" ]
 
     on beta /srv/archive/install.sh --uninstall
-    run -1 on beta pgrep 'lithos|cantal|verwalter|httpd'
+    has_stopped_everything beta
     [ -z "$(on beta find /usr/local /etc/needrestart -type f)" ]
     [ ! -e "$CLUSTER/beta/etc/apparmor.d/vagga" ]
 }

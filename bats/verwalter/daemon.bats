@@ -37,7 +37,7 @@ post() { ask "$1" "$2" -H 'Content-Type: application/json' -d "$3"; }
 @test "one machine leads itself, and does what its scheduler says" {
     agent 1
     daemon 1
-    eventually grep -qx run note.a
+    within 30 grep -qx run note.a
     eventually says 1 status 'own_roles\[0\]\.state = "applied"'
     says 1 schedule 'data\.nodes\.n1\.roles\.a\.text = "run"'
     ask 1 log/role/a/latest | grep -q 'Template variables'

@@ -198,7 +198,7 @@ PY
         '<SCRIPT type="module">' 'await WebAssembly.instantiateStreaming(fetch("/~own/files/empty.wasm"));' \
         'document.querySelector("p").textContent = "läuft";' '</SCRIPT>' > conf/frontend/own/index.html
     daemon
-    eventually curl -fs -o /dev/null "$URL/v1/leader/v1/status"
+    within 30 curl -fs -o /dev/null "$URL/v1/leader/v1/status"
     python3 - <<'PY'
 import os
 from browser import Browser
