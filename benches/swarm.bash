@@ -1,8 +1,17 @@
-# The Docker Swarm side of benches/release: three managers, and a fourth host that builds the images and has the registry.
+# The Docker Swarm side of benches/release and benches/distribute: three managers, and a fourth host that builds the images and has the registry.
 #
 # The images have the files of vagga's containers. Services use DNS round robin behind a Caddy on each node, because virtual
 # addresses and the routing mesh need IPVS, which not every kernel has.
 # shellcheck disable=SC2154 # benches/release sets the variables.
+
+# Each attempt starts several processes, so frequent attempts would slow down the nodes.
+wait_until() {
+    local deadline=$((SECONDS + 180))
+    until "$@" &>/dev/null; do
+        [ "$SECONDS" -lt "$deadline" ] || { echo "timed out: $*"; "$@"; }
+        sleep 0.5
+    done
+}
 
 swarm_download() { "$here/../bats/compose/unpack-packages" "$cache/docker" containerd docker.io docker-cli docker-buildx; }
 
@@ -33,10 +42,10 @@ swarm_boot() {
     for host in beta gamma; do docker_on "$host" swarm join --token "$(docker_on alpha swarm join-token -q manager)" alpha:2377; done
 }
 
-# swarm_distribute VERSION: builds and pushes the shop's image, and pulls it on all nodes at once.
+# swarm_distribute VERSION BUILD_ARGUMENT…: builds and pushes the shop's image, and pulls it on all nodes at once.
 swarm_distribute() {
     local node pulls=() pull
-    tar -c Dockerfile manage.py shop | docker_on builder build -q -t "builder:5000/shop:$1" -
+    docker_on builder build -q -t "builder:5000/shop:$1" "${@:2}"
     docker_on builder push -q "builder:5000/shop:$1"
     for node in "${nodes[@]}"; do
         docker_on "$node" pull -q "builder:5000/shop:$1" &
@@ -59,7 +68,7 @@ ENV DATABASE_URL=postgresql://app@db/postgres REDIS_URL=redis://redis SECRET_KEY
 WORKDIR /work
 COPY . .
 END
-    swarm_distribute 1
+    tar -c Dockerfile manage.py shop | swarm_distribute 1 -
     docker_on alpha network create --driver overlay --attachable shop
     local on_alpha=(--constraint node.hostname==alpha --no-resolve-image)
     swarm_create db "${on_alpha[@]}" --user 1 --env PGDATA=/dev/shm/db --workdir /usr/lib/postgresql/17/bin builder:5000/postgres \
@@ -101,7 +110,7 @@ swarm_update() {
 }
 
 swarm_release() {
-    swarm_distribute 2
+    tar -c Dockerfile manage.py shop | swarm_distribute 2 -
     record_time 'image on all nodes'
     swarm_migrate 2
     swarm_update --image builder:5000/shop:2
