@@ -43,8 +43,8 @@ pub use translate::ExportedProcessKind;
 pub use volume_init::{persistent_volumes, shell_quote};
 
 use translate::{
-    processes_file, translate, GeneratedLithosConfig, LithosExportContainer, ProcessExportedToLithos,
-    CONFIG_DIR,
+    container_file_path, processes_file, translate, GeneratedLithosConfig, LithosExportContainer,
+    ProcessExportedToLithos, CONFIG_DIR,
 };
 
 use super::build;
@@ -223,7 +223,7 @@ fn daemon_config_paths(output: &GeneratedLithosConfig) -> BTreeMap<String, Strin
         .iter()
         .filter(|(_, kind)| *kind == ExportedProcessKind::Daemon);
     daemons
-        .map(|(name, _)| (name.clone(), format!("{CONFIG_DIR}/{name}.yaml")))
+        .map(|(name, _)| (name.clone(), container_file_path(name)))
         .collect()
 }
 
@@ -444,7 +444,7 @@ impl LithosExportWriter<'_> {
     fn complete_image(&self, to: &ConfinedRootDir) -> io::Result<()> {
         to.mkdir_all(CONFIG_DIR, 0o755)?;
         for (process, text) in &self.output.configs {
-            let path = Path::new(CONFIG_DIR).join(format!("{process}.yaml"));
+            let path = PathBuf::from(container_file_path(process));
             if to.exists(&path) {
                 return Err(io::Error::other(format!(
                     "the image already contains the file {}, where vagga writes the lithos \

@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 
 use super::export_cache::CachedImageExport;
 use super::image_split::SplitImage;
-use super::translate::{translate, ExportedProcessKind, LithosExportContainer, CONFIG_DIR};
+use super::translate::{
+    container_file_path, translate, ExportedProcessKind, LithosExportContainer, CONFIG_DIR,
+};
 use super::{
     fail, image_volumes, path_error, process_with_init_commands, resolve_argv, tmpfs, volume_init,
     LithosExportWriter, LithosExportableCommand,
@@ -218,7 +220,7 @@ impl ReleaseImageExport<'_> {
             let configs = output
                 .configs
                 .keys()
-                .map(|name| Path::new(CONFIG_DIR).join(format!("{name}.yaml")));
+                .map(|name| PathBuf::from(container_file_path(name)));
             for path in configs
                 .chain([CONFIG_DIR.into()])
                 .chain(output.mount_points.iter().cloned())

@@ -21,6 +21,11 @@ use crate::vagga::yaml::{render_compact_document, GeneratedYamlValue};
 
 /// Directory inside the image that holds the process configuration files.
 pub const CONFIG_DIR: &str = "/config";
+
+/// Returns the path of the container file of `process` in an exported image.
+pub fn container_file_path(process: &str) -> String {
+    format!("{CONFIG_DIR}/{process}.yaml")
+}
 /// Default size of a tmpfs volume, the same as in vagga.
 const DEFAULT_TMPFS_BYTES: u64 = 100 << 20;
 /// Smallest tmpfs size that the kernel enforces as a limit. A size of 0 would mean unlimited.
@@ -176,10 +181,7 @@ pub fn processes_file(config: &GeneratedLithosConfig, image: &str) -> String {
         let mut keys = vec![
             ("kind", GeneratedYamlValue::plain(kind.as_str())),
             ("image", GeneratedYamlValue::text(image)),
-            (
-                "config",
-                GeneratedYamlValue::text(format!("{CONFIG_DIR}/{name}.yaml")),
-            ),
+            ("config", GeneratedYamlValue::text(container_file_path(name))),
         ];
         let after = config.dependencies.get(name);
         keys.extend(after.map(|names| ("after", GeneratedYamlValue::texts(names.iter().cloned()))));
