@@ -8,6 +8,8 @@ use super::job_schedule;
 
 /// The name of the release variable that holds [`ReleaseProcesses`].
 pub const PROCESSES_VARIABLE: &str = "processes";
+/// The name of the release variable that records by which version's rules vagga has exported the project.
+pub const RULES_VARIABLE: &str = "rules";
 /// A process name becomes a host name, which is limited to 63 bytes, and gets an instance number there.
 const MAX_PROCESS_NAME_BYTES: usize = 48;
 const SCHEDULED_RUN_SUFFIX: &str = "-scheduled";
@@ -37,8 +39,12 @@ pub enum ReleaseProcessKind {
 #[serde(default, deny_unknown_fields)]
 pub struct ReleaseProcess {
     pub kind: ReleaseProcessKind,
-    /// The name of one of the release's images. The container file is `/config/PROCESS.yaml` in that image.
+    /// The name of one of the release's images.
     pub image: String,
+    /// Whether the container file is `/.lithos/config/PROCESS.yaml`, which containers cannot see. Otherwise it is
+    /// `/config/PROCESS.yaml`, as in the releases of 0.11.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_private_config: bool,
     /// The name of the release's image on top of which `image` is mounted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_image: Option<String>,
@@ -53,6 +59,13 @@ pub struct ReleaseProcess {
     /// Whether the process has a persistent volume, and therefore runs only on the application's data node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_volume: bool,
+    /// The persistent volumes by mount point. Each value is a volume's name, optionally followed by `/` and a
+    /// path in that volume.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volumes: BTreeMap<String, String>,
+    /// Whether a rollout stops the old instance before it starts the new one, also for a web service.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stops_first: bool,
     /// Whether two instances of the service must never run at the same time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub once: bool,
@@ -72,9 +85,26 @@ pub struct ReleaseProcess {
     /// Like `environ`, with encrypted values.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, String>,
+    /// Encrypted values for `@{secret:NAME}` in the container file. They do not become environment variables.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_variables: BTreeMap<String, String>,
     /// A new value restarts the service. A release without one leaves the service running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restart: Option<String>,
+}
+
+/// The output of `verwalter app describe`, with which vagga compares a new release.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeployedApplication {
+    /// The current release. It is `None` until a release has started.
+    pub version: Option<String>,
+    /// The release's [`RULES_VARIABLE`], which the releases of 0.11 lack.
+    pub rules: Option<String>,
+    /// `volumes` is also filled in for a release of 0.11.
+    pub processes: ReleaseProcesses,
+    /// The service of each domain. An empty name selects the release's web service.
+    pub domains: BTreeMap<String, String>,
 }
 
 /// Returns whether `name` is safe as a process name in paths, hosts files and command lines.
