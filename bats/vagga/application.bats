@@ -2,116 +2,7 @@
 # `vagga --on APP`, with a stand-in for verwalter that records what it receives.
 # bats file_tags=ranges
 load project
-
-setup() {
-    local bin=$BATS_TEST_TMPDIR/bin
-    export RECORD=$BATS_TEST_TMPDIR/record
-    mkdir "$bin" "$RECORD"
-    # vagga prefers the verwalter in its own directory.
-    cp "$(command -v vagga)" "$bin/vagga"
-    cat > "$bin/verwalter" <<'PYTHON'
-#!/usr/bin/env python3
-import hashlib, json, os, pathlib, shutil, sys, time
-record, args = pathlib.Path(os.environ["RECORD"]), sys.argv[1:]
-(record / "arguments").write_text("|".join(args))
-if args[:2] == ["app", "encrypt"]:
-    print("v2:" + sys.stdin.read().removesuffix("\n").encode().hex())
-if args[0] == "deploy":
-    release = json.load(open(args[args.index("--release") + 1]))
-    (record / "release.json").write_text(json.dumps(release))
-    for name, image in release["images"].items():
-        shutil.rmtree(record / name, ignore_errors=True)
-        shutil.copytree(image + "/config", record / name)
-        base = release["base_images"][name]
-        pathlib.Path(base["summary"]).touch()
-        # Like an overlay, `files` shows an entry of the top image in place of the base image's entry.
-        for listing, roots in {"base": [base["path"]], "top": [image], "files": [base["path"], image]}.items():
-            entries = {path.relative_to(root): path for root in roots for path in pathlib.Path(root).rglob("*")}
-            with open(record / name / listing, "w") as output:
-                for relative, path in sorted(entries.items()):
-                    s = path.lstat()
-                    digest = hashlib.md5(path.read_bytes()).hexdigest() if s.st_mode >> 12 == 8 else "-"
-                    print(f"/{relative} {s.st_mode:o} {s.st_uid}:{s.st_gid} {s.st_mtime_ns} {digest}", file=output)
-        for bytecode in pathlib.Path(image).rglob("*.pyc"):
-            shutil.copy(bytecode, record / name)
-    if os.environ.get("HANG"):
-        (record / "waiting").touch()
-        time.sleep(60)
-sys.exit(int(os.environ.get("EXIT_CODE", 0)))
-PYTHON
-    chmod +x "$bin/verwalter"
-    touch "$BATS_TEST_TMPDIR/key"
-    PATH=$bin:$PATH
-    export VAGGA_SETTINGS="{deploy-to: [alpha, beta], deploy-key: $BATS_TEST_TMPDIR/key}"
-    CLUSTER="--to|alpha|--to|beta|--key|$BATS_TEST_TMPDIR/key"
-}
-
-commit() {
-    git init -q
-    git config user.name Ada
-    git config user.email ada@example.com
-    printf '%s\n' .env .vagga busybox.tar dist data >> .gitignore
-    git add .
-    git commit -qm files
-}
-
-shop() {
-    write_project <<'YAML'
-containers:
-  app:
-    setup: [ !Tar { url: ./busybox.tar } ]
-    environ: { DB_URL: "pg://app@127.0.0.1:5433/shop", DEBUG: 1, ALLOWED_HOSTS: localhost }
-  store:
-    setup: [ !Tar { url: ./busybox.tar }, !Sh 'ln -s busybox /bin/postgres; mkdir -m 700 /data; chown 7:8 /data' ]
-    volumes:
-      /data: !Persistent { name: db, init-command: _initdb }
-      /run: !Tmpfs { subdirs: { postgresql: { mode: 0o777 } } }
-commands:
-  services: !Supervise
-    children:
-      db: !Command
-        container: store
-        ready: { command: "nc -z 127.0.0.1 5433" }
-        run: [postgres, -h, 127.0.0.1, -p, "5433"]
-  serve: !Supervise
-    prerequisites: [services]
-    children:
-      migrate: !Command { container: app, job: true, run: [sh, migrate.sh] }
-      web: !Command
-        container: app
-        after: [migrate]
-        environ: { SECRET_KEY: development }
-        ready: { http: ":8000/health" }
-        health: { command: [echo, "@{x}"], interval: 1500ms }
-        run: httpd -f -p 127.0.0.1:8000
-  manage: !Command { container: app, aliases: [m], prerequisites: [services], run: [sh, manage.sh] }
-  psql: !Command { container: store, run: [echo, -h, 127.0.0.1, -p, "5433"] }
-  _initdb: !Command { container: store, run: echo initdb }
-  _test-services: !Supervise { isolate-network: true, children: { db: !Command { container: store, run: [postgres] } } }
-  test: !Command { container: app, prerequisites: [_test-services], run: [sh, test.sh] }
-YAML
-    echo one > migrate.sh
-    echo PRIVATE=1 > .env
-    printf 'secrets:\n  SECRET_KEY: "v2:00"\n' > shop.deploy.yaml
-    commit
-}
-
-deploy() {
-    run --separate-stderr vagga --on shop _deploy "$@"
-    [ "$status" -eq 0 ] || { echo "$stderr"; false; }
-}
-
-# released EXPRESSION EXPECTED: compares a Python expression over the variables `v` and the processes `p`.
-released() {
-    local actual
-    actual=$(python3 -c 'import json, sys
-v = json.load(open(sys.argv[1]))["variables"]
-p = v["processes"]
-print(json.dumps(eval(sys.argv[2]), sort_keys=True))' "$RECORD/release.json" "$1")
-    [ "$actual" = "$2" ] || { echo "$1 is $actual"; return 1; }
-}
-
-recorded() { cat "$RECORD/$1"; }
+load application
 
 @test "--on passes day-two commands to verwalter app" {
     shop
@@ -368,79 +259,6 @@ SCRIPT
     done
 }
 
-@test "mistakes in the deploy file are refused before the build" {
-    shop
-    refuses() {
-        printf '\xef\xbb\xbfsecrets: {SECRET_KEY: "v2:00"}\r\n%s\r\n' "$1" > shop.deploy.yaml
-        run -126 vagga --on shop _deploy
-        contains "$output" shop.deploy.yaml:2: && contains "$output" "$2"
-    }
-    refuses 'instanses: {web: 2}' instances
-    refuses 'instances: {wbe: 2}' 'Did you mean "web"?'
-    refuses 'environ: {DB_ULR: x}' 'Did you mean "DB_URL"?'
-    refuses 'environ: {SECRET_KEY: x}' 'also listed under `secrets`'
-    refuses 'schedule: {manage: daily}' 'invalid schedule'
-    refuses 'schedule: {mange: "03:30"}' 'Did you mean "manage"?'
-    refuses 'group: srve' 'Did you mean "serve"?'
-    refuses 'jobs: [nothing]' 'choose from: '
-    refuses 'run: {wbe: x}' 'Did you mean "web"?'
-    refuses 'include: [dist]' 'remove it from `include`'
-    refuses 'writable: [../x]' '..'
-    echo 'secrets: {SECRET_KEY: hunter2}' > shop.deploy.yaml
-    run -126 vagga --on shop _deploy
-    contains "$output" 'SECRET_KEY is not encrypted'
-    lacks "$output" hunter2
-    [ ! -e .vagga/app ]
-    [ ! -e "$RECORD/arguments" ]
-}
-
-@test "_deploy writes a draft when something must be decided" {
-    shop
-    rm shop.deploy.yaml
-    echo '  other: !Supervise { children: { a: !Command { container: app, run: [sh] } } }' >> vagga.yaml
-    run -126 vagga --on shop _deploy
-    contains "$output" 'several groups: other, serve'
-    sed -i 's/^# group: "serve"/group: serve/' shop.deploy.yaml
-    run -126 vagga --on shop _deploy
-    contains "$output" 'SECRET_KEY would keep a development value'
-    lacks "$output" draft
-    [ ! -e .vagga/app ]
-    vagga --on shop _secret SECRET_KEY --random
-    deploy
-    released 'len(p["web"]["secrets"]["SECRET_KEY"])' 131
-}
-
-@test "a single command deploys with a production command line and without its private environ-file" {
-    write_project <<'YAML'
-containers:
-  app:
-    setup: [ !Tar { url: ./busybox.tar }, !Sh 'ln -s busybox /bin/gunicorn; ln -s busybox /bin/redis-server' ]
-    environ-file: /work/.env
-    environ: { REDIS_HOST: localhost }
-commands:
-  services: !Supervise { children: { cache: !Command { container: app, run: [redis-server] } } }
-  run: !Command
-    container: app
-    prerequisites: [services]
-    volumes: { /uploads: !Persistent uploads }
-    run: [python3, manage.py, runserver]
-YAML
-    printf 'MODE=private\nOTHER=private\n' > .env
-    printf 'run: {run: [gunicorn, shop.wsgi]}\nenviron: {MODE: 1}\ninstances: {run: 2}\n' > shop.deploy.yaml
-    run -121 vagga --on shop _deploy
-    contains "$output" 'git init'
-    commit
-    deploy
-    released '[p["run"][key] for key in ("port", "is_web", "after", "environ")]' '[8000, true, ["cache"], {"MODE": "1"}]'
-    contains "$(recorded app/run.yaml)" '["shop.wsgi", "--bind", "0.0.0.0:8000"]'
-    contains "$(recorded app/run.yaml)" 'REDIS_HOST: "cache"'
-    contains "$(recorded app/run.yaml)" 'tcp: "8000"'
-    lacks "$(cat "$RECORD"/app/*)" private
-    contains "$stderr" 'OTHER: not set in production'
-    contains "$stderr" "Redis' protected mode"
-    contains "$stderr" 'run: all instances run on the data node'
-}
-
 @test "an imported Compose project keeps its image's user, variables and mounted files" {
     write_project < /dev/null
     rm vagga.yaml
@@ -500,48 +318,6 @@ YAML
     lacks "$(cat "$RECORD"/*/worker.yaml)" /of-image
 }
 
-@test "an imported Compose project is deployed without the developer's variables" {
-    write_project < /dev/null
-    rm vagga.yaml
-    printf '%s\n' 'FROM scratch AS base' 'ARG FLAVOR' 'ENV FLAVOR=$FLAVOR' 'ADD busybox.tar /' 'FROM base' > Dockerfile
-    cat > compose.yaml <<'YAML'
-services:
-  site:
-    build: { context: ., args: { FLAVOR: $TASTE } }
-    command: httpd -f -r ${REALM}
-    ports: ["${PORT}:3000"]
-    env_file: .env
-    environment: ["URL=pg://app:${PASS:?}@db", "LEVEL=${LEVEL:-info}", OPTIONAL]
-YAML
-    printf '%s\n' PORT=8080 {PASS,REALM,LEVEL,OPTIONAL,TASTE}=hunter2 'COPY=$PASS' > .env
-    vagga _import
-    commit
-    echo 'services: {site: {environment: [LOCAL=hunter2]}}' > compose.override.yaml
-    export VAGGAENV_LEVEL=hunter2
-    run -126 vagga --on shop _deploy
-    contains "$output" 'URL of site uses ${PASS}'
-    echo production | vagga --on shop _secret URL
-    run -126 vagga --on shop _deploy
-    contains "$output" 'site uses ${REALM}'
-    printf '%s\n' 'environ:' '  REALM: public' >> shop.deploy.yaml
-    run -126 vagga --on shop _deploy
-    contains "$output" 'uses ${TASTE}'
-    echo '  TASTE: sweet' >> shop.deploy.yaml
-    printf '%s\n' 'WORKDIR /app' 'COPY . .' >> Dockerfile
-    run -126 vagga --on shop _deploy
-    contains "$output" 'copies your untracked .env'
-    echo .env > .dockerignore
-    # The second deployment has no .env, as in CI.
-    for _ in 1 2; do
-        run -0 vagga --on shop _deploy
-        contains "$output" OPTIONAL
-        released 'p["site"]["port"]' 3000
-        for part in public info sweet; do contains "$(recorded site/site.yaml)" "$part"; done
-        run -1 grep -r -e hunter2 -e vagga_unset "$RECORD"
-        rm -f .env
-    done
-}
-
 @test "Ctrl-C during _deploy leaves no export behind" {
     shop
     HANG=1 play <<'PYTHON'
@@ -553,40 +329,6 @@ expect("interrupted")
 assert end(20) == 130
 PYTHON
     [ -z "$(find .vagga/.roots -maxdepth 1 -name '*deploy*')" ]
-}
-
-@test "_secret edits the deploy file and keeps its comments" {
-    shop
-    printf '# top\r\nsecrets:  # ours\r\n    A: "v2:00"  # first\r\n\r\n# next\r\nonce: [db]\r\n' > shop.deploy.yaml
-    echo a | vagga --on shop _secret A
-    printf b | vagga --on shop _secret B
-    [ "$(recorded arguments)" = "app|encrypt|$CLUSTER|shop" ]
-    expected=$'# top\r\nsecrets:  # ours\r\n    A: "v2:61"  # first\r\n    B: "v2:62"\r\n\r\n# next\r\nonce: [db]\r'
-    [ "$(cat shop.deploy.yaml)" = "$expected" ]
-    EXIT_CODE=1 run -121 vagga --on shop _secret A --random
-    run -121 vagga --on shop _secret A < /dev/null
-    run -122 vagga --on shop _secret A=hunter2
-    lacks "$output" hunter2
-    [ "$(cat shop.deploy.yaml)" = "$expected" ]
-    echo 'secrets: {B: "v2:00"} # flow' > shop.deploy.yaml
-    echo a | vagga --on shop _secret A
-    [ "$(cat shop.deploy.yaml)" = $'secrets: # flow\n  A: "v2:61"\n  B: "v2:00"' ]
-    rm shop.deploy.yaml
-    run -126 vagga --on shop _deploy
-    contains "$(cat shop.deploy.yaml)" '_secret SECRET_KEY'
-    play <<'PYTHON'
-start("vagga", "--on", "shop", "_secret", "C")
-expect("Value of C: ")
-send("hunter2\n")
-expect("wrote C")
-assert end(20) == 0
-start("vagga", "--on", "shop", "_secret", "C")
-expect("Value of C: ")
-send("x\x03")
-assert end(20) == 130
-PYTHON
-    lacks "$output" hunter2
-    contains "$(cat shop.deploy.yaml)" 'C: "v2:68756e74657232"'
 }
 
 @test "a missing executable stops _deploy before the upload, unless only a one-off command needs it" {

@@ -37,6 +37,7 @@ pub mod proxies;
 pub mod repository;
 pub mod run;
 pub mod sandbox;
+pub mod secret_reference;
 pub mod selection;
 pub mod signature;
 pub mod storage;

@@ -23,7 +23,7 @@ keys! {
         /// The `!Supervise` group or the `!Command` to deploy, together with the services of its `prerequisites`.
         /// Defaults to the project's only group.
         group: Option<String>,
-        /// Number of instances by service. The default is 1, and 0 leaves the service out.
+        /// Number of instances by service. Defaults to Compose's `deploy.replicas`, or 1. 0 leaves the service out.
         instances: BTreeMap<String, u32>,
         /// Production values of environment variables. Each value reaches only the processes that define the variable.
         environ: BTreeMap<String, String>,
@@ -35,17 +35,33 @@ keys! {
         jobs: Vec<String>,
         /// Times at which commands run, in UTC: `03:30`, `sun 03:30` or `every 10m`.
         schedule: BTreeMap<String, String>,
-        /// TCP port by service. Defaults to the port of the service's health check or command line.
+        /// The service that receives the requests for the application's domains. Defaults to the one that publishes a port.
+        public: Option<String>,
+        /// TCP port by service. Defaults to the port that the service publishes, checks or exposes.
         ports: BTreeMap<String, u16>,
         /// Services that must never run twice at the same time.
         once: Vec<String>,
+        /// Public services whose new instance starts before the old one stops, although both write to one volume.
+        start_first: Vec<String>,
         /// Memory limit of one instance by service, job or command, such as `512Mi`.
         memory: BTreeMap<String, u64>,
         /// Project files and directories to copy into the images although git does not track them.
         include: Vec<PathBuf> as RELATIVE_PATHS,
         /// Project directories that are writable. Each instance gets an empty tmpfs there.
         writable: Vec<PathBuf> as RELATIVE_PATHS,
+        /// Whether a mounted path is `code` or `data`, or `omit` to leave the mount out. An anonymous volume is named by its mount point.
+        mounts: BTreeMap<String, MountPurpose>,
+        /// Encrypted contents of mounted project files by path, from `vagga --on APP _secret --file`.
+        secret_files: BTreeMap<String, String>,
+        /// The version whose deployment rules apply: `"0.11"` or `"0.12"`. Defaults to that of the running release.
+        rules: Option<String>,
     }
+}
+
+keys! {
+    /// Each release replaces `code`, whereas `data` is kept in a volume.
+    #[allow(non_camel_case_types)]
+    pub enum MountPurpose = code | data | omit;
 }
 
 /// An application's deploy file. A missing file has the default settings.

@@ -12,11 +12,15 @@
 mod command_words;
 mod compose;
 pub mod deploy_file;
+mod export;
 mod loopback;
 pub mod plan;
 mod ports;
+mod problems;
+mod production;
 mod project_files;
 pub mod release;
+mod rules;
 pub mod secret;
 mod servers;
 mod variables;

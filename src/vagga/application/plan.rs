@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 
 use super::deploy_file::ApplicationDeployFile;
+use super::rules::DeploymentRules;
 use super::servers;
 use crate::application::job_schedule;
 use crate::application::process::{is_process_name, ReleaseProcess, ReleaseProcessKind};
 use crate::vagga::config::command::ImageEntrypointOptions;
 use crate::vagga::config::{
     references, CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
-    ServiceCommandConfig, ServiceGroupConfig, VaggaVolumeConfig,
+    ServiceCommandConfig, ServiceGroupConfig, VaggaProject, VaggaVolumeConfig,
 };
 use crate::vagga::failure::VaggaError;
 use crate::vagga::to_lithos::{is_test_name, shell_quote};
@@ -68,9 +69,11 @@ pub fn run_command_name(container: &str) -> String {
 
 /// Returns the processes of the release: first the services and jobs, then the commands.
 pub fn select<'a>(
-    config: &'a ProjectConfig,
+    project: &'a VaggaProject,
     file: &ApplicationDeployFile,
+    _rules: DeploymentRules,
 ) -> Result<Vec<PlannedReleaseProcess<'a>>, VaggaError> {
+    let config = &project.config;
     let mut planner = ReleasePlanner {
         config,
         file,

@@ -5,12 +5,13 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
+use crate::application::process::DeployedApplication;
 use crate::daemon::executable;
 use crate::sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
 use crate::vagga::config::VaggaSettings;
-use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::sandbox;
 
@@ -59,6 +60,21 @@ impl VerwalterInvocation {
         let mut command = Command::new(&self.program);
         command.args(["app", subcommand]).args(&self.options);
         command
+    }
+
+    /// Returns the release that `application` runs. verwalter prints the reason for a failure.
+    pub fn describe(&self, application: &str) -> Result<DeployedApplication, VaggaError> {
+        let mut command = self.app("describe");
+        let output = command.arg(application).stderr(Stdio::inherit()).output();
+        let output = output.with_path("run", &self.program)?;
+        if !output.status.success() {
+            let message = format!("cannot get the running release of {application}; see the error above");
+            return Err(VaggaError::new(message));
+        }
+        serde_json::from_slice(&output.stdout).map_err(|e| {
+            VaggaError::new(format!("cannot read the running release of {application}: {e}"))
+                .with_hint("install vagga and verwalter from the release that the nodes run")
+        })
     }
 
     /// Replaces vagga with `verwalter app SUBCOMMAND`, which then has the terminal and receives all signals.

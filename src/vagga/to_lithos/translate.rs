@@ -17,6 +17,7 @@ use crate::vagga::config::command::{
 use crate::vagga::config::volume::PersistentVolumeOptions;
 use crate::vagga::config::{VaggaContainerConfig, VaggaVolumeConfig};
 use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::secret_reference;
 use crate::vagga::yaml::{render_compact_document, GeneratedYamlValue};
 
 /// Directory inside the image that holds the process configuration files.
@@ -389,10 +390,15 @@ fn container_warnings(container: &VaggaContainerConfig) -> impl Iterator<Item = 
         .filter_map(|(set, message)| set.then_some(message))
 }
 
-/// Escapes each `@{` that lithos would interpret as the start of a template variable.
+/// Escapes each `@{` that lithos would interpret as the start of a template variable. Only the markers of secrets
+/// become template variables.
 pub fn escape_variable_syntax(text: &str) -> String {
     let (closed, rest) = text.split_at(text.rfind('}').unwrap_or(0));
-    closed.replace("@{", "@{lithos:at}{") + rest
+    let rest = match secret_reference::ids(rest).next() {
+        Some(_) => rest.replace("@{", "@{lithos:at}{"),
+        None => rest.to_owned(),
+    };
+    secret_reference::to_template(&(closed.replace("@{", "@{lithos:at}{") + &rest))
 }
 
 fn environ(input: &LithosExportContainer, info: &ContainerCommandConfig) -> GeneratedYamlValue {

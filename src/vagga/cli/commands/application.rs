@@ -7,16 +7,15 @@ use super::{
 };
 use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::application::verwalter::VerwalterInvocation;
-use crate::vagga::application::{plan, release, secret};
+use crate::vagga::application::{plan, release};
 use crate::vagga::cli::dispatch;
 use crate::vagga::cli::table::{CONTAINERS_ONLY, ENV, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
 use crate::vagga::config::ProjectCommandConfig;
 use crate::vagga::failure::exit;
 
 const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON instead of a table");
-const RANDOM: VaggaCliOptionSpec = flag(&["--random"], "Generate a random value of 64 hexadecimal digits");
 
-const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
+pub(super) const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
     PositionalArg {
         name,
         arity: PositionalArgArity::Optional,
@@ -24,29 +23,6 @@ const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
         completion: ShellCompletionKind::Nothing,
     }
 }
-
-pub const SECRET: BuiltinCommand = BuiltinCommand::new(
-    "_secret",
-    "Encrypt a secret and store it in the deploy file (needs --on)",
-    BuiltinCommandHandler::Project(|project, globals, parsed| {
-        let application = application(globals, "_secret")?;
-        secret::set(project, application, parsed.positional(0), parsed.has(RANDOM.key))
-    }),
-)
-.examples(&[
-    "vagga --on shop _secret API_TOKEN",
-    "vagga --on shop _secret SECRET_KEY --random",
-])
-.flags(&[RANDOM])
-.positionals(&[PositionalArg {
-    arity: PositionalArgArity::Required,
-    ..optional(
-        "name",
-        "Environment variable; its value comes from a prompt or from standard input",
-    )
-}])
-.uncommon()
-.overridable();
 
 pub const RELEASES: BuiltinCommand = BuiltinCommand::new(
     "_releases",
@@ -140,7 +116,16 @@ const DEPLOY: BuiltinCommand = BuiltinCommand::new(
 .flags(&[deploy::VERSION, deploy::SIGN_KEY, deploy::WAIT, deploy::RATE]);
 
 /// The built-in commands as they work with `--on`.
-pub const WITH_ON: &[BuiltinCommand] = &[DEPLOY, SECRET, PS, LOGS, RUN, RESTART, RELEASES, ROLLBACK];
+pub const WITH_ON: &[BuiltinCommand] = &[
+    DEPLOY,
+    super::secret::COMMAND,
+    PS,
+    LOGS,
+    RUN,
+    RESTART,
+    RELEASES,
+    ROLLBACK,
+];
 
 /// Runs a command line that has the option `--on`.
 pub fn run_on(
@@ -183,7 +168,7 @@ pub fn run_on(
     }
 }
 
-fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) -> Result<&'a str, VaggaError> {
+pub(super) fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) -> Result<&'a str, VaggaError> {
     globals.application.as_deref().ok_or_else(|| {
         VaggaError::new(format!("{command} needs the name of an application"))
             .with_exit(exit::USAGE)

@@ -52,6 +52,7 @@ mod restart;
 mod run;
 mod run_in_netns;
 mod schema;
+mod secret;
 mod stop;
 mod to_lithos;
 mod update_symlinks;
@@ -88,7 +89,7 @@ pub const ALL: &[BuiltinCommand] = &[
     export_oci::COMMAND,
     to_lithos::COMMAND,
     deploy::COMMAND,
-    application::SECRET,
+    secret::COMMAND,
     application::RELEASES,
     application::ROLLBACK,
     layers::COMMAND,
@@ -136,7 +137,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
         "Commands for deploying and exporting",
         &[
             deploy::COMMAND,
-            application::SECRET,
+            secret::COMMAND,
             application::RELEASES,
             application::ROLLBACK,
             to_lithos::COMMAND,

@@ -1,0 +1,117 @@
+# A stand-in for verwalter that records what it receives. $RECORD/deployed.json describes the running release.
+
+setup() {
+    local bin=$BATS_TEST_TMPDIR/bin
+    export RECORD=$BATS_TEST_TMPDIR/record
+    mkdir "$bin" "$RECORD"
+    # vagga prefers the verwalter in its own directory.
+    cp "$(command -v vagga)" "$bin/vagga"
+    cat > "$bin/verwalter" <<'PYTHON'
+#!/usr/bin/env python3
+import hashlib, json, os, pathlib, shutil, sys, time
+record, args = pathlib.Path(os.environ["RECORD"]), sys.argv[1:]
+if args[:2] == ["app", "describe"]:
+    deployed = record / "deployed.json"
+    print(deployed.read_text() if deployed.exists() else "{}")
+    sys.exit()
+(record / "arguments").write_text("|".join(args))
+if args[:2] == ["app", "encrypt"] and "--json" in args:
+    print(json.dumps({name: "v2:" + value.encode().hex() for name, value in json.load(sys.stdin).items()}))
+elif args[:2] == ["app", "encrypt"]:
+    print("v2:" + sys.stdin.read().removesuffix("\n").encode().hex())
+if args[0] == "deploy":
+    release = json.load(open(args[args.index("--release") + 1]))
+    (record / "release.json").write_text(json.dumps(release))
+    for name, image in release["images"].items():
+        shutil.rmtree(record / name, ignore_errors=True)
+        shutil.copytree(image + "/config", record / name)
+        base = release["base_images"][name]
+        pathlib.Path(base["summary"]).touch()
+        # Like an overlay, `files` shows an entry of the top image in place of the base image's entry.
+        for listing, roots in {"base": [base["path"]], "top": [image], "files": [base["path"], image]}.items():
+            entries = {path.relative_to(root): path for root in roots for path in pathlib.Path(root).rglob("*")}
+            with open(record / name / listing, "w") as output:
+                for relative, path in sorted(entries.items()):
+                    s = path.lstat()
+                    digest = hashlib.md5(path.read_bytes()).hexdigest() if s.st_mode >> 12 == 8 else "-"
+                    print(f"/{relative} {s.st_mode:o} {s.st_uid}:{s.st_gid} {s.st_mtime_ns} {digest}", file=output)
+        for bytecode in pathlib.Path(image).rglob("*.pyc"):
+            shutil.copy(bytecode, record / name)
+    if os.environ.get("HANG"):
+        (record / "waiting").touch()
+        time.sleep(60)
+sys.exit(int(os.environ.get("EXIT_CODE", 0)))
+PYTHON
+    chmod +x "$bin/verwalter"
+    touch "$BATS_TEST_TMPDIR/key"
+    PATH=$bin:$PATH
+    export VAGGA_SETTINGS="{deploy-to: [alpha, beta], deploy-key: $BATS_TEST_TMPDIR/key}"
+    CLUSTER="--to|alpha|--to|beta|--key|$BATS_TEST_TMPDIR/key"
+}
+
+commit() {
+    git init -q
+    git config user.name Ada
+    git config user.email ada@example.com
+    printf '%s\n' .env .vagga busybox.tar dist data >> .gitignore
+    git add .
+    git commit -qm files
+}
+
+shop() {
+    write_project <<'YAML'
+containers:
+  app:
+    setup: [ !Tar { url: ./busybox.tar } ]
+    environ: { DB_URL: "pg://app@127.0.0.1:5433/shop", DEBUG: 1, ALLOWED_HOSTS: localhost }
+  store:
+    setup: [ !Tar { url: ./busybox.tar }, !Sh 'ln -s busybox /bin/postgres; mkdir -m 700 /data; chown 7:8 /data' ]
+    volumes:
+      /data: !Persistent { name: db, init-command: _initdb }
+      /run: !Tmpfs { subdirs: { postgresql: { mode: 0o777 } } }
+commands:
+  services: !Supervise
+    children:
+      db: !Command
+        container: store
+        ready: { command: "nc -z 127.0.0.1 5433" }
+        run: [postgres, -h, 127.0.0.1, -p, "5433"]
+  serve: !Supervise
+    prerequisites: [services]
+    children:
+      migrate: !Command { container: app, job: true, run: [sh, migrate.sh] }
+      web: !Command
+        container: app
+        after: [migrate]
+        environ: { SECRET_KEY: development }
+        ready: { http: ":8000/health" }
+        health: { command: [echo, "@{x}"], interval: 1500ms }
+        run: httpd -f -p 127.0.0.1:8000
+  manage: !Command { container: app, aliases: [m], prerequisites: [services], run: [sh, manage.sh] }
+  psql: !Command { container: store, run: [echo, -h, 127.0.0.1, -p, "5433"] }
+  _initdb: !Command { container: store, run: echo initdb }
+  _test-services: !Supervise { isolate-network: true, children: { db: !Command { container: store, run: [postgres] } } }
+  test: !Command { container: app, prerequisites: [_test-services], run: [sh, test.sh] }
+YAML
+    echo one > migrate.sh
+    echo PRIVATE=1 > .env
+    printf 'secrets:\n  SECRET_KEY: "v2:00"\n' > shop.deploy.yaml
+    commit
+}
+
+deploy() {
+    run --separate-stderr vagga --on shop _deploy "$@"
+    [ "$status" -eq 0 ] || { echo "$stderr"; false; }
+}
+
+# released EXPRESSION EXPECTED: compares a Python expression over the variables `v` and the processes `p`.
+released() {
+    local actual
+    actual=$(python3 -c 'import json, sys
+v = json.load(open(sys.argv[1]))["variables"]
+p = v["processes"]
+print(json.dumps(eval(sys.argv[2]), sort_keys=True))' "$RECORD/release.json" "$1")
+    [ "$actual" = "$2" ] || { echo "$1 is $actual"; return 1; }
+}
+
+recorded() { cat "$RECORD/$1"; }

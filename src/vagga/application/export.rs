@@ -1,0 +1,194 @@
+//! Exports the images of a planned release, and passes them to `verwalter deploy --release`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+use serde_json::json;
+
+use super::deploy_file::ApplicationDeployFile;
+use super::plan::PlannedReleaseProcess;
+use super::production::DeploymentContext;
+use super::project_files::{self, DeployedProjectFiles};
+use super::servers;
+use super::verwalter::{run_with_image_ids, VerwalterInvocation};
+use crate::application::process::{self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
+use crate::sys::namespace::UserNamespaceIdMap;
+use crate::sys::process::ChildWaitStatus;
+use crate::vagga::clean::remove_trees;
+use crate::vagga::config::VaggaProject;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::ids::{self, ContainerIdMaps};
+use crate::vagga::sandbox::hold_termination_signals;
+use crate::vagga::storage::lock::lock_path;
+use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::vagga::to_lithos::export_cache::CachedImageExport;
+use crate::vagga::to_lithos::release::{ReleaseExportProcess, ReleaseImageExport};
+use crate::vagga::to_lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
+
+/// Exports and uploads `processes`. Returns the exit status of `verwalter deploy`, which also gets `options`.
+pub fn upload(
+    project: &VaggaProject,
+    context: &DeploymentContext,
+    storage: &ProjectStorage,
+    processes: Vec<PlannedReleaseProcess>,
+    verwalter: &VerwalterInvocation,
+    options: Vec<OsString>,
+) -> Result<ChildWaitStatus, VaggaError> {
+    let (application, images) = (context.file.application.as_str(), context.images);
+    let containers = images
+        .keys()
+        .filter_map(|name| project.config.containers.get(name));
+    let ranges = containers.map(|c| ids::maps_for(&c.uids, &c.gids));
+    let container_ids = ranges.collect::<Result<Vec<_>, _>>()?;
+    let ids = common_id_maps(&container_ids)?;
+    storage.create_dir(&storage.roots())?;
+    // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
+    let dir = storage
+        .roots()
+        .join(format!(".tmp.{application}.deploy-{}", std::process::id()));
+    hold_termination_signals();
+    let lock = storage.lock_build(&dir, true)?;
+    let open_export = |((name, image), ids): ((&String, _), _)| {
+        CachedImageExport::open(storage, image, ids, application, dir.join("images").join(name))
+    };
+    let release = ApplicationReleaseExport {
+        project,
+        file: context.file,
+        files: context.files,
+        images,
+        exports: images.iter().zip(&container_ids).map(open_export).collect(),
+    };
+    let status = release.write(processes, &dir).and_then(|release_file| {
+        let mut argv = Vec::from(["verwalter", "deploy", "--application", application].map(OsString::from));
+        argv.extend(["--release".into(), release_file]);
+        argv.extend(verwalter.options.iter().cloned().chain(options));
+        run_with_image_ids(&verwalter.program, &argv, &ids)
+    });
+    hold_termination_signals();
+    let removed = remove_trees(&[lock_path(&dir), dir]);
+    drop(lock);
+    status.and_then(|status| removed.map(|()| status))
+}
+
+/// Returns the ID maps that include all the others, because one `verwalter` process reads every image.
+fn common_id_maps(all: &[ContainerIdMaps]) -> Result<ContainerIdMaps, VaggaError> {
+    let includes = |outer: &UserNamespaceIdMap, inner: &UserNamespaceIdMap| {
+        let mut ends = inner
+            .0
+            .iter()
+            .flat_map(|range| [range.inside, range.inside + (range.count - 1)]);
+        ends.all(|id| outer.to_outside(id) == inner.to_outside(id))
+    };
+    let is_common = |maps: &&ContainerIdMaps| {
+        all.iter()
+            .all(|other| includes(&maps.uid, &other.uid) && includes(&maps.gid, &other.gid))
+    };
+    all.iter().find(is_common).cloned().ok_or_else(|| {
+        VaggaError::new("cannot deploy containers whose `uids` or `gids` are mapped differently")
+            .with_hint("give the containers the same `uids` and `gids` in vagga.yaml")
+    })
+}
+
+/// Writes the images and the release file of an application.
+struct ApplicationReleaseExport<'a> {
+    project: &'a VaggaProject,
+    file: &'a ApplicationDeployFile,
+    files: &'a DeployedProjectFiles,
+    images: &'a BTreeMap<String, ContainerImage>,
+    /// The export of each image, in the order of `images`.
+    exports: Vec<CachedImageExport>,
+}
+
+impl ApplicationReleaseExport<'_> {
+    /// Exports the images, writes the release file into the new directory `dir`, and returns its path.
+    fn write(&self, mut processes: Vec<PlannedReleaseProcess>, dir: &Path) -> Result<OsString, VaggaError> {
+        let mut with_project: Vec<&String> = self.images.keys().collect();
+        with_project.retain(|container| self.files.is_needed_by(container, &processes));
+        if let Some(container) = with_project.first() {
+            self.files.require_repository(container, self.file)?;
+            self.files.warn_about_untracked(self.project);
+        }
+        for process in processes
+            .iter_mut()
+            .filter(|p| with_project.contains(&&p.info.container))
+        {
+            project_files::add_writable_dirs(process, &self.file.config.writable);
+        }
+        let (mut released, mut paths, mut notes) = (ReleaseProcesses::new(), BTreeMap::new(), Vec::new());
+        let mut base_images = BTreeMap::new();
+        std::fs::create_dir_all(dir).with_path("create", dir)?;
+        for ((container, image), target) in self.images.iter().zip(&self.exports) {
+            let members = processes
+                .iter()
+                .filter(|process| process.info.container == *container);
+            let export = ReleaseImageExport {
+                project: self.project,
+                container,
+                image,
+                processes: members.clone().map(exported_process).collect(),
+                files: &self.files.selection,
+                has_project: with_project.contains(&container),
+            };
+            let contents = if export.has_project {
+                " with the project's files"
+            } else {
+                ""
+            };
+            crate::report!("exporting {container}{contents}");
+            let has_volume_by_name = export.write(target, &mut notes);
+            hold_termination_signals();
+            let has_volume_by_name = has_volume_by_name?;
+            paths.insert(container, target.top_image.to_string_lossy().into_owned());
+            base_images.insert(container, target.base_image_entry());
+            for member in members {
+                if let Some(&has_volume) = has_volume_by_name.get(&member.name) {
+                    let entry = released
+                        .entry(member.name.clone())
+                        .or_insert(member.release.clone());
+                    entry.has_volume = has_volume;
+                }
+            }
+        }
+        for (name, _) in released.iter().filter(|(_, p)| p.has_volume && p.instances > 1) {
+            notes.push(format!(
+                "{name}: all instances run on the data node, because they have a persistent volume; to spread \
+                 them over the nodes, keep the files in object storage"
+            ));
+        }
+        for note in merge_notes(notes) {
+            log::warn!("{note}");
+        }
+        process::validate(&released).map_err(VaggaError::new)?;
+        let mut variables = project_files::checkout_variables(self.project);
+        variables.insert(PROCESSES_VARIABLE.into(), json!(released));
+        let text = json!({"images": paths, "base_images": base_images, "variables": variables}).to_string();
+        let path = dir.join("release.json");
+        crate::sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
+        Ok(path.into())
+    }
+}
+
+fn exported_process<'a>(process: &'a PlannedReleaseProcess) -> ReleaseExportProcess<'a> {
+    let kind = match process.release.kind {
+        ReleaseProcessKind::Service => ExportedProcessKind::Daemon,
+        ReleaseProcessKind::Job => ExportedProcessKind::Job,
+        ReleaseProcessKind::Command => ExportedProcessKind::Command,
+    };
+    // On SIGTERM, PostgreSQL waits until all clients have disconnected.
+    let is_postgres = process.is_service() && servers::is_postgres(&process.info);
+    ReleaseExportProcess {
+        command: LithosExportableCommand {
+            name: process.name.clone(),
+            kind,
+            info: &process.info,
+            group: process.child.map(|(_, group)| group),
+            command: process.command,
+            service: process.child.map(|(name, _)| name),
+            skip_reason: None,
+        },
+        is_optional: process.is_on_demand(),
+        search_path: process.release.environ.get("PATH"),
+        stop_signal: is_postgres.then_some("INT"),
+    }
+}

@@ -1,0 +1,41 @@
+//! Collects everything that stops a deployment, so that the user can fix it after one run.
+
+use super::deploy_file::ApplicationDeployFile;
+use crate::vagga::failure::VaggaError;
+
+/// The reasons to refuse a deployment, each with its next step.
+#[derive(Default)]
+pub struct DeploymentProblems {
+    descriptions: Vec<String>,
+}
+
+impl DeploymentProblems {
+    /// Adds a problem, unless it is already known. Both arguments may have several lines.
+    pub fn add(&mut self, problem: impl AsRef<str>, next_step: impl AsRef<str>) {
+        let description = format!(
+            "{}\n{}",
+            problem.as_ref().trim_end(),
+            next_step.as_ref().trim_end()
+        );
+        if !self.descriptions.contains(&description) {
+            self.descriptions.push(description);
+        }
+    }
+
+    /// Fails if there is a problem. Also writes a draft of the deploy file if that file does not exist.
+    pub fn into_result(self, file: &ApplicationDeployFile) -> Result<(), VaggaError> {
+        let mut message = match self.descriptions.len() {
+            0 => return Ok(()),
+            1 => "1 problem\n".to_owned(),
+            count => format!("{count} problems\n"),
+        };
+        for (number, description) in (1..).zip(&self.descriptions) {
+            message += &format!("\n{number}. {}\n", description.replace('\n', "\n   "));
+        }
+        Err(file.undecided(
+            &message,
+            "nothing was uploaded; make these changes and deploy again",
+            "",
+        ))
+    }
+}

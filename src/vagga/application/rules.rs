@@ -1,0 +1,40 @@
+//! Selects the rules by which a project is exported. An upgrade of vagga must not change a deployed application.
+
+use super::deploy_file::ApplicationDeployFile;
+use crate::application::process::DeployedApplication;
+use crate::vagga::failure::VaggaError;
+
+/// The version of vagga whose defaults apply to an application.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeploymentRules {
+    V0_11,
+    V0_12,
+}
+
+impl DeploymentRules {
+    /// Returns the rules of the deploy file, or else those of the running release, or else the newest ones.
+    pub fn select(file: &ApplicationDeployFile, deployed: &DeployedApplication) -> Result<Self, VaggaError> {
+        let all = [DeploymentRules::V0_11, DeploymentRules::V0_12];
+        match (
+            file.config.rules.as_ref().or(deployed.rules.as_ref()),
+            &deployed.version,
+        ) {
+            (None, None) => Ok(DeploymentRules::V0_12),
+            (None, Some(_)) => Ok(DeploymentRules::V0_11),
+            (Some(name), _) => all.into_iter().find(|rules| rules.name() == name).ok_or_else(|| {
+                file.error(
+                    &["rules"],
+                    &format!("this vagga does not have the rules of version {name:?}"),
+                )
+                .with_hint("upgrade vagga, or set `rules` to \"0.11\" or \"0.12\"")
+            }),
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            DeploymentRules::V0_11 => "0.11",
+            DeploymentRules::V0_12 => "0.12",
+        }
+    }
+}
