@@ -45,6 +45,30 @@ END
     [ -z "$(files_in run)" ]
 }
 
+@test "EXPOSE expands variables, is inherited, and changes without a rebuild" {
+    dockerfile_project <<'END'
+FROM ./img AS base
+ENV PORT=80
+EXPOSE $PORT 53/udp ${UNSET:-81}/TCP
+FROM base
+ENV PORT=90
+ARG MORE="7000-7001 1:82"
+EXPOSE $MORE
+END
+    exposed() {
+        vagga _export_oci -o "$2" "$1"
+        grep -rhoIE '"[0-9]+/(tcp|udp)"' "$2" | sort | xargs
+    }
+    [ "$(exposed c first)" = "7000/tcp 7001/tcp 80/tcp 81/tcp 82/tcp" ]
+    echo 'FROM ./first' > Dockerfile
+    echo 'containers: {c: {setup: [!Dockerfile Dockerfile]}, d: {setup: [!Container c]}}' > vagga.yaml
+    vagga _build d
+    version=$(vagga _version_hash d)
+    echo 'EXPOSE $PORT' >> Dockerfile
+    [ "$(exposed d second)" = "7000/tcp 7001/tcp 80/tcp 81/tcp 82/tcp 90/tcp" ]
+    [ "$(vagga _version_hash d)" = "$version" ]
+}
+
 @test "image metadata survives an OCI export and import" {
     dockerfile_project <<'END'
 FROM ./img

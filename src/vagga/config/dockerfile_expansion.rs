@@ -148,6 +148,7 @@ fn expand_dockerfile(
                 op: planned.op,
                 title: planned.title,
                 context: context.clone(),
+                port_instructions: Vec::new(),
                 escape,
             })
         };
@@ -160,17 +161,37 @@ fn expand_dockerfile(
             _ => instruction(planned),
         };
         all.into_iter()
+            .filter(|planned| !matches!(planned.op, DockerfileOperation::Expose(_)))
             .flat_map(|planned| extra_dependency_steps(&planned).into_iter().chain([planned]))
             .map(to_step)
             .collect::<Vec<SetupStep>>()
     };
+    let port_instructions = port_instructions(&steps);
+    let mut steps = to_steps(steps);
+    if let Some(SetupStep::Instruction(last)) = steps.last_mut() {
+        last.port_instructions = port_instructions;
+    }
     Ok(ExpandedDockerfile {
-        steps: to_steps(steps),
+        steps,
         dependencies: others
             .into_iter()
             .map(|(key, steps)| (container_name(&key), to_steps(steps)))
             .collect(),
     })
+}
+
+/// Returns the instructions that determine the exposed ports.
+fn port_instructions(steps: &[LocatedDockerInstruction]) -> Vec<DockerfileOperation> {
+    use DockerfileOperation::{Arg, Env, Expose};
+    let ops = || steps.iter().map(|planned| &planned.op);
+    let count = ops()
+        .rposition(|op| matches!(op, Expose(_)))
+        .map_or(0, |last| last + 1);
+    ops()
+        .take(count)
+        .filter(|op| matches!(op, Arg { .. } | Env(_) | Expose(_)))
+        .cloned()
+        .collect()
 }
 
 /// A `RUN` instruction can mount files from several containers, but a build step can depend on only one.

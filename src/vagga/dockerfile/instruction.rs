@@ -11,8 +11,8 @@ use crate::config::duration;
 use crate::vagga::expansion::InputExpansionByteBudget;
 use crate::vagga::storage::ImageHealthCheck;
 
-/// A parsed Dockerfile instruction. Instructions that affect neither files nor commands, such as `EXPOSE` and
-/// `LABEL`, are not represented.
+/// A parsed Dockerfile instruction. Instructions that affect neither files nor commands, such as `LABEL`,
+/// are not represented.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DockerfileOperation {
     /// A `FROM` instruction.
@@ -47,6 +47,8 @@ pub enum DockerfileOperation {
     User(String),
     /// A `VOLUME` instruction.
     Volume(Vec<String>),
+    /// An `EXPOSE` instruction.
+    Expose(String),
     /// A `SHELL` instruction.
     Shell(Vec<String>),
     /// A `HEALTHCHECK` instruction.
@@ -157,7 +159,7 @@ pub struct DockerfileInlineFile {
 }
 
 /// Instructions that are ignored because they affect neither files nor commands.
-const IGNORED_INSTRUCTIONS: [&str; 3] = ["EXPOSE", "LABEL", "MAINTAINER"];
+const IGNORED_INSTRUCTIONS: [&str; 2] = ["LABEL", "MAINTAINER"];
 
 /// Parses one instruction. An ignored instruction yields no operation, and `ARG` yields one per variable.
 pub fn parse(
@@ -190,6 +192,7 @@ pub fn parse(
             DockerfileCommandForm::Words(paths) => paths,
             DockerfileCommandForm::Text(text) => words::split(&text),
         })),
+        "EXPOSE" => Ok(DockerfileOperation::Expose(rest.into())),
         "SHELL" => match parse_command(rest) {
             DockerfileCommandForm::Words(words) if !words.is_empty() => Ok(DockerfileOperation::Shell(words)),
             _ => Err("expected a JSON array, such as [\"/bin/bash\", \"-c\"]".into()),

@@ -4,6 +4,7 @@
 //! `build::dockerfile` executes them.
 
 pub mod context;
+mod exposed_ports;
 pub mod flag_value;
 pub mod instruction;
 mod lexer;

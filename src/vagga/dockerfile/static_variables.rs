@@ -13,6 +13,8 @@ use crate::vagga::expansion::InputExpansionByteBudget;
 pub struct StaticDockerVariables<'a> {
     /// The latest `ARG` or `ENV` value of each variable, or `None` if it depends on the base image.
     values: BTreeMap<String, Option<String>>,
+    /// Whether `values` includes the base image's variables, so that any other variable is unset.
+    is_complete: bool,
     budget: &'a InputExpansionByteBudget,
 }
 
@@ -20,6 +22,19 @@ impl<'a> StaticDockerVariables<'a> {
     pub fn new(budget: &'a InputExpansionByteBudget) -> Self {
         StaticDockerVariables {
             values: BTreeMap::new(),
+            is_complete: false,
+            budget,
+        }
+    }
+
+    /// Starts with all variables of the base image.
+    pub fn with_values(budget: &'a InputExpansionByteBudget, values: BTreeMap<String, String>) -> Self {
+        StaticDockerVariables {
+            values: values
+                .into_iter()
+                .map(|(name, value)| (name, Some(value)))
+                .collect(),
+            is_complete: true,
             budget,
         }
     }
@@ -88,7 +103,7 @@ impl<'a> StaticDockerVariables<'a> {
         Ok(unknown.is_none().then_some(value))
     }
 
-    fn value(&self, text: &str, escape: char) -> Result<String, String> {
+    pub fn value(&self, text: &str, escape: char) -> Result<String, String> {
         let mut unknown = None;
         let value = self.expand(text, escape, &mut unknown)?;
         match unknown {
@@ -102,6 +117,7 @@ impl<'a> StaticDockerVariables<'a> {
     fn expand(&self, text: &str, escape: char, unknown: &mut Option<String>) -> Result<String, String> {
         let mut lookup = |name: &str| match self.values.get(name) {
             Some(Some(value)) => Some(value.clone()),
+            _ if self.is_complete => None,
             _ => {
                 unknown.get_or_insert(name.to_string());
                 None

@@ -18,6 +18,7 @@ use crate::image::architecture;
 use crate::sys::fs::remove_tree;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
+use crate::vagga::config::ProjectConfig;
 use crate::vagga::failure::{with_next_step, VaggaError};
 use crate::vagga::image::{pack, ImageFileIdMaps};
 use crate::vagga::layers::{image_layers, BuildLayerCache};
@@ -38,6 +39,7 @@ pub enum OciLayerCompression {
 
 /// The parameters for exporting an image as an OCI layout.
 pub struct OciExportParams<'a> {
+    pub config: &'a ProjectConfig,
     /// The image to export.
     pub image: &'a ContainerImage,
     /// The layer cache directory.
@@ -122,7 +124,10 @@ impl OciExportParams<'_> {
         let configuration = OciImageConfig {
             architecture: platform.architecture.clone(),
             os: platform.os.clone(),
-            config: OciRuntimeDefaults::new(ImageStartupConfig::read(&self.image.dir)?, &self.environ),
+            config: OciRuntimeDefaults::new(
+                ImageStartupConfig::read_with_ports(self.config, self.image)?,
+                &self.environ,
+            ),
             rootfs: OciRootFs {
                 kind: "layers".into(),
                 diff_ids,

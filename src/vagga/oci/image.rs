@@ -264,6 +264,9 @@ pub struct OciRuntimeDefaults {
     /// Mount points declared with `VOLUME`. The values are empty objects.
     #[serde(deserialize_with = "or_empty", skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, serde_json::Value>,
+    /// Ports declared with `EXPOSE`, such as `80/tcp`. The values are empty objects.
+    #[serde(deserialize_with = "or_empty", skip_serializing_if = "BTreeMap::is_empty")]
+    pub exposed_ports: BTreeMap<String, serde_json::Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<ImageHealthCheck>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -276,6 +279,7 @@ impl OciRuntimeDefaults {
     /// Converts the settings of a vagga image for export.
     pub fn new(startup: ImageStartupConfig, environ: &BTreeMap<String, String>) -> OciRuntimeDefaults {
         let volume = |path: &PathBuf| (path.display().to_string(), serde_json::json!({}));
+        let port = |port: &u16| (format!("{port}/tcp"), serde_json::json!({}));
         OciRuntimeDefaults {
             env: environ.iter().map(|(k, v)| format!("{k}={v}")).collect(),
             entrypoint: startup.entrypoint,
@@ -284,6 +288,7 @@ impl OciRuntimeDefaults {
             user: startup.user,
             on_build: Vec::new(),
             volumes: startup.volumes.iter().map(volume).collect(),
+            exposed_ports: startup.exposed_ports.iter().map(port).collect(),
             healthcheck: startup.healthcheck,
             stop_signal: startup.stop_signal,
             shell: startup.shell,
@@ -303,6 +308,9 @@ impl OciRuntimeDefaults {
             ..ImageStartupConfig::default()
         };
         self.volumes.keys().for_each(|path| startup.add_volume(path));
+        self.exposed_ports
+            .keys()
+            .for_each(|ports| startup.add_exposed_ports(ports));
         startup
     }
 }

@@ -31,6 +31,10 @@ pub struct ImageStartupConfig {
     pub user: String,
     /// Absolute mount points declared with `VOLUME`.
     pub volumes: BTreeSet<PathBuf>,
+    /// TCP ports declared with `EXPOSE`. `startup.json` has only those of the base OCI image, and none before
+    /// vagga 0.12. [`ImageStartupConfig::read_with_ports`] adds those of the project's Dockerfiles.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub exposed_ports: BTreeSet<u16>,
     pub healthcheck: Option<ImageHealthCheck>,
     /// The name or number of the signal that stops the process (`STOPSIGNAL`).
     pub stop_signal: Option<String>,
@@ -60,6 +64,19 @@ impl ImageStartupConfig {
         }
         if normalized.parent().is_some() {
             self.volumes.insert(normalized);
+        }
+    }
+
+    /// Records `PORT[-PORT][/PROTOCOL]`. Other protocols than TCP and invalid ports are ignored. As in Docker,
+    /// a `HOST_PORT:` prefix has no effect.
+    pub fn add_exposed_ports(&mut self, text: &str) {
+        let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
+        let ports = ports.rsplit(':').next().unwrap_or(ports);
+        let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+        if let (Ok(first @ 1..), Ok(last)) = (first.parse::<u16>(), last.parse()) {
+            if protocol.eq_ignore_ascii_case("tcp") {
+                self.exposed_ports.extend(first..=last);
+            }
         }
     }
 

@@ -58,6 +58,7 @@ fn run(
     let version = image.dir.extension().unwrap_or_default().to_string_lossy();
     let target = parsed.last(OUTPUT.key).map(PathBuf::from);
     let export = OciExportParams {
+        config: &project.config,
         image: &image,
         layers: &storage.layers(),
         tag: parsed.last(TAG.key).unwrap_or(&version),

@@ -85,6 +85,10 @@ pub struct DockerfileInstructionStep {
     /// The build context from which the instruction reads files.
     #[serde(skip)]
     pub context: DockerBuildContext,
+    /// The stage's `EXPOSE` instructions, with the `ARG` and `ENV` instructions that precede them. Only the
+    /// last step of the target stage has them.
+    #[serde(skip)]
+    pub port_instructions: Vec<DockerfileOperation>,
 }
 
 impl BuildStep for DockerfileInstructionStep {
@@ -230,7 +234,9 @@ impl DockerfileInstructionStep {
             }
             // There is nothing to execute. The instruction in `ONBUILD` runs only in a Dockerfile stage that
             // is based on the current stage. `Need` only declares a dependency on another container.
-            DockerfileOperation::OnBuild(_) | DockerfileOperation::Need(_) => {}
+            DockerfileOperation::OnBuild(_)
+            | DockerfileOperation::Need(_)
+            | DockerfileOperation::Expose(_) => {}
         }
         Ok(())
     }
