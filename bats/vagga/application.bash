@@ -24,7 +24,7 @@ if args[0] == "deploy":
     (record / "release.json").write_text(json.dumps(release))
     for name, image in release["images"].items():
         shutil.rmtree(record / name, ignore_errors=True)
-        shutil.copytree(image + "/config", record / name)
+        shutil.copytree(image + "/.lithos/config", record / name)
         base = release["base_images"][name]
         pathlib.Path(base["summary"]).touch()
         # Like an overlay, `files` shows an entry of the top image in place of the base image's entry.

@@ -49,9 +49,9 @@ writable: [tmp]
 YAML
     deploy --version v1
     contains "$(recorded arguments)" "|$CLUSTER|--version|v1"
-    released 'sorted(p)' '["db", "manage", "manage-collect", "migrate", "psql", "run-app", "run-store", "web"]'
-    released 'p["web"]' '{"after": ["db", "migrate"], "environ": {"DEBUG": "false"}, "image": "app", "instances": 3, "is_web": true, "kind": "service", "memory": 1048576, "port": 8000, "secrets": {"SECRET_KEY": "v2:00"}}'
-    released 'p["db"]' '{"has_volume": true, "image": "store", "instances": 1, "kind": "service", "once": true, "port": 5433}'
+    released 'sorted(p)' '["db", "manage", "manage-collect", "migrate", "psql", "run-app", "run-db", "run-manage-collect", "run-migrate", "run-store", "run-web", "web"]'
+    released 'p["web"]' '{"after": ["db", "migrate"], "environ": {"DEBUG": "false"}, "has_private_config": true, "image": "app", "instances": 3, "is_web": true, "kind": "service", "memory": 1048576, "port": 8000, "secrets": {"SECRET_KEY": "v2:00"}}'
+    released 'p["db"]' '{"has_private_config": true, "has_volume": true, "image": "store", "instances": 1, "kind": "service", "once": true, "port": 5433, "stops_first": true, "volumes": {"/data": "db"}}'
     released '[p["manage-collect"]["kind"], p["manage-collect"]["after"], p["manage"]["schedule"]]' '["job", ["db"], "03:30"]'
     released '[v["commit"], v["dirty"], v["author"]]' "[\"$(git rev-parse HEAD)\", true, \"Ada\"]"
     diff "$RECORD/app/web.yaml" - <<'YAML'
@@ -67,8 +67,8 @@ environ:
   HOME: "/tmp"
   PATH: "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 volumes:
-  /run: !Tmpfs {size: 104857600, mode: 0o755}
-  /tmp: !Tmpfs {size: 104857600, mode: 0o1777}
+  /run: !Tmpfs {size: 104857600, mode: 0o755, subdirs: {shm: {mode: 0o1777}}}
+  /tmp: !Scratch {mode: 0o1777}
   /work/tmp: !Tmpfs {size: 104857600, mode: 0o1777}
 kill-timeout: 30
 ready:
@@ -142,11 +142,11 @@ YAML
     diff "$RECORD/app/files" - <<< "$reused"
     [ -z "$(find .vagga/.roots -maxdepth 1 -name '*deploy*')" ]
 
-    # Files that were merged into a directory of the image disappear too.
+    # Files that were mounted disappear too.
     mkdir tools && touch tools/one tools/two && git add tools
-    sed -i 's|^        after: .migrate.$|&\n        volumes: { /bin: !BindRO /work/tools }|' vagga.yaml
+    sed -i 's|^        after: .migrate.$|&\n        volumes: { /tools: !BindRO /work/tools }|' vagga.yaml
     deploy
-    contains "$(recorded app/files)" $'\n/bin/two '
+    contains "$(recorded app/files)" '/tools/two '
     git rm -qf tools/two
     deploy
     lacks "$(recorded app/files)" /two
@@ -226,8 +226,8 @@ SCRIPT
     lacks "$(recorded app/top)" /deps/many/2
     # The first layer has the host's /etc/hosts, which the last layer overwrites.
     for path in /app/ /deps/many/1 /etc/hosts /etc/resolv.conf; do lacks "$(recorded app/base)" "$path"; done
-    # The project's files follow the image's symlink, and an existing directory keeps its owner.
-    for entry in '/link 120777' '/srv/site/cache 40755 7:0' '/srv/site/cache/page 100644 0:0'; do grep -q "^$entry " "$RECORD/app/files"; done
+    # The mount point follows the image's symlink, and an existing directory keeps its owner.
+    for entry in '/link 120777' '/srv/site/cache 40755 7:0' '/.lithos/project/0.0/site/cache/page 100644 0:0'; do grep -q "^$entry " "$RECORD/app/files"; done
     # The bytecode stays valid, although an earlier layer has its source file.
     source_time=$(od -An -j 8 -N 4 -t u4 "$RECORD/app/m.cpython-313.pyc" | xargs)
     grep -q "^/deps/m.py .* ${source_time}000000000 " "$RECORD/app/files"
@@ -281,15 +281,15 @@ YAML
     touch src/main.js settings.ini data/rows
     vagga _import
     commit
-    echo 'environ: {FROM_IMAGE: 2}' > shop.deploy.yaml
+    printf '%s\n' 'environ: {FROM_IMAGE: 2}' 'mounts: {./src: code, ./data: data}' > shop.deploy.yaml
     deploy
-    released 'p["site"]' '{"environ": {"FROM_IMAGE": "2"}, "has_volume": true, "image": "site", "instances": 1, "is_web": true, "kind": "service", "port": 3000}'
+    released 'p["site"]' '{"environ": {"FROM_IMAGE": "2"}, "has_private_config": true, "has_volume": true, "image": "site", "instances": 1, "is_web": true, "kind": "service", "port": 3000, "stops_first": true, "volumes": {"/data": "work-data"}}'
     for part in 'user-id: 7' 'workdir: "/app"' 'writable-root: true' '/data: !Persistent {path: "/work-data"'; do
         contains "$(recorded site/site.yaml)" "$part"
     done
     contains "$(recorded site/run-site.yaml)" 'user-id: 7'
-    contains "$(recorded site/files)" '/app/main.js '
-    contains "$(recorded site/files)" '/etc/settings.ini '
+    contains "$(recorded site/files)" '/.lithos/project/7.8/src/main.js '
+    contains "$(recorded site/files)" '/.lithos/project/0.0/settings.ini '
     lacks "$(recorded site/files)" rows
     lacks "$(recorded site/files)" /work/
     echo 'environ: {FROM_IMGAE: 2}' > shop.deploy.yaml
@@ -305,7 +305,7 @@ YAML
 services:
   queue: { build: . }
   db: { build: ., environment: [PGDATA=/data], healthcheck: { test: pg_isready } }
-  worker: { build: ., depends_on: { queue: { condition: service_healthy } }, stop_signal: SIGUSR1, stop_grace_period: 2m }
+  worker: { build: ., command: sleep 900, depends_on: { queue: { condition: service_healthy } }, stop_signal: SIGUSR1, stop_grace_period: 2m }
   web: { build: ., depends_on: [worker], ports: ["8080:80"], healthcheck: { test: test -e /own, start_period: 5m } }
 YAML
     vagga _import

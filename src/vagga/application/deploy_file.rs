@@ -53,6 +53,8 @@ keys! {
         mounts: BTreeMap<String, MountPurpose>,
         /// Encrypted contents of mounted project files by path, from `vagga --on APP _secret --file`.
         secret_files: BTreeMap<String, String>,
+        /// Compose keys that production does not support, and without which the application may run.
+        ignore: Vec<String>,
         /// The version whose deployment rules apply: `"0.11"` or `"0.12"`. Defaults to that of the running release.
         rules: Option<String>,
     }
@@ -60,7 +62,6 @@ keys! {
 
 keys! {
     /// Each release replaces `code`, whereas `data` is kept in a volume.
-    #[allow(non_camel_case_types)]
     pub enum MountPurpose = code | data | omit;
 }
 

@@ -6,13 +6,13 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use super::project_files::{self, DeployedProjectFiles};
-use super::servers;
 use super::verwalter::{run_with_image_ids, VerwalterInvocation};
-use crate::application::process::{self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
+use super::{mounts, project_files, public_service, servers};
+use crate::application::process::{
+    self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
+};
 use crate::sys::namespace::UserNamespaceIdMap;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::clean::remove_trees;
@@ -21,7 +21,7 @@ use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids::{self, ContainerIdMaps};
 use crate::vagga::sandbox::hold_termination_signals;
 use crate::vagga::storage::lock::lock_path;
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::vagga::storage::ProjectStorage;
 use crate::vagga::to_lithos::export_cache::CachedImageExport;
 use crate::vagga::to_lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::vagga::to_lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
@@ -35,6 +35,8 @@ pub fn upload(
     verwalter: &VerwalterInvocation,
     options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
+    public_service::report(&processes, context);
+    mounts::report(project, context, &processes);
     let (application, images) = (context.file.application.as_str(), context.images);
     let containers = images
         .keys()
@@ -54,12 +56,10 @@ pub fn upload(
     };
     let release = ApplicationReleaseExport {
         project,
-        file: context.file,
-        files: context.files,
-        images,
+        context,
         exports: images.iter().zip(&container_ids).map(open_export).collect(),
     };
-    let status = release.write(processes, &dir).and_then(|release_file| {
+    let status = release.write(&processes, &dir).and_then(|release_file| {
         let mut argv = Vec::from(["verwalter", "deploy", "--application", application].map(OsString::from));
         argv.extend(["--release".into(), release_file]);
         argv.extend(verwalter.options.iter().cloned().chain(options));
@@ -93,32 +93,18 @@ fn common_id_maps(all: &[ContainerIdMaps]) -> Result<ContainerIdMaps, VaggaError
 /// Writes the images and the release file of an application.
 struct ApplicationReleaseExport<'a> {
     project: &'a VaggaProject,
-    file: &'a ApplicationDeployFile,
-    files: &'a DeployedProjectFiles,
-    images: &'a BTreeMap<String, ContainerImage>,
-    /// The export of each image, in the order of `images`.
+    context: &'a DeploymentContext<'a>,
+    /// The export of each image, in the order of the context's `images`.
     exports: Vec<CachedImageExport>,
 }
 
 impl ApplicationReleaseExport<'_> {
     /// Exports the images, writes the release file into the new directory `dir`, and returns its path.
-    fn write(&self, mut processes: Vec<PlannedReleaseProcess>, dir: &Path) -> Result<OsString, VaggaError> {
-        let mut with_project: Vec<&String> = self.images.keys().collect();
-        with_project.retain(|container| self.files.is_needed_by(container, &processes));
-        if let Some(container) = with_project.first() {
-            self.files.require_repository(container, self.file)?;
-            self.files.warn_about_untracked(self.project);
-        }
-        for process in processes
-            .iter_mut()
-            .filter(|p| with_project.contains(&&p.info.container))
-        {
-            project_files::add_writable_dirs(process, &self.file.config.writable);
-        }
+    fn write(&self, processes: &[PlannedReleaseProcess], dir: &Path) -> Result<OsString, VaggaError> {
         let (mut released, mut paths, mut notes) = (ReleaseProcesses::new(), BTreeMap::new(), Vec::new());
         let mut base_images = BTreeMap::new();
         std::fs::create_dir_all(dir).with_path("create", dir)?;
-        for ((container, image), target) in self.images.iter().zip(&self.exports) {
+        for ((container, image), target) in self.context.images.iter().zip(&self.exports) {
             let members = processes
                 .iter()
                 .filter(|process| process.info.container == *container);
@@ -127,27 +113,27 @@ impl ApplicationReleaseExport<'_> {
                 container,
                 image,
                 processes: members.clone().map(exported_process).collect(),
-                files: &self.files.selection,
-                has_project: with_project.contains(&container),
+                files: &self.context.files.selection,
             };
-            let contents = if export.has_project {
+            let contents = if members
+                .clone()
+                .any(|member| !member.settings.merged_dirs.is_empty())
+            {
                 " with the project's files"
             } else {
                 ""
             };
             crate::report!("exporting {container}{contents}");
-            let has_volume_by_name = export.write(target, &mut notes);
+            let exported = export.write(target, &mut notes);
             hold_termination_signals();
-            let has_volume_by_name = has_volume_by_name?;
+            let exported = exported?;
             paths.insert(container, target.top_image.to_string_lossy().into_owned());
             base_images.insert(container, target.base_image_entry());
-            for member in members {
-                if let Some(&has_volume) = has_volume_by_name.get(&member.name) {
-                    let entry = released
-                        .entry(member.name.clone())
-                        .or_insert(member.release.clone());
-                    entry.has_volume = has_volume;
-                }
+            for member in members.filter(|member| exported.contains(&member.name)) {
+                released
+                    .entry(member.name.clone())
+                    .or_insert(member.release.clone())
+                    .has_private_config = true;
             }
         }
         for (name, _) in released.iter().filter(|(_, p)| p.has_volume && p.instances > 1) {
@@ -162,6 +148,7 @@ impl ApplicationReleaseExport<'_> {
         process::validate(&released).map_err(VaggaError::new)?;
         let mut variables = project_files::checkout_variables(self.project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
+        variables.insert(RULES_VARIABLE.into(), self.context.rules.name().into());
         let text = json!({"images": paths, "base_images": base_images, "variables": variables}).to_string();
         let path = dir.join("release.json");
         crate::sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
@@ -187,6 +174,7 @@ fn exported_process<'a>(process: &'a PlannedReleaseProcess) -> ReleaseExportProc
             service: process.child.map(|(name, _)| name),
             skip_reason: None,
         },
+        settings: &process.settings,
         is_optional: process.is_on_demand(),
         search_path: process.release.environ.get("PATH"),
         stop_signal: is_postgres.then_some("INT"),

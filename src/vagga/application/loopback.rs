@@ -23,14 +23,14 @@ const LISTEN_OPTIONS: [&str; 6] = [
 /// Default ports for variables such as `PGHOST`, by the start of the variable's name.
 const DEFAULT_PORTS: [(&str, u16); 4] = [("PG", 5432), ("POSTGRES", 5432), ("REDIS", 6379), ("MYSQL", 3306)];
 
-/// Rewrites the loopback addresses of all processes, and logs the changes.
-pub fn rewrite(processes: &mut [PlannedReleaseProcess]) {
+/// Rewrites the loopback addresses of the processes that are not `is_exempt`, and logs the changes.
+pub fn rewrite(processes: &mut [PlannedReleaseProcess], is_exempt: impl Fn(&PlannedReleaseProcess) -> bool) {
     // A service with `network` has its own loopback interface in development too.
     let shared = processes.iter().filter(|process| process.info.network.is_none());
     let listeners: Vec<(u16, String)> = shared
         .flat_map(|process| process.ports.iter().map(|port| (*port, process.name.clone())))
         .collect();
-    for process in processes {
+    for process in processes.iter_mut().filter(|process| !is_exempt(process)) {
         let run = process.info.run.clone();
         let words = servers::words(&run);
         let mut rewriter = LoopbackRewriter {

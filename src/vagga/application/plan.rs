@@ -14,6 +14,10 @@ use crate::vagga::config::{
     ServiceCommandConfig, ServiceGroupConfig, VaggaProject, VaggaVolumeConfig,
 };
 use crate::vagga::failure::VaggaError;
+use crate::vagga::import::compose::declared::DeclaredService;
+use crate::vagga::run::planning::service_mounts::DefaultMountConvention;
+use crate::vagga::storage::AnonymousVolumeOwner;
+use crate::vagga::to_lithos::release_settings::ReleaseSettings;
 use crate::vagga::to_lithos::{is_test_name, shell_quote};
 
 /// Names of the commands that start the server in a project without a service group of its own.
@@ -32,6 +36,11 @@ pub struct PlannedReleaseProcess<'a> {
     pub release: ReleaseProcess,
     /// All TCP ports on which a service is known to listen.
     pub ports: Vec<u16>,
+    /// The Compose service that the process comes from.
+    pub declared: Option<&'a DeclaredService>,
+    pub settings: ReleaseSettings,
+    /// The process whose settings a command behind `_run` has, and otherwise `name`.
+    pub original_name: String,
 }
 
 impl<'a> PlannedReleaseProcess<'a> {
@@ -48,11 +57,31 @@ impl<'a> PlannedReleaseProcess<'a> {
                 ..ReleaseProcess::default()
             },
             ports: Vec::new(),
+            declared: None,
+            settings: ReleaseSettings::default(),
+            original_name: name.into(),
         }
     }
 
     pub fn is_service(&self) -> bool {
         self.release.kind == ReleaseProcessKind::Service
+    }
+
+    /// Returns whether the process comes from a Compose file, directly or through a saved translation.
+    pub fn is_from_compose(&self) -> bool {
+        DefaultMountConvention::of(&self.info).hides_project()
+    }
+
+    /// Returns the place of the process's definition, for messages.
+    pub fn location(&self) -> &str {
+        self.declared.map_or("vagga.yaml", |declared| &declared.location)
+    }
+
+    pub fn volume_owner(&self) -> AnonymousVolumeOwner<'a> {
+        match self.child {
+            Some((service, _)) => AnonymousVolumeOwner::service(self.command, service),
+            None => AnonymousVolumeOwner::command(self.command),
+        }
     }
 
     /// Returns whether the process runs only when a user requests it.
@@ -61,20 +90,22 @@ impl<'a> PlannedReleaseProcess<'a> {
     }
 }
 
-/// Returns the name of the command that runs any program in `container`.
-pub fn run_command_name(container: &str) -> String {
+/// Returns the name of the command that runs any program with the settings of the service or container `name`.
+pub fn run_command_name(name: &str) -> String {
     let is_invalid = |c: char| !c.is_ascii_alphanumeric() && c != '_';
-    format!("run-{}", container.to_lowercase().replace(is_invalid, "-"))
+    format!("run-{}", name.to_lowercase().replace(is_invalid, "-"))
 }
 
 /// Returns the processes of the release: first the services and jobs, then the commands.
 pub fn select<'a>(
     project: &'a VaggaProject,
     file: &ApplicationDeployFile,
-    _rules: DeploymentRules,
+    rules: DeploymentRules,
 ) -> Result<Vec<PlannedReleaseProcess<'a>>, VaggaError> {
     let config = &project.config;
     let mut planner = ReleasePlanner {
+        project,
+        rules,
         config,
         file,
         processes: Vec::new(),
@@ -82,6 +113,7 @@ pub fn select<'a>(
     };
     let group = choose_group(config, file)?;
     planner.add_services(group, true)?;
+    planner.mark_one_shot_services();
     planner.add_jobs()?;
     planner.apply_instances()?;
     planner.add_commands()?;
@@ -140,6 +172,8 @@ fn choose_group<'a>(config: &'a ProjectConfig, file: &ApplicationDeployFile) -> 
 }
 
 struct ReleasePlanner<'a, 'f> {
+    project: &'a VaggaProject,
+    rules: DeploymentRules,
     config: &'a ProjectConfig,
     file: &'f ApplicationDeployFile,
     processes: Vec<PlannedReleaseProcess<'a>>,
@@ -175,6 +209,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                     };
                     let mut process = PlannedReleaseProcess::new(child, name, kind, info);
                     process.child = Some((child, group));
+                    process.declared = self.compose_service(name, child);
                     let own = self.add_prerequisites(&info.common.prerequisites)?;
                     process.release.after =
                         [after.clone(), own, info.dependencies().cloned().collect()].concat();
@@ -211,6 +246,64 @@ impl<'a> ReleasePlanner<'a, '_> {
         Ok(after)
     }
 
+    /// Returns the declarations of `service`, unless `vagga.yaml` defines its `group`.
+    fn compose_service(&self, group: &str, service: &str) -> Option<&'a DeclaredService> {
+        let project = self.project;
+        let compose_file = project.root.join(project.compose.compose_files.first()?);
+        project
+            .compose
+            .services
+            .get(service)
+            .filter(|_| project.origins.commands.get(group) == Some(&compose_file))
+    }
+
+    /// Turns the Compose services with `restart: "no"` into jobs, unless they are evidently servers.
+    fn mark_one_shot_services(&mut self) {
+        let never_restarts = |process: &PlannedReleaseProcess| {
+            process.is_service() && process.declared.is_some_and(|declared| declared.never_restarts)
+        };
+        let is_server = |process: &PlannedReleaseProcess| {
+            process
+                .info
+                .network
+                .as_ref()
+                .is_some_and(|network| !network.ports.is_empty())
+                || process
+                    .declared
+                    .is_some_and(|declared| !declared.exposed_ports.is_empty())
+                || process
+                    .info
+                    .healthcheck
+                    .as_ref()
+                    .is_some_and(|check| !check.disable)
+        };
+        // A project that gives this policy to its servers does not use it to mark one-shot services.
+        let is_general_policy = self.processes.iter().all(never_restarts)
+            || self
+                .processes
+                .iter()
+                .any(|process| never_restarts(process) && is_server(process));
+        if self.rules == DeploymentRules::V0_11 || is_general_policy {
+            return;
+        }
+        let config = &self.file.config;
+        for process in self
+            .processes
+            .iter_mut()
+            .filter(|process| never_restarts(process))
+        {
+            let name = &process.name;
+            if !config.instances.contains_key(name) && !config.jobs.contains(name) {
+                process.release.kind = ReleaseProcessKind::Job;
+                crate::report!(
+                    "{name} runs as a job, because it has `restart: \"no\"`; if it never exits, add \
+                     `instances: {{{name}: 1}}` to {}",
+                    self.file.name
+                );
+            }
+        }
+    }
+
     fn add_prerequisites(&mut self, names: &[String]) -> Result<Vec<String>, VaggaError> {
         let services = names.iter().map(|name| self.add_services(name, false));
         Ok(services.collect::<Result<Vec<_>, _>>()?.concat())
@@ -231,7 +324,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
         };
         Err(VaggaError::new(format!("cannot deploy {name:?}: {problem}"))
-            .with_hint("rename it in vagga.yaml"))
+            .with_hint(format!("rename it in {}", process.location())))
     }
 
     fn names(&self, filter: impl Fn(&PlannedReleaseProcess) -> bool) -> Vec<&str> {
@@ -287,12 +380,28 @@ impl<'a> ReleasePlanner<'a, '_> {
         let (file, config) = (self.file, &self.file.config);
         let services = self.names(|process| process.is_service());
         for (name, count) in &config.instances {
-            // A count of 0 can also leave out a job.
-            let known = self.names(|process| process.is_service() || *count == 0);
+            // A count of 0 can also leave out a job, or a Compose service that vagga cannot run.
+            let mut known = self.names(|process| process.is_service() || *count == 0);
+            known.extend(
+                self.project
+                    .compose
+                    .services
+                    .keys()
+                    .filter(|_| *count == 0)
+                    .map(String::as_str),
+            );
             file.check_name(&["instances", name], "service", name, &known)?;
         }
         for name in config.ports.keys() {
             file.check_name(&["ports", name], "service", name, &services)?;
+        }
+        if let Some(name) = &config.public {
+            let running =
+                self.names(|process| process.is_service() && config.instances.get(&process.name) != Some(&0));
+            file.check_name(&["public"], "service", name, &running)?;
+        }
+        for (index, name) in config.start_first.iter().enumerate() {
+            file.check_name(&["start-first", &index.to_string()], "service", name, &services)?;
         }
         for (index, name) in config.once.iter().enumerate() {
             file.check_name(&["once", &index.to_string()], "service", name, &services)?;
@@ -302,7 +411,16 @@ impl<'a> ReleasePlanner<'a, '_> {
             }
         }
         for process in &mut self.processes {
-            process.release.instances = config.instances.get(&process.name).copied().unwrap_or(1);
+            let declared = process.declared.filter(|_| self.rules != DeploymentRules::V0_11);
+            let replicas = declared
+                .and_then(|declared| declared.replicas)
+                .filter(|count| process.is_service() || *count == 0);
+            process.release.instances = config
+                .instances
+                .get(&process.name)
+                .copied()
+                .or(replicas)
+                .unwrap_or(1);
             process.release.once = config.once.contains(&process.name);
         }
         self.processes.retain(|process| process.release.instances > 0);
@@ -389,17 +507,26 @@ impl<'a> ReleasePlanner<'a, '_> {
         Ok(())
     }
 
-    /// Adds the command behind `_run` for each container. It has the user, environment variables and volumes
-    /// of the container's first service.
+    /// Adds the commands behind `_run`. Each has the user, environment variables and volumes of one service or job.
+    /// A container whose name is no service's name stands for its first service.
     fn add_run_commands(&mut self) {
         let mut originals = self.processes.clone();
         originals.sort_by_key(|process| !process.is_service());
-        for original in originals {
-            let name = run_command_name(&original.info.container);
+        let services = originals
+            .iter()
+            .filter(|process| process.release.kind != ReleaseProcessKind::Command);
+        let by_service = services.map(|process| (&process.name, process));
+        let by_container = originals.iter().map(|process| (&process.info.container, process));
+        let project = self.project;
+        for (name, original) in
+            by_service.chain(by_container.filter(|(name, _)| !project.compose.services.contains_key(*name)))
+        {
+            let name = run_command_name(name);
             let kind = ReleaseProcessKind::Command;
             let mut process = PlannedReleaseProcess::new(&name, original.command, kind, &original.info);
-            process.child = original.child;
-            process.info.run = match original.info.run {
+            (process.child, process.declared) = (original.child, original.declared);
+            process.original_name.clone_from(&original.name);
+            process.info.run = match original.info.run.clone() {
                 CommandScriptOrArgv::Image(image) => CommandScriptOrArgv::Image(ImageEntrypointOptions {
                     entrypoint: Some(vec!["env".into()]),
                     command: None,

@@ -1,14 +1,13 @@
-//! Finds the ports of an application's services, and the service that receives the requests for a domain.
-
-use std::time::Duration;
+//! Finds the ports of an application's services.
 
 use super::deploy_file::ApplicationDeployConfig;
 use super::plan::PlannedReleaseProcess;
+use super::production::DeploymentContext;
 use super::servers;
-use crate::vagga::config::command::ServiceReadinessCheck;
+use crate::vagga::config::ProjectConfig;
+use crate::vagga::storage::ImageStartupConfig;
 
-const COMMON_HTTP_PORTS: [u16; 5] = [80, 8000, 8080, 3000, 5000];
-const DEFAULT_READY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const COMMON_HTTP_PORTS: [u16; 5] = [80, 8000, 8080, 3000, 5000];
 
 /// Returns the port of `PORT`, `HOST:PORT` or `PORT/PATH`.
 fn port_of(address: &str) -> Option<u16> {
@@ -24,7 +23,7 @@ pub fn port_option(words: &[&str]) -> Option<u16> {
     options.find_map(|pair| pair[1].parse().ok())
 }
 
-fn http_check(process: &PlannedReleaseProcess) -> Option<u16> {
+pub fn http_check(process: &PlannedReleaseProcess) -> Option<u16> {
     let ready = process.info.ready.iter().flat_map(|check| &check.http);
     let health = process.info.health.iter().flat_map(|check| &check.http);
     ready.chain(health).find_map(|target| port_of(target))
@@ -39,14 +38,61 @@ fn declared_ports(process: &PlannedReleaseProcess, config: &ApplicationDeployCon
     let health = info.health.iter().flat_map(|check| &check.tcp);
     let addresses = info.common.pass_tcp_socket.iter().chain(ready).chain(health);
     ports.extend(addresses.filter_map(|address| port_of(address)));
-    let mut published: Vec<u16> = info
-        .network
-        .iter()
-        .flat_map(|n| n.ports.values().copied())
-        .collect();
-    published.sort_by_key(|port| !COMMON_HTTP_PORTS.contains(port));
-    ports.extend(published);
+    ports.extend(published_ports(process));
     ports
+}
+
+/// Returns the container ports that a service publishes, with common HTTP ports first.
+pub fn published_ports(process: &PlannedReleaseProcess) -> Vec<u16> {
+    http_ports_first(
+        process
+            .info
+            .network
+            .iter()
+            .flat_map(|network| network.ports.values()),
+    )
+}
+
+fn http_ports_first<'a>(ports: impl IntoIterator<Item = &'a u16>) -> Vec<u16> {
+    let mut ports = Vec::from_iter(ports.into_iter().copied());
+    ports.sort_by_key(|port| !COMMON_HTTP_PORTS.contains(port));
+    ports.dedup();
+    ports
+}
+
+/// Returns the ports of Compose's `expose`, or else of the image's `EXPOSE`. A worker often shares the image of a
+/// server, so `EXPOSE` applies to a service with another command only if requests are sent to that service.
+fn exposed_ports(
+    config: &ProjectConfig,
+    process: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+) -> Vec<u16> {
+    if let Some(declared) = process
+        .declared
+        .filter(|declared| !declared.exposed_ports.is_empty())
+    {
+        return http_ports_first(&declared.exposed_ports);
+    }
+    let applies = servers::runs_image_command(&process.info) || context.is_named_as_public(&process.name);
+    let image = context.images.get(&process.info.container).filter(|_| applies);
+    let startup = image.and_then(|image| ImageStartupConfig::read_with_ports(config, image).ok());
+    http_ports_first(startup.iter().flat_map(|startup| &startup.exposed_ports))
+}
+
+/// Returns whether the options or variables of a service may move it away from its program's default port.
+pub fn may_change_port(process: &PlannedReleaseProcess) -> bool {
+    let release = &process.release;
+    let mut names = process
+        .info
+        .environ
+        .keys()
+        .chain(release.environ.keys())
+        .chain(release.secrets.keys());
+    let is_port_option = |word: &&str| {
+        word.trim_start_matches('-') == "port" || word.eq_ignore_ascii_case("-p") || word.ends_with(".conf")
+    };
+    names.any(|name| name.ends_with("PORT") || name.ends_with("PORT_NUMBER"))
+        || servers::words(&process.info.run).iter().any(is_port_option)
 }
 
 /// Returns the ports that the command line of a service suggests, with the most likely one first.
@@ -84,14 +130,17 @@ fn guessed_ports(process: &PlannedReleaseProcess) -> Vec<u16> {
     ports
 }
 
-/// Sets `ports`, `port` and `is_web` of the services.
-pub fn assign(processes: &mut [PlannedReleaseProcess], config: &ApplicationDeployConfig) {
+/// Sets `ports` and `port` of the services.
+pub fn assign(config: &ProjectConfig, processes: &mut [PlannedReleaseProcess], context: &DeploymentContext) {
     let mut services: Vec<_> = processes
         .iter_mut()
         .filter(|process| process.is_service())
         .collect();
     for service in &mut services {
-        service.ports = declared_ports(service, config);
+        service.ports = declared_ports(service, &context.file.config);
+        if service.ports.is_empty() && context.follows_compose(service) {
+            service.ports = exposed_ports(config, service, context);
+        }
     }
     // Data stores guess first. A port of another service on a command line is then the address of a client.
     services.sort_by_key(|service| !servers::is_data_store(service));
@@ -108,45 +157,5 @@ pub fn assign(processes: &mut [PlannedReleaseProcess], config: &ApplicationDeplo
             taken.extend(guess);
         }
         service.release.port = service.ports.first().copied();
-    }
-    services.retain(|service| service.release.port.is_some());
-    let rank = |service: &PlannedReleaseProcess| {
-        let is_published = service.info.network.as_ref().is_some_and(|n| !n.ports.is_empty());
-        let is_configured = config.ports.contains_key(&service.name);
-        (!servers::is_data_store(service)).then(|| {
-            (
-                service.name == "web",
-                http_check(service).is_some(),
-                is_published || is_configured,
-            )
-        })
-    };
-    let best = services.iter().filter_map(|service| rank(service)).max();
-    if best.is_none() {
-        log::warn!("no web service has a known port; if the application has a domain, add `ports: {{SERVICE: PORT}}` to its deploy file");
-    }
-    for service in services {
-        service.release.is_web = best.is_some() && rank(service) == best;
-        // Without a check, an instance would get requests before it listens.
-        let needs_check = match service
-            .info
-            .healthcheck
-            .as_ref()
-            .filter(|check| !check.disable && check.command.is_some())
-        {
-            // The temporary server of a database's first start passes the usual check commands, but has no port.
-            Some(_) => servers::is_data_store(service),
-            None => service.release.is_web || servers::default_port(&service.info.run).is_some(),
-        };
-        if needs_check && service.info.ready.is_none() && service.info.common.pass_tcp_socket.is_none() {
-            service.info.ready = Some(Box::new(ServiceReadinessCheck {
-                tcp: service.release.port.map(|port| port.to_string()),
-                http: None,
-                file: None,
-                command: None,
-                timeout: DEFAULT_READY_TIMEOUT,
-                interval: Duration::ZERO,
-            }));
-        }
     }
 }

@@ -7,7 +7,7 @@ use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::project_files::DeployedProjectFiles;
 use super::rules::DeploymentRules;
-use super::{loopback, ports, servers};
+use super::{declarations, loopback, mounts, ports, public_service, readiness, servers};
 use crate::application::process::DeployedApplication;
 use crate::vagga::config::{CommandScriptOrArgv, VaggaProject};
 use crate::vagga::failure::VaggaError;
@@ -24,22 +24,49 @@ pub struct DeploymentContext<'a> {
     pub images: &'a BTreeMap<String, ContainerImage>,
 }
 
-/// Changes the addresses and volumes of `processes`, and the init commands of `project`.
+impl DeploymentContext<'_> {
+    /// Returns whether `process` is deployed as its Compose file declares it, without rewritten addresses.
+    pub fn follows_compose(&self, process: &PlannedReleaseProcess) -> bool {
+        self.rules != DeploymentRules::V0_11 && process.is_from_compose()
+    }
+
+    /// Returns whether the deploy file or a domain names `service` as a receiver of requests.
+    pub fn is_named_as_public(&self, service: &str) -> bool {
+        self.file
+            .config
+            .public
+            .iter()
+            .chain(self.deployed.domains.values())
+            .any(|name| name == service)
+    }
+}
+
+/// Sets the ports, checks, limits and mounts of `processes`, and changes the init commands of `project`.
 pub fn adapt(
     project: &mut VaggaProject,
     context: &DeploymentContext,
     processes: &mut [PlannedReleaseProcess],
-    _problems: &mut DeploymentProblems,
+    problems: &mut DeploymentProblems,
 ) -> Result<(), VaggaError> {
-    let (file, files) = (context.file, context.files);
-    ports::assign(processes, &file.config);
-    loopback::rewrite(processes);
+    ports::assign(&project.config, processes, context);
+    public_service::select(processes, context, problems);
+    loopback::rewrite(processes, |process| context.follows_compose(process));
+    if context.rules != DeploymentRules::V0_11 {
+        declarations::check(project, context.file, processes, problems);
+        declarations::apply_host_names(processes);
+        processes.iter_mut().for_each(declarations::apply_limits);
+    } else if context.file.config.rules.is_none() && processes.iter().any(|process| process.is_from_compose())
+    {
+        crate::report!(
+            "{} keeps the rules of vagga 0.11; to apply the Compose file's replicas, limits, aliases and mounts, \
+             add `rules: \"0.12\"` to {}", context.file.application, context.file.name
+        );
+    }
     for process in processes.iter_mut() {
         if let Some(container) = project.config.containers.get(&process.info.container) {
             let own = std::mem::replace(&mut process.info.volumes, container.volumes.clone());
             process.info.volumes.extend(own);
         }
-        files.adapt_bind_mounts(project, process, &file.name);
         if !matches!(process.info.run, CommandScriptOrArgv::Image(_)) {
             process
                 .info
@@ -50,20 +77,14 @@ pub fn adapt(
         if !process.is_service() {
             continue;
         }
-        servers::accept_connections(process, &file.name);
-        servers::allow_postgres_clients(&mut project.config, process);
+        readiness::assign(process, context)?;
+        if !context.follows_compose(process) {
+            servers::accept_connections(process, &context.file.name);
+            servers::allow_postgres_clients(&mut project.config, process);
+        }
         if let (Some(socket), Some(port)) = (&mut process.info.common.pass_tcp_socket, process.release.port) {
             *socket = format!("*:{port}");
         }
-        let networks = process.info.network.iter();
-        let hostnames = networks.flat_map(|network| network.hostname.iter().chain(network.hosts.keys()));
-        for hostname in hostnames.filter(|hostname| **hostname != process.name) {
-            log::warn!(
-                "{0}: the hostname {hostname:?} does not exist in production; use a service name such as \
-                 {0:?} instead",
-                process.name
-            );
-        }
     }
-    Ok(())
+    mounts::assign(project, context, processes, problems)
 }

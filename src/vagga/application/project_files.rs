@@ -1,5 +1,6 @@
 //! Decides which project files go into which image, and describes the checkout from which they come.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -10,7 +11,7 @@ use super::deploy_file::{self, ApplicationDeployFile};
 use super::plan::PlannedReleaseProcess;
 use super::servers;
 use crate::vagga::build::step::repositories::git_command::read_only_git;
-use crate::vagga::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
+use crate::vagga::config::volume::TmpfsVolumeOptions;
 use crate::vagga::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::to_lithos::release::ExportedProjectFileSelection;
@@ -43,7 +44,7 @@ fn is_tool_configuration(root: &Path, path: &Path) -> bool {
             .iter()
             .all(|name| root.join(dir).join(name).exists())
     };
-    let mut subdirectories = path.ancestors().skip(1).filter(|dir| dir.file_name().is_some());
+    let mut subdirectories = path.ancestors().filter(|dir| dir.file_name().is_some());
     path == Path::new("vagga.yaml") || subdirectories.any(is_cluster_dir)
 }
 
@@ -101,7 +102,7 @@ impl DeployedProjectFiles {
     ///
     /// Every command starts in `/work` by default, even a database. The images of data stores must not get the
     /// project, or each release would restart them.
-    pub fn is_needed_by(&self, container: &str, processes: &[PlannedReleaseProcess]) -> bool {
+    pub fn is_needed_by(&self, container: &str, processes: &[&PlannedReleaseProcess]) -> bool {
         let all = processes
             .iter()
             .filter(|process| process.info.container == container);
@@ -150,65 +151,70 @@ impl DeployedProjectFiles {
         let mut untracked = list_files(project, &["--others", "--exclude-standard"]).unwrap_or_default();
         untracked
             .retain(|path| !self.selection.contains(path) && !is_tool_configuration(&project.root, path));
-        if let Some(first) = untracked.first() {
-            let others = match untracked.len() - 1 {
-                0 => String::new(),
-                count => format!(" and {count} more"),
-            };
+        if let Some(names) = summarize(&untracked) {
+            log::warn!("untracked files are not deployed: {names}; add them with `git add`");
+        }
+    }
+
+    /// Warns about untracked or ignored files that services see in the directories `sources` only in development.
+    pub fn warn_about_untracked_in_mounts(
+        &self,
+        project: &VaggaProject,
+        file: &ApplicationDeployFile,
+        sources: &BTreeSet<&Path>,
+    ) {
+        if sources.is_empty() {
+            return;
+        }
+        let mut untracked =
+            list_files(project, &["--others", "--directory", "--no-empty-directory"]).unwrap_or_default();
+        untracked.retain(|path| {
+            sources.iter().any(|source| path.starts_with(source))
+                && !self.selection.contains(path)
+                && !file
+                    .config
+                    .secret_files
+                    .keys()
+                    .any(|secret| Path::new(secret).starts_with(path))
+                && !is_tool_configuration(&project.root, path)
+                && !path.ends_with("__pycache__")
+        });
+        if let Some(names) = summarize(&untracked) {
             log::warn!(
-                "untracked files are not deployed: {}{others}; add them with `git add`",
-                first.display()
+                "mounted files that git does not track are not deployed: {names}; if production needs them, \
+                 use `git add`, `_secret --file`, or `include` in {}",
+                file.name
             );
         }
     }
 
-    /// Prepares the bind mounts of project paths, which the export replaces with copies. A writable directory
-    /// without source files holds data, so it becomes a persistent volume instead.
-    pub fn adapt_bind_mounts(&self, project: &VaggaProject, process: &mut PlannedReleaseProcess, file: &str) {
-        let is_reported = !process.is_on_demand();
-        for (mount_point, volume) in &mut process.info.volumes {
-            let (VaggaVolumeConfig::BindRO(source) | VaggaVolumeConfig::BindRW(source)) = volume.clone()
-            else {
-                continue;
-            };
-            let Ok(path) = source.strip_prefix(PROJECT_DIR) else {
-                continue;
-            };
-            let is_source = |file: &&PathBuf| !PLACEHOLDER_FILES.iter().any(|name| file.ends_with(name));
-            let mut sources = self
-                .selection
-                .files
-                .iter()
-                .filter(is_source)
-                .chain(&self.selection.trees);
-            if self.selection.contains(path) || sources.any(|file| file.starts_with(path)) {
-                continue;
-            }
-            let is_file = project.resolve_path(path).is_ok_and(|path| path.is_file());
-            let is_subdirectory = path.file_name().is_some() && !is_file;
-            let outcome = if matches!(volume, VaggaVolumeConfig::BindRW(_)) && is_subdirectory {
-                let is_invalid = |c: char| !c.is_ascii_alphanumeric() && c != '_';
-                *volume = VaggaVolumeConfig::Persistent(PersistentVolumeOptions {
-                    name: format!("work-{}", path.to_string_lossy().replace(is_invalid, "-")),
-                    init_command: None,
-                    owner_uid: process.info.user_id,
-                    owner_gid: process.info.group_id,
-                    read_only: false,
-                });
-                "becomes a persistent volume"
-            } else {
-                "is missing in production"
-            };
-            if is_reported {
-                log::warn!(
-                    "{}: {} {outcome}, because git does not track {}; to copy the files, list that path under \
-                     `include` in {file}",
-                    process.name,
-                    mount_point.display(),
-                    path.display()
-                );
-            }
-        }
+    /// Returns whether the release has a file at or below `path`, apart from placeholders.
+    pub fn has_sources_at(&self, path: &Path) -> bool {
+        let files = self
+            .selection
+            .files
+            .range(path.to_path_buf()..)
+            .find(|file| !is_placeholder(file));
+        self.selection.contains(path)
+            || files
+                .into_iter()
+                .chain(&self.selection.trees)
+                .any(|file| file.starts_with(path))
+    }
+}
+
+pub fn is_placeholder(file: &Path) -> bool {
+    PLACEHOLDER_FILES.iter().any(|name| file.ends_with(name))
+}
+
+/// Names the first few of `paths`, and counts the others. Returns `None` for an empty list.
+fn summarize(paths: &[PathBuf]) -> Option<String> {
+    const MAX_NAMES: usize = 5;
+    let names = Vec::from_iter(paths.iter().take(MAX_NAMES).map(|path| path.to_string_lossy())).join(", ");
+    match paths.len() {
+        0 => None,
+        1..=MAX_NAMES => Some(names),
+        count => Some(format!("{names} and {} more", count - MAX_NAMES)),
     }
 }
 

@@ -122,12 +122,24 @@ pub fn default_port(run: &CommandScriptOrArgv) -> Option<u16> {
         .or(loopback_only_server(run).map(|server| server.port))
 }
 
-/// Returns whether a service runs PostgreSQL. The `postgres` OCI image and its derivatives define `PGDATA`, and
-/// pass a command that consists of options to the server.
+/// Returns whether a service runs its image's own program. Official images pass a command that consists of
+/// options to their server.
+pub fn runs_image_command(info: &ContainerCommandConfig) -> bool {
+    matches!(info.run, CommandScriptOrArgv::Image(_))
+        && words(&info.run).first().is_none_or(|word| word.starts_with('-'))
+}
+
+/// Returns whether a service runs PostgreSQL. The `postgres` OCI image and its derivatives define `PGDATA`.
 pub fn is_postgres(info: &ContainerCommandConfig) -> bool {
-    let is_default_command = matches!(info.run, CommandScriptOrArgv::Image(_))
-        && words(&info.run).first().is_none_or(|word| word.starts_with('-'));
-    program(&info.run) == "postgres" || (is_default_command && info.environ.contains_key("PGDATA"))
+    program(&info.run) == "postgres" || (runs_image_command(info) && info.environ.contains_key("PGDATA"))
+}
+
+/// Returns the first of `ports` that is the default port of a data store.
+pub fn data_store_port(ports: &[u16]) -> Option<u16> {
+    ports
+        .iter()
+        .copied()
+        .find(|port| DATA_STORES.iter().any(|(_, known)| known == port))
 }
 
 pub fn is_data_store(process: &PlannedReleaseProcess) -> bool {

@@ -64,6 +64,8 @@ pub struct GeneratedVaggaConfig {
     pub copied_values: Vec<String>,
     /// The volumes that the Compose file declares as `external`. `vagga _down -v` keeps them.
     pub external_volume_names: Vec<String>,
+    /// The settings of each Compose service that `text` cannot express.
+    pub services: std::collections::BTreeMap<String, compose::declared::DeclaredService>,
 }
 
 impl GeneratedVaggaConfig {

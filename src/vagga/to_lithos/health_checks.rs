@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use super::processes::LithosExportableCommand;
 use super::translate::{escape_variable_syntax, parse_address, ExportedProcessKind, ProcessExportedToLithos};
-use crate::vagga::config::command::{ContainerCommandConfig, ServiceReadinessCheck};
+use crate::vagga::config::command::{
+    ContainerCommandConfig, ServiceHealthcheckConfig, ServiceReadinessCheck,
+};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::run::planning::service_defaults;
 use crate::vagga::run::supervision::healthcheck::HealthcheckSchedule;
@@ -33,18 +35,27 @@ pub fn with_service_defaults(
     let is_intended =
         command.info.healthcheck.is_some() || awaited.any(|name| Some(name.as_str()) == command.service);
     if let Some(check) = info.healthcheck.take().filter(|_| is_intended) {
-        info.ready = Some(Box::new(ServiceReadinessCheck {
-            timeout: HealthcheckSchedule::new(&check)
-                .max_startup_time()
-                .clamp(MIN_READY_TIMEOUT, MAX_READY_TIMEOUT),
-            command: check.command,
-            tcp: None,
-            http: None,
-            file: None,
-            interval: Duration::ZERO,
-        }));
+        info.ready = Some(readiness_check(Some(&check), None));
     }
     Ok(info)
+}
+
+/// Returns a readiness check that requires both the command of `healthcheck` and a listener on `port`.
+pub fn readiness_check(
+    healthcheck: Option<&ServiceHealthcheckConfig>,
+    port: Option<u16>,
+) -> Box<ServiceReadinessCheck> {
+    let startup_time = healthcheck.map(|check| HealthcheckSchedule::new(check).max_startup_time());
+    Box::new(ServiceReadinessCheck {
+        timeout: startup_time
+            .unwrap_or_default()
+            .clamp(MIN_READY_TIMEOUT, MAX_READY_TIMEOUT),
+        command: healthcheck.and_then(|check| check.command.clone()),
+        tcp: port.map(|port| port.to_string()),
+        http: None,
+        file: None,
+        interval: Duration::ZERO,
+    })
 }
 
 /// Returns the keys `ready` and `health` of the container file.
@@ -70,13 +81,11 @@ pub fn translate(process: &ProcessExportedToLithos, note: &mut impl FnMut(&str))
             .file
             .as_ref()
             .map(|path| ("file", GeneratedYamlValue::text(path.to_string_lossy())));
+        let mut settings =
+            Vec::from_iter(condition(&None, &None, &process.ready_argv).filter(|_| ready.tcp.is_some()));
+        settings.push(("timeout", seconds(ready.timeout)));
         let condition = file.or(condition(&ready.tcp, &ready.http, &process.ready_argv));
-        add(
-            "ready",
-            &ready.tcp,
-            condition,
-            vec![("timeout", seconds(ready.timeout))],
-        );
+        add("ready", &ready.tcp, condition, settings);
     }
     if let Some(health) = &info.health {
         let settings = vec![

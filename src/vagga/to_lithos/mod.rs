@@ -20,11 +20,14 @@
 
 pub mod export_cache;
 mod export_sync;
-mod health_checks;
+pub mod health_checks;
 mod image_split;
 mod image_volumes;
 mod processes;
 pub mod release;
+mod release_files;
+pub mod release_mounts;
+pub mod release_settings;
 #[cfg(test)]
 mod schema_tests;
 mod times;
@@ -132,8 +135,10 @@ pub fn export(
         Ok(info)
     });
     let resolved: Vec<ContainerCommandConfig> = resolved.collect::<Result<_, VaggaError>>()?;
-    let build_argv =
-        |name: &str, info: &ContainerCommandConfig| resolve_argv(name, container, info, &environ, &root);
+    let is_executable = |path: &Path| root.stat(path).is_ok_and(|stat| stat.mode & 0o111 != 0);
+    let build_argv = |name: &str, info: &ContainerCommandConfig| {
+        resolve_argv(name, container, info, &environ, is_executable)
+    };
     let has_daemon = commands
         .iter()
         .any(|command| command.kind == ExportedProcessKind::Daemon);
@@ -214,6 +219,7 @@ fn process_with_init_commands<'a>(
         ready_argv: check_argv(info.ready.as_ref().and_then(|check| check.command.as_ref()))?,
         health_argv: check_argv(info.health.as_ref().and_then(|check| check.command.as_ref()))?,
         stop_signal: None,
+        settings: None,
     })
 }
 
@@ -300,7 +306,7 @@ fn resolve_argv(
     container: &VaggaContainerConfig,
     info: &ContainerCommandConfig,
     environ: &BTreeMap<String, String>,
-    root: &ConfinedRootDir,
+    is_executable: impl Fn(&Path) -> bool,
 ) -> Result<Vec<String>, VaggaError> {
     let program = ProgramInvocation::new(&info.run, &container.default_shell, &[]);
     let mut argv: Vec<String> = program.argv.into_iter().map(utf8).collect::<Result<_, _>>()?;
@@ -313,12 +319,8 @@ fn resolve_argv(
         let executable = path
             .split(':')
             .filter(|dir| dir.starts_with('/'))
-            .find_map(|dir| {
-                let candidate = Path::new(dir).join(&*name);
-                root.stat(&candidate)
-                    .is_ok_and(|s| s.mode & 0o111 != 0)
-                    .then_some(candidate)
-            });
+            .map(|dir| Path::new(dir).join(&*name))
+            .find(|candidate| is_executable(candidate));
         *name = executable
             .ok_or_else(|| {
                 fail(format!(

@@ -176,6 +176,7 @@ fn export(text: &str) -> GeneratedLithosConfig {
             info: candidate.info,
             group: candidate.group,
             service: candidate.service,
+            settings: None,
             ready_argv: Vec::new(),
             health_argv: Vec::from_iter(
                 candidate

@@ -1,7 +1,7 @@
 //! Exports the initial contents of tmpfs volumes (their `subdirs` and `files` keys) to lithos.
 //!
 //! The exported command line starts a shell, which creates the contents and then executes the program. This
-//! also works with lithos 0.10, which has no `subdirs`. An application's release needs the shell only for files.
+//! also works with lithos 0.10, which has no `subdirs`. An application's release needs no shell.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +23,6 @@ pub fn populate_first(
     container: &VaggaContainerConfig,
     info: &ContainerCommandConfig,
     argv: &[String],
-    creates_subdirs: bool,
 ) -> Vec<String> {
     let volumes: BTreeMap<_, _> = container.volumes.iter().chain(&info.volumes).collect();
     let mut steps = Vec::new();
@@ -32,7 +31,7 @@ pub fn populate_first(
             continue;
         };
         let shell_path = |path: &Path| shell_quote(&mount_point.join(path).display().to_string());
-        for (path, subdir) in tmpfs.subdirs.iter().filter(|_| creates_subdirs) {
+        for (path, subdir) in &tmpfs.subdirs {
             steps.push(format!("{MKDIR} -p -m {:o} {}", subdir.mode, shell_path(path)));
         }
         for (path, text) in &tmpfs.files {

@@ -8,13 +8,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use super::release_mounts::{persistent_keys, FileOwner, ReleaseMount};
+use super::release_settings::ReleaseSettings;
 use super::{health_checks, tmpfs, volume_init};
 use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 use crate::vagga::config::command::{
     CommonCommandOptions, ContainerCommandConfig, Pid1Mode, RootfsWriteMode, ServiceGroupConfig,
     ServiceGroupStopMode, ServiceRestartPolicy,
 };
-use crate::vagga::config::volume::PersistentVolumeOptions;
 use crate::vagga::config::{VaggaContainerConfig, VaggaVolumeConfig};
 use crate::vagga::ids::ContainerIdMaps;
 use crate::vagga::secret_reference;
@@ -76,6 +77,8 @@ pub struct ProcessExportedToLithos<'a> {
     /// Like `ready_argv`, for the liveness check.
     pub health_argv: Vec<String>,
     pub stop_signal: Option<&'static str>,
+    /// Set only for the processes of a release.
+    pub settings: Option<&'a ReleaseSettings>,
 }
 
 /// The container and the processes to translate into lithos configuration.
@@ -88,7 +91,7 @@ pub struct LithosExportContainer<'a> {
     pub environ: BTreeMap<String, String>,
     /// Mapping from container UIDs and GIDs to host IDs.
     pub ids: &'a ContainerIdMaps,
-    /// Whether the image has the shell and `mkdir` that are needed to create the initial contents of a tmpfs.
+    /// Whether the image's shell and `mkdir` create the initial contents of a tmpfs.
     pub can_populate_tmpfs: bool,
     /// Whether the export is part of an application's release. verwalter then provides the network, the start
     /// order and the jobs, and the nodes run a current lithos.
@@ -212,9 +215,12 @@ fn container_file(
         Some(dir) if input.is_release => dir.display().to_string(),
         _ => work_dir(info, &mut note),
     };
-    let volumes = volumes(input, process, requirements, &mut out.mount_points, &mut note);
+    let volumes = match process.settings {
+        Some(settings) => release_volumes(input, info, settings, requirements, &mut note),
+        None => volumes(input, process, requirements, &mut out.mount_points, &mut note),
+    };
     let argv = if input.can_populate_tmpfs {
-        tmpfs::populate_first(input.container, info, &process.argv, !input.is_release)
+        tmpfs::populate_first(input.container, info, &process.argv)
     } else {
         process.argv.clone()
     };
@@ -249,6 +255,12 @@ fn container_file(
     if input.is_release && info.write_mode != RootfsWriteMode::read_only {
         keys.push(("writable-root", GeneratedYamlValue::boolean(true)));
     }
+    keys.extend(
+        process
+            .settings
+            .iter()
+            .flat_map(|settings| settings.container_keys(info)),
+    );
     keys.extend(checks);
     if let Some((mut host, port)) = info.common.pass_tcp_socket.as_deref().and_then(parse_address) {
         requirements.ports.insert(port);
@@ -289,20 +301,12 @@ fn unsupported_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator<
     let info = process.info;
     let keys = [
         (
-            info.supplementary_gids.iter().any(|gid| *gid != info.group_id),
-            "supplementary-gids is ignored: lithos processes have only one group",
-        ),
-        (
             info.pid1mode == Pid1Mode::wait_all_children,
             "pid1mode wait-all-children is ignored: the container exits when its main process exits",
         ),
         (
             info.tty || info.stdin_open,
             "tty and stdin-open are ignored: the process has no input, and may buffer its output",
-        ),
-        (
-            info.pid1mode == Pid1Mode::exec,
-            "pid1mode exec is ignored: lithos runs as PID 1 of the container",
         ),
         (
             info.common.options.is_some()
@@ -321,6 +325,14 @@ fn release_only_key_warnings(process: &ProcessExportedToLithos) -> impl Iterator
         is_set(&info.common) || process.group.is_some_and(|group| is_set(&group.common))
     };
     let keys = [
+        (
+            info.supplementary_gids.iter().any(|gid| *gid != info.group_id),
+            "supplementary-gids is ignored: the exported process has only one group",
+        ),
+        (
+            info.pid1mode == Pid1Mode::exec,
+            "pid1mode exec is ignored: lithos runs as PID 1 of the container",
+        ),
         (
             info.write_mode != RootfsWriteMode::read_only,
             "write-mode is ignored: lithos images are read-only, so add volumes for the paths that must \
@@ -437,6 +449,27 @@ pub fn parse_address(text: &str) -> Option<(String, u16)> {
     Some((host.to_owned(), port.parse().ok()?))
 }
 
+fn release_volumes(
+    input: &LithosExportContainer,
+    info: &ContainerCommandConfig,
+    settings: &ReleaseSettings,
+    requirements: &mut RequiredSandboxPermissions,
+    note: &mut impl FnMut(&str),
+) -> Vec<(String, GeneratedYamlValue)> {
+    let mut entries = Vec::new();
+    for (point, mut mount) in settings.mounts.clone() {
+        if let ReleaseMount::Volume(volume) = &mut mount {
+            volume.owner.uid = volume_owner_uid(input, &volume.path, volume.owner.uid);
+        }
+        let mut note = |reason: &str| note(&format!("volume {}: {reason}", point.display()));
+        let value = mount.to_yaml(&point, |volume| {
+            translate_volume(input, info, volume, requirements, &mut note)
+        });
+        entries.extend(value.map(|value| (point.display().to_string(), value)));
+    }
+    entries
+}
+
 fn volumes(
     input: &LithosExportContainer,
     process: &ProcessExportedToLithos,
@@ -483,14 +516,13 @@ fn data_dir(container: &str) -> String {
 /// This is normally the volume's configured owner. However, a vagga process that sets `external-user-id`
 /// creates its files under that UID instead of its own, and lithos has no such mapping. If the configured
 /// owner is the `external-user-id` of a process, that process's own UID is returned instead.
-fn volume_owner_uid(input: &LithosExportContainer, volume: &PersistentVolumeOptions) -> u32 {
+fn volume_owner_uid(input: &LithosExportContainer, name: &str, owner_uid: u32) -> u32 {
     let is_external_owner = |process: &&ProcessExportedToLithos| {
         let mut volumes = volume_init::persistent_volumes(input.container, process.info);
-        process.info.external_user_id == Some(volume.owner_uid)
-            && volumes.any(|(_, other)| other.name == volume.name)
+        process.info.external_user_id == Some(owner_uid) && volumes.any(|(_, other)| other.name == name)
     };
     let process = input.processes.iter().find(is_external_owner);
-    process.map_or(volume.owner_uid, |process| process.info.user_id)
+    process.map_or(owner_uid, |process| process.info.user_id)
 }
 
 fn translate_volume(
@@ -510,7 +542,7 @@ fn translate_volume(
                 ("mode", GeneratedYamlValue::octal(t.mode)),
             ];
             let is_writable = info.user_id == 0 || t.mode & 0o003 == 0o003;
-            let needs_shell = !t.files.is_empty() || !(t.subdirs.is_empty() || input.is_release);
+            let needs_shell = !(input.is_release || t.files.is_empty() && t.subdirs.is_empty());
             if input.is_release && !t.subdirs.is_empty() {
                 let subdirs = t.subdirs.iter().map(|(path, subdir)| {
                     let mode = [("mode", GeneratedYamlValue::octal(subdir.mode))];
@@ -518,15 +550,17 @@ fn translate_volume(
                 });
                 keys.push(("subdirs", GeneratedYamlValue::map(subdirs)));
             }
+            if input.is_release && !t.files.is_empty() {
+                let files = t.files.iter().map(|(path, text)| {
+                    (
+                        path.display().to_string(),
+                        escape_variable_syntax(text.as_deref().unwrap_or_default()),
+                    )
+                });
+                keys.push(("files", GeneratedYamlValue::pairs(files)));
+            }
             if needs_shell && !input.can_populate_tmpfs {
-                let missing = if input.is_release {
-                    "files"
-                } else {
-                    "subdirs and files"
-                };
-                note(&format!(
-                    "{missing} are not created, because the image has no /bin/sh or /bin/mkdir"
-                ));
+                note("subdirs and files are not created, because the image has no /bin/sh or /bin/mkdir");
             } else if needs_shell && !is_writable {
                 // The process creates the initial contents of the tmpfs itself, so it must own the tmpfs.
                 keys.push(("user", GeneratedYamlValue::number(info.user_id.into())));
@@ -560,19 +594,13 @@ fn translate_volume(
             // All persistent volumes share one host directory, in which lithos creates missing
             // subdirectories.
             requirements.writable.insert("/".into(), data_dir(input.name));
-            let path = format!("/{}", p.name);
+            let owner = FileOwner {
+                uid: volume_owner_uid(input, &p.name, p.owner_uid),
+                gid: p.owner_gid,
+            };
             Some(GeneratedYamlValue::tagged_map(
                 "Persistent",
-                vec![
-                    ("path", GeneratedYamlValue::Text(path)),
-                    ("mkdir", GeneratedYamlValue::boolean(true)),
-                    ("mode", GeneratedYamlValue::octal(0o755)),
-                    (
-                        "user",
-                        GeneratedYamlValue::number(volume_owner_uid(input, p).into()),
-                    ),
-                    ("group", GeneratedYamlValue::number(p.owner_gid.into())),
-                ],
+                persistent_keys(&p.name, owner),
             ))
         }
         VaggaVolumeConfig::BindRO(path) => translate_bind_source(path, &mut requirements.readable, note)

@@ -29,7 +29,7 @@ const IMPLICIT_KEYS: [&str; 19] = [
 ];
 
 /// Keys of a Compose service that control privileges and resource limits. vagga does not support them.
-const PRIVILEGE_KEYS: [&str; 16] = [
+pub const PRIVILEGE_KEYS: [&str; 16] = [
     "cap_add",
     "cap_drop",
     "cgroup",
@@ -112,7 +112,7 @@ const PARTLY_SUPPORTED: &[(&str, &str, &str)] = &[
 ];
 
 /// Returns whether any key or scalar in `node` contains `pattern`.
-fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
+pub fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
     match &node.value {
         ComposeYamlValue::Null => false,
         ComposeYamlValue::Text(text) => text.contains(pattern),
@@ -136,14 +136,12 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
             "deploy" | "scale" => {
                 let count = value.text().or_else(|| value.get_text("replicas")).unwrap_or("1");
                 if count != "1" {
-                    note(format!("{key}: vagga runs one instance instead of {count}"));
+                    note(format!(
+                        "{key}: vagga runs one instance in development, and {count} in production"
+                    ));
                 }
                 if value.get("resources").is_some_and(|r| !r.entries().is_empty()) {
-                    note(
-                        "deploy: resource limits are not supported; the service inherits the limits of \
-                         your shell"
-                            .into(),
-                    );
+                    note("deploy: memory and CPU limits apply only in production".into());
                 }
             }
             "platform" if item.get("build").is_some() => {
@@ -157,11 +155,11 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
             }
             "read_only" if value.is_true() => {
                 note(
-                    "read_only is ignored: the root file system is writable, and changes are discarded \
-                     on exit"
+                    "read_only applies only in production; in development, changes are discarded on exit"
                         .into(),
                 );
             }
+            "cpus" | "mem_limit" | "ulimits" => note(format!("{key} applies only in production")),
             key if CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-") => {
             }
             key if PRIVILEGE_KEYS.contains(&key) => {

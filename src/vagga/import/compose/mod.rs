@@ -2,6 +2,7 @@
 //! command).
 
 mod containers;
+pub mod declared;
 mod environment;
 mod extends;
 mod healthcheck;
@@ -246,6 +247,7 @@ fn render_config(
     notes: &[ConfigImportWarning],
 ) -> GeneratedVaggaConfig {
     let names = files.join(" and ");
+    let declared = declared::services(scope.document, &services);
     let (left_out, services): (Vec<TranslatedComposeService>, Vec<TranslatedComposeService>) =
         services.into_iter().partition(|s| s.is_skipped);
     let all_notes = notes.iter().chain(services.iter().flat_map(|s| &s.notes));
@@ -285,6 +287,7 @@ fn render_config(
         warnings: Vec::new(),
         compose_files: files.to_vec(),
         copied_values: scope.variables.context.copied.take().into_iter().collect(),
+        services: declared,
         external_volume_names: volumes::external_names(scope.document.get("volumes")),
     }
 }

@@ -11,21 +11,31 @@ use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// Returns the entry of a `volumes` list that mounts the Docker daemon's socket, if any.
 pub fn find_docker_socket(list: &ComposeYamlNode) -> Option<&ComposeYamlNode> {
-    let source = |item: &ComposeYamlNode| match item.text() {
-        Some(text) => parse_short_syntax(text).map(|mount| mount.source),
-        None => parse_long_syntax(item).map(|mount| mount.source),
-    };
     let is_socket =
-        |item: &&ComposeYamlNode| source(item).is_some_and(|source| source.ends_with("docker.sock"));
+        |item: &&ComposeYamlNode| parse(item).is_some_and(|mount| mount.source.ends_with("docker.sock"));
     list.list().into_iter().find(is_socket)
 }
 
 /// A parsed entry of a Compose service's `volumes` list.
-struct ComposeMount {
+pub struct ComposeMount {
     kind: &'static str,
-    source: String,
-    target: String,
-    read_only: bool,
+    pub source: String,
+    pub target: String,
+    pub read_only: bool,
+}
+
+impl ComposeMount {
+    /// Returns whether the source is a host path outside the project that the service may depend on.
+    pub fn is_host_path(&self) -> bool {
+        self.kind == "bind"
+            && project_relative(&self.source).is_none()
+            && !IGNORED_HOST_FILES.contains(&self.source.as_str())
+    }
+}
+
+pub fn parse(item: &ComposeYamlNode) -> Option<ComposeMount> {
+    item.text()
+        .map_or_else(|| parse_long_syntax(item), parse_short_syntax)
 }
 
 /// Host files whose bind mounts are dropped silently, because every container already has them or they only
@@ -49,11 +59,7 @@ pub fn translate(
                 format!("volumes: {text}"),
             ))
         };
-        let mount = match item.text() {
-            Some(text) => parse_short_syntax(text),
-            None => parse_long_syntax(item),
-        };
-        let Some(mount) = mount else {
+        let Some(mount) = parse(item) else {
             note("cannot parse this entry; it was skipped, so write it as SOURCE:/TARGET".into());
             continue;
         };
@@ -194,7 +200,7 @@ pub fn external_names(top_level: Option<&ComposeYamlNode>) -> Vec<String> {
     external.map(|(name, _)| name.clone()).collect()
 }
 
-fn is_external(volume: &ComposeYamlNode) -> bool {
+pub fn is_external(volume: &ComposeYamlNode) -> bool {
     volume
         .get("external")
         .is_some_and(|value| value.is_true() || !value.entries().is_empty())

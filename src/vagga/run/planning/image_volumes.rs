@@ -1,7 +1,7 @@
 //! Turns the `VOLUME`s of an image into persistent volumes for commands that use `run: !Image`.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::volumes::PROJECT_MOUNT_POINT;
 use crate::sys::fs::FileKind;
@@ -26,17 +26,25 @@ pub fn find(
     info: &ContainerCommandConfig,
     image: &ContainerImage,
 ) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
+    let mut volumes = declared(owner, info, image)?;
+    let configured = container.volumes.keys().chain(info.volumes.keys());
+    volumes.retain(|path, _| !configured.clone().any(|above| path.starts_with(above)));
+    Ok(volumes)
+}
+
+/// Like [`find`], but includes the volumes that a configured volume covers.
+pub fn declared(
+    owner: AnonymousVolumeOwner<'_>,
+    info: &ContainerCommandConfig,
+    image: &ContainerImage,
+) -> Result<BTreeMap<PathBuf, PersistentVolumeOptions>, VaggaError> {
     if !matches!(info.run, CommandScriptOrArgv::Image(_)) {
         return Ok(BTreeMap::new());
     }
     let startup =
         ImageStartupConfig::read(&image.dir).with_path("read the entrypoint metadata of", &image.dir)?;
     let root = ConfinedRootDir::open(image.root()).with_path("open", image.root())?;
-    let is_free = |path: &PathBuf| {
-        let configured = container.volumes.keys().chain(info.volumes.keys());
-        let mut taken = configured.map(PathBuf::as_path).chain(RESERVED.map(Path::new));
-        !taken.any(|above| path.starts_with(above))
-    };
+    let is_free = |path: &PathBuf| !RESERVED.iter().any(|reserved| path.starts_with(reserved));
     // Some images declare a `VOLUME` at the path of a file, such as a socket that the user is expected to
     // mount.
     let is_file = |path: &PathBuf| root.stat(path).is_ok_and(|stat| stat.kind() != FileKind::Dir);

@@ -11,6 +11,7 @@ pub mod image_command;
 pub mod image_volumes;
 pub mod inotify;
 pub mod service_defaults;
+pub mod service_mounts;
 pub mod spec;
 pub mod terminal_name;
 pub mod volumes;

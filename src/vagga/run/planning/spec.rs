@@ -144,13 +144,7 @@ impl InvocationWideSettings<'_> {
         let container = self.runnable_container(&info.container)?;
         let image = self.image(&info.container)?;
         let maps = ids::maps_for(&container.uids, &container.gids)?;
-        let convention = match &info.run {
-            CommandScriptOrArgv::Image(options) => DefaultMountConvention::Docker {
-                hides_project: options.hide_project,
-                writable: info.write_mode != RootfsWriteMode::read_only,
-            },
-            _ => DefaultMountConvention::Vagga,
-        };
+        let convention = DefaultMountConvention::of(info);
         let image_volumes = self.image_volumes(container, info, &image)?;
         let maps_user = matches!(&info.run, CommandScriptOrArgv::Image(options) if options.map_user);
         let (info, arguments) = image_command::resolve(info, &image, &maps, arguments)?;

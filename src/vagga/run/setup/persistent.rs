@@ -53,7 +53,7 @@ impl PendingVolumeInit {
 }
 
 /// Resolves a persistent volume for the top-level command `command`, which may be the volume's
-/// `init-command`. `seed` is an image root and a path in that image. If it is given, a new volume starts with
+/// `init-command`. `seed` is an image root and a path in that image. If it is given, an empty volume starts with
 /// a copy of that directory.
 ///
 /// Fails with exit code 124 if the name is invalid, the volume is uninitialized, or another process is
@@ -72,8 +72,16 @@ pub fn prepare(
     let dir = volumes.join(name);
     match volumes.open().and_then(|root| root.lstat(name)) {
         Ok(m) if m.kind() == FileKind::Dir => Ok(PreparedVolume {
+            setup_task: seed
+                .filter(|_| is_empty(&dir))
+                .map(|seed| StorageSetupTask::CreateVolume {
+                    volumes,
+                    name: name.into(),
+                    uid: volume.owner_uid,
+                    gid: volume.owner_gid,
+                    seed: Some(seed),
+                }),
             dir,
-            setup_task: None,
             pending_init: None,
         }),
         Ok(_) => Err(setup_error(format!(
@@ -90,6 +98,12 @@ pub fn prepare(
         }
         Err(e) => Err(setup_error(format!("cannot read {:?}: {e}", dir.full_path()))),
     }
+}
+
+fn is_empty(dir: &ConfinedStoragePath) -> bool {
+    dir.full_path()
+        .read_dir()
+        .is_ok_and(|mut entries| entries.next().is_none())
 }
 
 fn checked_name(name: &str) -> Result<&Path, VaggaError> {

@@ -28,7 +28,7 @@ pub enum StorageSetupTask {
         uid: u32,
         /// GID of the volume's group.
         gid: u32,
-        /// The root directory of an image, and the path of a directory in that image. If set, the new volume
+        /// The root directory of an image, and the path of a directory in that image. If set, an empty volume
         /// starts with a copy of that directory.
         seed: Option<(ConfinedStoragePath, PathBuf)>,
     },
@@ -103,12 +103,32 @@ fn create_volume(
         seed_from_image(&root, &temporary, &image.open()?, path)?;
     }
     match renameat2(&root, &temporary, &root, name, RenameFlags::RENAME_NOREPLACE) {
-        // Another process created the volume first.
-        Err(Errno::EEXIST) => root.remove_all(&temporary),
+        Err(Errno::EEXIST) => fill_if_empty(&root, &temporary, name).and(root.remove_all(&temporary)),
         // The file system does not support `RENAME_NOREPLACE`.
+        Err(Errno::EINVAL) if root.exists(name) => root.remove_all(&temporary),
         Err(Errno::EINVAL) => root.rename(&temporary, name),
         result => Ok(result?),
     }
+}
+
+/// Moves the entries of `seeded` into the volume `name` if that volume is empty. A service whose image has no files
+/// there may have created and mounted it, so the directory itself must stay.
+fn fill_if_empty(root: &ConfinedRootDir, seeded: &PathBuf, name: &PathBuf) -> io::Result<()> {
+    let entries = root.read_dir(seeded)?;
+    if entries.is_empty() || !root.read_dir(name)?.is_empty() {
+        return Ok(());
+    }
+    let stat = root.stat(seeded)?;
+    set_owner(root, name, stat.uid, stat.gid)?;
+    root.chmod(name, stat.permissions())?;
+    for entry in entries {
+        match root.rename_new(seeded.join(&entry.name), name.join(&entry.name)) {
+            // Another service is filling the volume at the same time.
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => {}
+            result => result?,
+        }
+    }
+    Ok(())
 }
 
 /// Copies the contents, owner and permissions of a directory in `image` to a new volume.

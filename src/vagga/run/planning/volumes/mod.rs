@@ -10,12 +10,14 @@ use crate::container::plan::FileOwnerOverride;
 use crate::container::{dev, BindMountSource, MountOperation};
 use crate::sys::mount::MountFlags;
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions};
+use crate::vagga::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
 use crate::vagga::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::masking::{self, MaskedProjectDirs};
 
 use super::home;
+pub use super::service_mounts::DefaultMountConvention;
+use super::service_mounts::{service_mounts, ServiceMount};
 
 /// Mount point of the project inside the container.
 pub const PROJECT_MOUNT_POINT: &str = "/work";
@@ -64,27 +66,6 @@ pub struct ContainerMountPlanParams<'a> {
     pub convention: DefaultMountConvention,
 }
 
-/// Selects whether the default mounts follow vagga's or Docker's conventions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DefaultMountConvention {
-    /// vagga's defaults: `/tmp` and `/run` are fresh tmpfs mounts.
-    Vagga,
-    /// Docker's defaults, used for `run: !Image`. `/run` has the image's contents, and the image's own `/tmp`
-    /// is used if the root is writable.
-    Docker {
-        /// Whether the root file system is writable.
-        writable: bool,
-        hides_project: bool,
-    },
-}
-
-impl DefaultMountConvention {
-    /// Returns whether the project is not mounted at `/work`.
-    pub fn hides_project(self) -> bool {
-        matches!(self, Self::Docker { hides_project, .. } if hides_project)
-    }
-}
-
 /// Returns all mount operations for a process in `container` whose command defines `command_volumes`.
 ///
 /// Fails with exit code 124 for an invalid volume, or 121 if a volume refers to a container that is not
@@ -94,16 +75,17 @@ pub fn mount_operations(
     command_volumes: &BTreeMap<PathBuf, VaggaVolumeConfig>,
     sources: &ContainerMountPlanParams<'_>,
 ) -> Result<Vec<MountOperation>, VaggaError> {
-    let mut volumes = match sources.convention {
-        DefaultMountConvention::Vagga => default_volumes(),
-        DefaultMountConvention::Docker { writable, .. } => docker_default_volumes(writable),
-    };
-    for (path, volume) in sources.image_volumes {
-        volumes.insert(path.clone(), VaggaVolumeConfig::Persistent(volume.clone()));
-    }
-    for (path, volume) in container.volumes.iter().chain(command_volumes) {
-        volumes.insert(path.clone(), volume.clone());
-    }
+    let mounts = service_mounts(
+        container,
+        command_volumes,
+        sources.image_volumes,
+        sources.convention,
+    );
+    let volumes = BTreeMap::from_iter(
+        mounts
+            .iter()
+            .map(|mount| (mount.point.clone(), mount.volume.clone())),
+    );
     let mut ops = standard_mounts(sources);
     let in_storage = |path: &PathBuf| path.starts_with("/work/.vagga");
     let allow_storage_read = sources.reads_storage || volumes.keys().any(in_storage);
@@ -115,15 +97,10 @@ pub fn mount_operations(
             allow_storage_read,
         ));
     }
-    let mut ordered: Vec<_> = volumes.iter().collect();
-    if !sources.image_volumes.is_empty() {
-        // Mount the configured volumes after the image's volumes, so that they end up on top. An image's
-        // `VOLUME` may name the same directory through a symbolic link.
-        ordered.sort_by_key(|(path, _)| {
-            command_volumes.contains_key(*path) || container.volumes.contains_key(*path)
-        });
-    }
-    for (path, volume) in ordered {
+    for ServiceMount {
+        point: path, volume, ..
+    } in &mounts
+    {
         check_target(path, sources.convention)?;
         let mounts = mount(path, volume, sources)?;
         match sources.convention {
@@ -284,39 +261,6 @@ fn is_missing(image: &BindMountSource, path: &Path) -> bool {
     };
     let missing = ConfinedRootDir::open(root).and_then(|root| root.stat(path));
     missing.is_err_and(|e| e.kind() == io::ErrorKind::NotFound)
-}
-
-/// Returns the default volumes for [`DefaultMountConvention::Docker`].
-fn docker_default_volumes(writable: bool) -> BTreeMap<PathBuf, VaggaVolumeConfig> {
-    let mut all = default_volumes();
-    let run = SnapshotVolumeOptions {
-        container: None,
-        size: 100 << 20,
-        owner_uid: None,
-        owner_gid: None,
-    };
-    all.insert("/run".into(), VaggaVolumeConfig::Snapshot(run));
-    if writable {
-        all.remove(Path::new("/tmp"));
-    }
-    all
-}
-
-/// Returns the default volumes for `/tmp` and `/run`, which the configuration can override.
-fn default_volumes() -> BTreeMap<PathBuf, VaggaVolumeConfig> {
-    let tmpfs = |mode| TmpfsVolumeOptions {
-        size: None,
-        mode,
-        subdirs: BTreeMap::new(),
-        files: BTreeMap::new(),
-    };
-    let mut run = tmpfs(0o755);
-    let shm = crate::vagga::config::volume::TmpfsSubdirOptions { mode: 0o1777 };
-    run.subdirs.insert("shm".into(), shm);
-    BTreeMap::from([
-        ("/tmp".into(), VaggaVolumeConfig::Tmpfs(tmpfs(0o1777))),
-        ("/run".into(), VaggaVolumeConfig::Tmpfs(run)),
-    ])
 }
 
 /// Rejects mount points that would hide the container's root directory or the project at `/work`.

@@ -1,0 +1,161 @@
+#!/usr/bin/env bats
+# The mounts, ports and limits that `vagga --on APP _deploy` takes from a Compose file. bats/compose runs such releases.
+# bats file_tags=ranges
+load project
+load application
+
+# compose_project INSTRUCTION…: creates a project from the Compose file on standard input. Its application has a domain.
+compose_project() {
+    write_project <<< 'compose: {}'
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'ENV PATH=/bin' 'CMD ["httpd", "-f"]' "$@" > Dockerfile
+    cat > compose.yaml
+    echo '{"domains": {"shop.example.com": ""}}' > "$RECORD/deployed.json"
+}
+
+# Makes the recorded release the running one.
+activate() {
+    python3 -c 'import json, sys; print(json.dumps({"version": "v1", **json.load(sys.stdin)["variables"]}))' \
+        < "$RECORD/release.json" > "$RECORD/deployed.json"
+}
+
+container_file() { cat "$RECORD"/*/"$1.yaml"; }
+
+# has TEXT PART…
+has() {
+    local part
+    for part in "${@:2}"; do contains "$1" "$part" || return; done
+}
+
+@test "each service and its _run command get their own mounts" {
+    compose_project 'RUN mkdir -p /state/seed /app/node_modules/a' 'VOLUME /state /app/uploads' <<'YAML'
+services:
+  admin:
+    build: .
+    entrypoint: start
+    volumes: ["./admin:/app:ro", "./media/public:/media:ro", "./start:/bin/start:ro", "shared:/state:ro"]
+    develop: { watch: [{ action: sync, path: site, target: /watched }] }
+  web:
+    build: .
+    user: "7:8"
+    ports: ["8080:80"]
+    volumes: ["./site:/app", /app/node_modules, "./media:/media", "/srv/notes:/notes", "./start:/notes/settings:ro"]
+volumes: { shared: }
+YAML
+    install -D /dev/null admin/users.csv
+    install -D /dev/null site/index.html
+    echo '#!/bin/sh' | install /dev/stdin start
+    echo 'mounts: {site/: code}' > shop.deploy.yaml
+    commit
+    deploy
+    for name in web run-web; do
+        released "{point: volume.split('.')[0] for point, volume in p['$name']['volumes'].items()}" \
+            '{"/app/uploads": "up", "/media": "work-media", "/notes": "host-srv-notes", "/state": "up"}'
+        has "$(container_file $name)" '/app: !Image {path: "/.lithos/project/7.8/site", writable: true}' 'seed: "/state"' \
+            '/app/node_modules: !Image {path: "/app/node_modules"' '/notes/settings: !Image {path: "/.lithos/project/0.0/start"'
+    done
+    has "$(container_file admin)" '/app: !Image {path: "/.lithos/project/0.0/admin", writable: false}' 'executable: "/bin/start"' \
+        '{path: "/work-media/public", mkdir: true, mode: 0o755, user: 7, group: 8, read-only: true' 'seed: "/state", read-only: true'
+    run -1 grep -E '/(run|tmp|watched):' "$RECORD/admin/admin.yaml"
+    has "$(recorded admin/files)" '/.lithos/project/7.8/site/index.html 100755 7:8' '/.lithos/project/0.0/admin/uploads 40755'
+    run -1 grep -E '^/(app/users.csv|config)' "$RECORD/admin/files"
+    released 'p["web"]["stops_first"]' true
+    for file in "$RECORD"/*/*.yaml; do lithos_check --check-container "$file"; done
+
+    activate
+    install -D /dev/null media/README
+    git add media
+    echo 'start-first: [web]' >> shop.deploy.yaml
+    deploy
+    released '[p["web"]["volumes"]["/media"], "stops_first" in p["web"]]' '["work-media", false]'
+    lacks "$stderr" 'is stored in the volume'
+}
+
+@test "one refusal names every undecided mount, service and key with its line" {
+    compose_project 'RUN mkdir -p /vendor/a' <<'YAML'
+services:
+  admin: { build: ., ports: ["8081:80"], cap_add: [NET_ADMIN], secrets: [key] }
+  updater: { build: ., volumes: ["/var/run/docker.sock:/var/run/docker.sock"] }
+  web:
+    build: .
+    ports: ["8080:80"]
+    volumes:
+    - ./site:/site
+    - ./dist:/dist
+    - /vendor
+    - /srv/music:/music:ro
+secrets: { key: { file: private/key } }
+YAML
+    install -D /dev/null site/index.html
+    install -D /dev/null dist/app.js
+    commit
+    run -126 vagga --on shop _deploy
+    has "$output" 'compose.yaml:8: web mounts ./site at /site' 'compose.yaml:9: web mounts ./dist' '"./site": CHOICE' \
+        'compose.yaml:10: web has an anonymous volume' 'compose.yaml:11: web mounts /srv/music' 'public: admin' 'public: web' \
+        'compose.yaml:2: cap_add' 'ignore: [cap_add]' 'updater: 0' '_secret --file private/key'
+    [ ! -e "$RECORD/release.json" ]
+    cat > shop.deploy.yaml <<'YAML'
+mounts: {./site: data, ./dist: code, /vendor: code, /srv/music: omit}
+include: [dist]
+public: web
+ignore: [cap_add]
+instances: {updater: 0}
+secret-files: {private/key: "v2:00"}
+YAML
+    deploy
+    has "$stderr" 'public service: web, port 80' 'not published in production: admin:80'
+    released '[p["web"]["volumes"], "secret_variables" in p["web"], p["admin"]["secret_variables"]]' \
+        '[{"/site": "work-site"}, false, {"file.private-2fkey": "v2:00"}]'
+    has "$(container_file admin)" '/run/secrets/key: !File {content: "@{secret:file.private-2fkey}"'
+    has "$(container_file web)" 'seed: "/.lithos/project/0.0/site"'
+    sed -i 's|./site:|./stie:|; s|private/key|key|' shop.deploy.yaml
+    run -126 vagga --on shop _deploy
+    has "$output" shop.deploy.yaml:1: 'no deployed service mounts "./stie"' 'no deployed service mounts the secret file "key"'
+}
+
+@test "a new application gets what its Compose file declares, and an application of 0.11 stays as it is" {
+    compose_project 'EXPOSE 9000' 'HEALTHCHECK CMD test -e /healthy' <<'YAML'
+services:
+  proxy: { build: ., command: httpd -f, ports: ["8080:80"], volumes: ["./site:/site:ro"], extra_hosts: ["old:192.0.2.7"] }
+  seed: { build: ., command: "true", restart: "no" }
+  api: { build: ., read_only: true }
+  web:
+    build: .
+    command: httpd -f -p 8000
+    environment: { ADMIN_LISTEN: "127.0.0.1:2019" }
+    networks: { default: { aliases: [backend] } }
+    deploy: { replicas: 2, resources: { limits: { memory: 0.5g, cpus: "1.5" } } }
+    ulimits: { nofile: { soft: 2048, hard: 4096 } }
+YAML
+    install -D /dev/null site/index.html
+    commit
+    summary='[v["rules"], [n for n in p if "is_web" in p[n]], p["web"]["instances"], p["web"].get("memory"), p["seed"]["kind"]]'
+    deploy
+    released "$summary" '["0.12", ["proxy"], 2, 536870912, "job"]'
+    released 'p["api"]["port"]' 9000
+    has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}'
+    has "$(container_file proxy)" 'tcp: "80"' /healthy 'backend: "web"' 'old: "192.0.2.7"'
+    has "$(container_file api)" /healthy '/tmp: !Scratch'
+    lacks "$(container_file api)" writable-root
+    lacks "$(container_file web)" /healthy
+    for file in "$RECORD"/*/*.yaml; do lithos_check --check-container "$file"; done
+
+    echo '{"version": "v1"}' > "$RECORD/deployed.json"
+    sed -i 's/site:ro/site/' compose.yaml
+    deploy
+    released "$summary" '["0.11", ["web"], 1, null, "service"]'
+    has "$(container_file web)" 0.0.0.0:2019
+    grep -q '^/site/index.html ' "$RECORD"/*/files
+    activate
+    sed -i 's/"8080:80"/&, "8443:443"/' compose.yaml
+    printf '%s\n' 'rules: "0.12"' 'public: proxy' > shop.deploy.yaml
+    run -126 vagga --on shop _deploy
+    has "$output" '"./site": CHOICE' 'proxy publishes port 443'
+}
+
+@test "a host directory keeps the anonymous volume that has its data" {
+    compose_project 'VOLUME /data' <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["/srv/data:/data"]}}'
+    commit
+    echo '{"version": "v1", "processes": {"web": {"volumes": {"/data": "up.web.data.0123abcd"}}}}' > "$RECORD/deployed.json"
+    deploy
+    released '[p[name]["volumes"]["/data"] for name in p]' '["up.web.data.0123abcd", "up.web.data.0123abcd"]'
+}
