@@ -55,6 +55,7 @@ both() {
     done
     for volume in '/mnt: !Persistent /data/none' '/mnt: !Readonly /host' '/none: !Tmpfs {}' '/app/plain: !Readonly /tools' \
         '/mnt: !Readonly /tools/true' '/tmp: !Tmpfs {}, /tmp/deep: !Readonly /tools'; do
+        '/mnt: !Readonly /tools/true' '/tmp: !Readonly /tools, /tmp/deep: !Readonly /tools'; do
         both refused 'executable: /bin/true' "volumes: {$volume}"
     done
     [ "$wrong" = 0 ]

@@ -151,3 +151,23 @@ SH
         contains "$output" "${case#*|}"
     done
 }
+
+# bats test_tags=root
+@test "a service becomes ready after its readiness timeout, also under a new supervisor" {
+    shell web 'until test -e /tmp/go; do sleep 0.1; done; exec httpd -f -p 127.0.0.1:28432' 'volumes: {/tmp: !Tmpfs {}}' \
+        'ready: {tcp: 28432, command: ["true"], timeout: 0.1}'
+    sleeper db 'volumes: {/tmp: !Tmpfs {}}' 'ready: {file: /tmp/go, timeout: 0.1}'
+    printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'db: {image: img.v1, config: /config/db.yaml}' | processes
+    has_state() { lithos_ps | grep -E "app/$1\.0 +$2"; }
+    start_tree
+    eventually grep -q 'readiness timeout: the service does not listen' "$L/log/stderr/app.log"
+    lithos_ps
+    touch "/proc/$(knot_of app/web.0)/root/tmp/go"
+    eventually has_state web ready
+    kill -KILL "$TREE"
+    wait "$TREE" || true
+    start_tree
+    run -1 has_state db ready
+    touch "/proc/$(knot_of app/db.0)/root/tmp/go"
+    eventually has_state db ready
+}

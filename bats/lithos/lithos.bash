@@ -16,6 +16,7 @@ setup_lithos() {
     chmod 755 "$BATS_TEST_TMPDIR" "$L" "$L/images"
     cat > "$L/master.yaml" <<YAML
 runtime-dir: $L/run
+scratch-dir: $L/scratch
 default-log-dir: $L/log
 config-log-dir: $L/log/config
 stdio-log-dir: $L/log/stderr

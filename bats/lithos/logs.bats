@@ -310,3 +310,18 @@ PY
     sed -n 's/.*app\/web.0: line \([0-9]*\)$/\1/p' "$OUT/app.log" > numbers
     [ "$(cat numbers)" = "$(seq "$(wc -l < numbers)")" ]
 }
+
+# bats test_tags=root
+@test "other users cannot read new, existing or rotated logs, and a command's arguments are not logged" {
+    script s < /dev/null
+    echo 's: {image: img.v1, config: /config/s.yaml, kind: Command}' | processes
+    lithos_cmd --master "$L/master.yaml" app s the_password < /dev/null
+    grep -q Starting "$OUT/app.log"
+    run -1 grep -r the_password "$L/log"
+    readable() { [ "$(find "$L/log" -type f -perm /o=r -printf %f)" = "$1" ]; }
+    readable ''
+    touch "$OUT"/{app.log.1,app.log.2.gz,unrelated.log}
+    chmod 644 "$OUT"/* "$L/log/app.log"
+    start_tree
+    eventually readable unrelated.log
+}

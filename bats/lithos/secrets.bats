@@ -193,3 +193,40 @@ SH
     start_tree
     eventually grep -q '"ready":true' "$L/run/knots/app/web.0.exit"
 }
+
+# bats test_tags=root
+@test "secret variables reach the process, its checks and its files, but no log or record" {
+    keyed myapp
+    echo 'allow-environ: true' >> "$L/sandboxes/app.yaml"
+    value=$(lithos_crypt encrypt -k "$L/key.pub" -n myapp -d 'the_secret/@{é}')
+    shell web 'echo @{secret:a.1} $URL $(cat /tmp/a /tmp/b) @{lithos:at}{secret:a.1} $V200 > /tmp/seen; exec sleep 1000' \
+        'volumes: {/tmp: !Tmpfs {files: {a: "a=@{secret:a.2}"}}, /tmp/b: !File {content: ",b=@{secret:a.3}"}}' \
+        'ready: {command: [sh, -c, "echo @{secret:a.4} >> /tmp/ready; false"], timeout: 1}' \
+        'health: {command: [sh, -c, "echo @{secret:a.5} >> /tmp/health"], interval: 1}'
+    sed -i 's|^environ.*|environ: {URL: "db://u:@{secret-urlencoded:a.200}@db"}|' "$IMAGE/config/web.yaml"
+    { printf '%s\n' 'web:' ' image: img.v1' ' config: /config/web.yaml' ' secret-variables:'
+      seq -f "  a.%g: \"$value\"" 200
+      echo ' secret-environ:'
+      seq -f "  V%g: \"$SECRET\"" 200; } | processes
+    start_tree --log-level debug
+    tmp=/proc/$(knot_of app/web.0)/root/tmp
+    for check in ready health; do eventually grep -qxF 'the_secret/@{é}' "$tmp/$check"; done
+    [ "$(< "$tmp/seen")" = \
+        'the_secret/@{é} db://u:the_secret%2F%40%7B%C3%A9%7D@db a=the_secret/@{é},b=the_secret/@{é} @{secret:a.1} the_secret' ]
+    grep -q 'readiness timeout.*@{secret:a.4}' "$L/log/stderr/app.log"
+    { lithos_ps --json; lithos_check -C "$L/master.yaml" --explain app/web; } > shown
+    run -1 grep -r the_secret "$L/log" "$L/run" shown
+    run -1 grep v2: "/proc/$(knot_of app/web.0)/cmdline"
+}
+
+# bats test_tags=root
+@test "a secret variable needs a value, allow-environ and a key that allows secrets" {
+    keyed myapp
+    script s 'volumes: {/etc/hosts: !File {content: "@{secret:A}"}}' < /dev/null
+    refused '@{secret:A} has no value'
+    script s 'host-name: "@{secret:A}"' < /dev/null
+    echo "s: {image: img.v1, config: /config/s.yaml, secret-variables: {A: \"$SECRET\"}}" | processes
+    run -1 lithos_check -C "$L/master.yaml"
+    contains "$output" 'host-name: @{secret:A} cannot be used here'
+    contains "$output" 'secret-variables: needs `allow-environ: true`'
+}

@@ -50,14 +50,23 @@ pub enum BindMountSource {
         /// An untrusted path inside `dir`.
         path: PathBuf,
     },
-    /// A detached mount, identified by a file descriptor that the caller keeps open.
+    /// A detached mount that the caller creates.
     ///
     /// Only a `MountOperation::Volume` in a plan that is executed with `MountPlan::prepare` can use this
     /// source. The volume's `flags` appear when the plan is printed but are not applied, because the detached
     /// mount already has its own flags.
-    Detached(RawFd),
+    Detached(DetachedMountSource),
     /// A path in the new root, resolved when the operation runs. Submounts are not included.
     Root(PathBuf),
+}
+
+/// A detached mount, before or after its creation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DetachedMountSource {
+    /// The description of a mount that does not exist yet. The plan can be printed, but not executed.
+    Pending(String),
+    /// A file descriptor that the caller keeps open.
+    Open(RawFd),
 }
 
 /// The owner to assign to a new file, or to all files in a copied directory. If a field is `None`, a new file
@@ -86,7 +95,6 @@ pub enum MountOperation {
     /// A recursive bind mount of a directory or file, with restrictive mount flags.
     Volume {
         source: BindMountSource,
-        /// The mount point, which must exist.
         target: PathBuf,
         /// Restrictions that apply to the mount and all its submounts.
         flags: MountFlags,
@@ -244,7 +252,10 @@ impl fmt::Display for BindMountSource {
             BindMountSource::Beneath { dir, path } => {
                 write!(f, "{}//{}", dir.display(), relative(path).display())
             }
-            BindMountSource::Detached(_) => write!(f, "(memory)"),
+            BindMountSource::Detached(DetachedMountSource::Open(_)) => write!(f, "(detached)"),
+            BindMountSource::Detached(DetachedMountSource::Pending(description)) => {
+                write!(f, "({description})")
+            }
             BindMountSource::Root(path) => write!(f, "(root)/{}", relative(path).display()),
         }
     }

@@ -95,6 +95,27 @@ pub fn rename(from_dir: BorrowedFd<'_>, from: &OsStr, to_dir: BorrowedFd<'_>, to
     Ok(nix::fcntl::renameat(from_dir, from, to_dir, to)?)
 }
 
+/// Renames an entry. Fails with `EEXIST` if the destination exists. That check is not atomic on a file system
+/// without `RENAME_NOREPLACE`.
+pub fn rename_new(
+    from_dir: BorrowedFd<'_>,
+    from: &OsStr,
+    to_dir: BorrowedFd<'_>,
+    to: &OsStr,
+) -> io::Result<()> {
+    match nix::fcntl::renameat2(
+        from_dir,
+        from,
+        to_dir,
+        to,
+        nix::fcntl::RenameFlags::RENAME_NOREPLACE,
+    ) {
+        Err(Errno::EINVAL | Errno::ENOSYS) if stat(to_dir, to).is_ok() => Err(Errno::EEXIST.into()),
+        Err(Errno::EINVAL | Errno::ENOSYS) => rename(from_dir, from, to_dir, to),
+        result => Ok(result?),
+    }
+}
+
 /// Removes an entry that is not a directory.
 pub fn unlink(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
     Ok(nix::unistd::unlinkat(dir, name, UnlinkatFlags::NoRemoveDir)?)

@@ -49,6 +49,8 @@ impl CapabilitySet {
     pub const NET_BIND_SERVICE: CapabilitySet = CapabilitySet(1 << 10);
     /// Allows calling chroot(2).
     pub const SYS_CHROOT: CapabilitySet = CapabilitySet(1 << 18);
+    /// Allows creating namespaces and mounts, among much else.
+    pub const SYS_ADMIN: CapabilitySet = CapabilitySet(1 << 21);
 
     /// Returns the empty set.
     pub const fn empty() -> CapabilitySet {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 use nix::sys::stat::{umask, Mode};
+use nix::unistd::{setfsgid, setfsuid, setgroups};
 
 use super::plan::{BindMountSource, FileOwnerOverride, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::sys::fs::FileKind;
@@ -15,13 +16,12 @@ use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRootDir;
 use prepare::SYSFS_FLAGS;
 pub use prepare::{PreparedMountPlan, CGROUP_MOUNT_POINT};
+pub use procfs::replace_procfs;
 pub use snapshot::overlay_in_memory;
 
 /// The directory on which the new root is mounted until it becomes `/`. `/dev` is used because every host has
 /// it, and its contents are not needed once all mount sources are open.
 const STAGING_DIR: &str = "/dev";
-/// Entries of `/proc` through which the host's root user could modify the host, even without capabilities.
-const READ_ONLY_PROC_ENTRIES: [&str; 5] = ["sys", "sysrq-trigger", "irq", "bus", "fs"];
 
 /// The error returned when an operation of a mount plan fails.
 #[derive(Debug)]
@@ -98,6 +98,7 @@ impl MountPlan {
             root,
             cached_parent: None,
             strict: false,
+            mount_point_owner: None,
             null_mount: None,
             first_masked_dir: None,
         };
@@ -281,6 +282,8 @@ struct RootfsBuilder {
     /// True if the container image is untrusted. Mount points are then validated, and there is no fallback to
     /// the host's procfs. See `PreparedMountPlan`.
     strict: bool,
+    /// The user and group that create missing mount points, if not those of this process.
+    mount_point_owner: Option<(u32, u32)>,
     /// A mount of `/dev/null`, which is mounted over files to hide them. The flag is true once this mount has
     /// been attached to a mount point.
     null_mount: Option<(OwnedFd, bool)>,
@@ -303,7 +306,7 @@ impl RootfsBuilder {
                 self.cached_parent = None;
                 let is_not_found = |e: &io::Error| e.kind() == io::ErrorKind::NotFound;
                 let result = match self.mount(op, input) {
-                    Err(e) if is_not_found(&e) && !self.strict => match self.create_mount_point(op, input) {
+                    Err(e) if is_not_found(&e) => match self.create_mount_point(op, input) {
                         Ok(()) => self.mount(op, input),
                         // The mount point is missing and cannot be created on a read-only file system. Report
                         // the original "not found" error.
@@ -411,19 +414,34 @@ impl RootfsBuilder {
                 },
                 _,
             ) => self.root.stat(path)?.kind(),
-            (MountOperation::Bind { .. }, MountSourceHandle::Path(source)) => {
+            (MountOperation::Bind { .. }, MountSourceHandle::Path(source))
+            | (MountOperation::Volume { .. }, MountSourceHandle::DetachedMount(source)) => {
                 crate::sys::at::fstat(source.as_fd())?.kind()
             }
             _ => FileKind::Dir,
         };
-        if kind == FileKind::Dir {
-            return self.root.mkdir_all(target, 0o755);
+        self.create_missing(target, kind)
+    }
+
+    /// Creates the empty directory or file `path` with its parents. Dangling symlinks are followed.
+    fn create_missing(&self, path: &Path, kind: FileKind) -> io::Result<()> {
+        if let Some((uid, gid)) = self.mount_point_owner {
+            // The process still has the IDs of the host's root user. Those must not own files in a volume, and
+            // cannot own files in the container's tmpfs mounts.
+            setgroups(&[])?;
+            setfsgid(gid.into());
+            setfsuid(uid.into());
         }
-        let parent = target.parent().unwrap_or(target);
-        let link_target = self.root.read_link(target).map(|link| parent.join(link));
-        let link_target = link_target.as_deref().ok().and_then(Path::parent);
-        self.root.mkdir_all(link_target.unwrap_or(parent), 0o755)?;
-        self.root.create(target, 0o644).map(drop)
+        let path = self.root.resolve_symlinks(path)?;
+        if kind == FileKind::Dir {
+            return self.root.mkdir_all(path, 0o755);
+        }
+        self.root.mkdir_all(path.parent().unwrap_or(&path), 0o755)?;
+        match self.root.create_new(path, 0o644) {
+            // Another container that shares the volume has just created the file.
+            Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            result => result.map(drop),
+        }
     }
 
     fn mount_proc(&mut self, target: &Path, guard: bool) -> io::Result<()> {
@@ -442,12 +460,7 @@ impl RootfsBuilder {
             return Ok(());
         }
         let proc = self.root.subroot(target)?;
-        for name in READ_ONLY_PROC_ENTRIES {
-            match mount::restrict_subtree(&proc, name, MountFlags::READ_ONLY) {
-                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                result => result?,
-            }
-        }
+        procfs::guard(&proc)?;
         // The following operations mask paths in `/proc`, so keep the directory open for them.
         self.cached_parent = Some((target.to_path_buf(), proc));
         Ok(())
@@ -530,6 +543,7 @@ fn is_read_only(e: &io::Error) -> bool {
 
 mod hint;
 mod prepare;
+mod procfs;
 mod snapshot;
 #[cfg(test)]
 mod tests;

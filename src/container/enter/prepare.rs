@@ -17,7 +17,9 @@ use super::{
     op_error, open_host, open_source, with_path, MountOpError, MountSourceHandle, PathAndError,
     RootfsBuilder, STAGING_DIR,
 };
-use crate::container::plan::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use crate::container::plan::{
+    BindMountSource, DetachedMountSource, MountOperation, MountPlan, RootfsBaseFilesystem,
+};
 use crate::sys::fs::FileKind;
 use crate::sys::mount::{self, MountFlags};
 use crate::sys::path::ConfinedRootDir;
@@ -93,17 +95,6 @@ impl PreparedMountPlan<'_> {
         )?)
     }
 
-    /// Returns the device numbers of the file systems that contain the mount sources on the host.
-    pub fn source_devices(&self) -> io::Result<Vec<u64>> {
-        let sources = self.inputs.iter().filter_map(|input| match input {
-            MountSourceHandle::DetachedMount(tree) => Some(tree),
-            _ => None,
-        });
-        sources
-            .map(|tree| Ok(crate::sys::at::fstat(tree.as_fd())?.dev))
-            .collect()
-    }
-
     /// Builds the root file system and pivots this process into it, like `MountPlan::enter` but with extra
     /// restrictions:
     ///
@@ -111,8 +102,9 @@ impl PreparedMountPlan<'_> {
     /// * No volume is mounted inside procfs or sysfs (CVE-2019-19921 and its successors).
     /// * There is no fallback to the host's procfs.
     ///
-    /// No files are created in the new root, so the umask does not matter.
-    pub fn enter(self) -> Result<(), MountOpError> {
+    /// Missing mount points and a missing `workdir` are created by the container's user and group `owner`. The
+    /// process may keep these IDs as its file system IDs.
+    pub fn enter(self, owner: (u32, u32), workdir: &Path) -> Result<(), MountOpError> {
         let fail = |e| self.plan.base_error(e);
         mount::make_private().map_err(|e| fail((STAGING_DIR.into(), e)))?;
         let root = attach_base(self.base).map_err(fail)?;
@@ -120,11 +112,16 @@ impl PreparedMountPlan<'_> {
             root,
             cached_parent: None,
             strict: true,
+            mount_point_owner: Some(owner),
             null_mount: self.null_mount.map(|tree| (tree, false)),
             first_masked_dir: None,
         };
         for (n, input) in self.inputs.iter().enumerate() {
             self.plan.run_op(&mut builder, n, input)?;
+        }
+        if workdir != Path::new("/") && builder.root.open_dir(workdir).is_err() {
+            // The caller reports a missing working directory when it starts the program.
+            let _ = builder.create_missing(workdir, FileKind::Dir);
         }
         // Do not close the descriptors of the mount sources one by one, because there are many. The caller
         // closes them all at once.
@@ -159,7 +156,7 @@ fn attach_base(tree: OwnedFd) -> Result<ConfinedRootDir, PathAndError> {
 fn detach_input(op: &MountOperation) -> Result<MountSourceHandle, PathAndError> {
     let tree = match op {
         MountOperation::Volume {
-            source: BindMountSource::Detached(number),
+            source: BindMountSource::Detached(DetachedMountSource::Open(number)),
             ..
         } => open_host(Path::new(&format!("/proc/self/fd/{number}"))).map_err(|(_, e)| e),
         MountOperation::Volume { source, flags, .. } => {

@@ -276,10 +276,12 @@ fn check_prepared_plans() {
         .map(|plan| plan.prepare(base().unwrap()).unwrap())
         .collect();
     for plan in bad {
-        in_user_namespace(|| plan.enter().unwrap_err().error.kind() == io::ErrorKind::InvalidInput);
+        in_user_namespace(|| {
+            plan.enter((0, 0), Path::new("/")).unwrap_err().error.kind() == io::ErrorKind::InvalidInput
+        });
     }
     in_user_namespace(|| {
-        good.enter().unwrap();
+        good.enter((0, 0), Path::new("/")).unwrap();
         fs::read("/proc/kcore").unwrap().is_empty()
             && fs::read_dir("/proc/irq").map_or(true, |dir| dir.count() == 0)
             && errno(fs::write("/mnt/f", "")) == Some(libc::EROFS)

@@ -2,18 +2,16 @@
 //! container spec that `lithos_knot` would apply.
 
 use std::io::{self, Read};
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-
-use nix::fcntl::OFlag;
 
 use super::simulated_root::{
     ContainerSetupProblem, ResolvedContainerPath, SimulatedMountContents, SimulatedRootfs,
 };
-use crate::container::{BindMountSource, MountOperation};
+use crate::container::{BindMountSource, MountOperation, RootfsBaseFilesystem};
+use crate::lithos::knot::planning::private_volume::PrivateVolume;
 use crate::lithos::knot::planning::spec::{ContainerSpec, VolumeDirectorySpec};
+use crate::lithos::knot::setup::{rlimits, seed};
 use crate::lithos::policy;
-use crate::sys::at;
 use crate::sys::fs::{FileKind, FileStatMetadata};
 use crate::sys::interpreter;
 use crate::sys::mount::MountFlags;
@@ -32,16 +30,29 @@ pub fn check_container(
     name: &str,
     has_secrets: bool,
 ) -> Vec<ContainerSetupProblem> {
+    let sources: Vec<_> = spec
+        .root
+        .ops
+        .iter()
+        .map(|op| inspect_source(op, spec, &image))
+        .collect();
     let mut view = SimulatedRootfs::new(image, name, &spec.ids);
-    let mut problems: Vec<ContainerSetupProblem> = Vec::new();
-    for op in &spec.root.ops {
-        problems.extend(simulate_mount(&mut view, op, &spec.directories).err());
+    if matches!(spec.root.base, RootfsBaseFilesystem::Bind { write: true, .. }) {
+        view.make_root_writable();
     }
-    problems.extend(
-        spec.tmpfs_subdirs
-            .keys()
-            .filter_map(|path| view.create_dir(path).err()),
-    );
+    let mut problems: Vec<ContainerSetupProblem> = Vec::new();
+    for (op, source) in spec.root.ops.iter().zip(sources) {
+        problems.extend(simulate_mount(&mut view, op, source).err());
+        if let Some(PrivateVolume::Tmpfs(tmpfs)) = spec.private_volumes.get(op.target()) {
+            for path in tmpfs.subdirs.keys().chain(tmpfs.files.keys()) {
+                view.create_missing(&op.target().join(path));
+            }
+        }
+    }
+    if has_secrets {
+        view.create_missing(Path::new(policy::SECRETS_DIR));
+    }
+    view.create_missing(&spec.process.workdir);
     let secrets = has_secrets.then_some(policy::SECRETS_DIR);
     for dir in [TMP].into_iter().chain(secrets) {
         problems.extend(view.resolve_as_root(Path::new(dir)).err());
@@ -91,12 +102,13 @@ fn prefix_with(key: &str) -> impl FnOnce(ContainerSetupProblem) -> ContainerSetu
 fn simulate_mount(
     view: &mut SimulatedRootfs<'_>,
     op: &MountOperation,
-    planned_dirs: &[VolumeDirectorySpec],
+    source: Result<SimulatedMountContents, ContainerSetupProblem>,
 ) -> Result<(), ContainerSetupProblem> {
     let target = op.target();
     let is_kernel_fs = matches!(op, MountOperation::Proc { .. } | MountOperation::Sysfs { .. })
         || target == Path::new("/dev");
     if !matches!(op, MountOperation::Mask { .. }) {
+        view.create_missing(target);
         let resolved = view.resolve_as_root(target).map_err(prefix_with("mount point"))?;
         // The mount points of procfs, sysfs and `/dev` must not be symlinks, because these mounts confine the
         // container.
@@ -109,27 +121,56 @@ fn simulate_mount(
             return Err(ContainerSetupProblem::Error(text));
         }
     }
-    match op {
-        MountOperation::Mask { .. } => Ok(()),
-        MountOperation::Volume { source, flags, .. } => {
-            let contents = inspect_volume_source(source, planned_dirs).map_err(|problem| match problem {
-                ContainerSetupProblem::Error(reason) => {
-                    ContainerSetupProblem::Error(format!("volume {}: {reason}", target.display()))
-                }
-                other => other,
-            });
-            let (contents, problem) = match contents {
-                Ok(contents) => (contents, Ok(())),
-                Err(problem) => (SimulatedMountContents::Unknown, Err(problem)),
-            };
-            view.mount(target, contents, *flags).and(problem)
+    let flags = match op {
+        MountOperation::Mask { .. } => return Ok(()),
+        MountOperation::Volume { flags, .. } => *flags,
+        MountOperation::Empty { .. } => MountFlags::READ_ONLY,
+        _ => MountFlags::empty(),
+    };
+    let (contents, problem) = match source {
+        Ok(contents) => (contents, Ok(())),
+        Err(ContainerSetupProblem::Error(reason)) => {
+            let text = format!("volume {}: {reason}", target.display());
+            (
+                SimulatedMountContents::Unknown,
+                Err(ContainerSetupProblem::Error(text)),
+            )
         }
-        MountOperation::Tmpfs { .. } => view.mount(
-            target,
-            SimulatedMountContents::EmptyDirectory,
-            MountFlags::empty(),
-        ),
-        _ => view.mount(target, SimulatedMountContents::Unknown, MountFlags::empty()),
+        Err(problem) => (SimulatedMountContents::Unknown, Err(problem)),
+    };
+    view.mount(target, contents, flags).and(problem)
+}
+
+/// Returns the contents that `op` would mount.
+fn inspect_source(
+    op: &MountOperation,
+    spec: &ContainerSpec,
+    image: &ConfinedRootDir,
+) -> Result<SimulatedMountContents, ContainerSetupProblem> {
+    match (op, spec.private_volumes.get(op.target())) {
+        (MountOperation::Tmpfs { .. } | MountOperation::Empty { .. }, _)
+        | (_, Some(PrivateVolume::Scratch { .. })) => Ok(SimulatedMountContents::EmptyDirectory),
+        (_, Some(PrivateVolume::File { .. })) => Ok(SimulatedMountContents::NewFile),
+        (_, Some(PrivateVolume::Image { path, .. })) => inspect_path(image, path)
+            .map_err(|e| source_problem(path, "add it to the image, or correct the volume's `path`", &e)),
+        (MountOperation::Volume { source, .. }, _) => inspect_volume_source(source, &spec.directories, image),
+        _ => Ok(SimulatedMountContents::Unknown),
+    }
+}
+
+fn inspect_path(root: &ConfinedRootDir, path: &Path) -> io::Result<SimulatedMountContents> {
+    match root.stat(path)? {
+        stat if stat.kind() == FileKind::Dir => root.subroot(path).map(SimulatedMountContents::Directory),
+        stat => Ok(SimulatedMountContents::File(stat)),
+    }
+}
+
+fn source_problem(path: &Path, hint: &str, e: &io::Error) -> ContainerSetupProblem {
+    let path = path.display();
+    match e.kind() {
+        io::ErrorKind::PermissionDenied => ContainerSetupProblem::Inaccessible(format!("{path}: {e}")),
+        io::ErrorKind::NotFound => ContainerSetupProblem::Error(format!("{path} does not exist: {hint}")),
+        _ => ContainerSetupProblem::Error(format!("cannot open {path}: {e}")),
     }
 }
 
@@ -138,6 +179,7 @@ fn simulate_mount(
 fn inspect_volume_source(
     source: &BindMountSource,
     planned_dirs: &[VolumeDirectorySpec],
+    image: &ConfinedRootDir,
 ) -> Result<SimulatedMountContents, ContainerSetupProblem> {
     let (dir, path) = match source {
         BindMountSource::Beneath { dir, path } => (dir, path),
@@ -155,17 +197,8 @@ fn inspect_volume_source(
     if planned.is_some_and(|directory| directory.reset_if_exists) {
         return Ok(SimulatedMountContents::EmptyDirectory);
     }
-    let to_problem = |path: &Path, hint: &str, e: &io::Error| match e.kind() {
-        io::ErrorKind::PermissionDenied => {
-            ContainerSetupProblem::Inaccessible(format!("{}: {e}", path.display()))
-        }
-        io::ErrorKind::NotFound => {
-            ContainerSetupProblem::Error(format!("{} does not exist: {hint}", path.display()))
-        }
-        _ => ContainerSetupProblem::Error(format!("cannot open {}: {e}", path.display())),
-    };
     let root = ConfinedRootDir::open(dir).map_err(|e| {
-        to_problem(
+        source_problem(
             dir,
             "create this directory, or correct the path in the sandbox file (for a volume, under \
              writable-paths or readonly-paths)",
@@ -173,23 +206,25 @@ fn inspect_volume_source(
         )
     })?;
     let display_path: PathBuf = dir.join(path.strip_prefix("/").unwrap_or(path));
-    match root.open_with(path, OFlag::O_PATH, 0) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound && planned.is_some() => {
-            Ok(SimulatedMountContents::EmptyDirectory)
+    let seed = planned.and_then(|directory| directory.seed.as_ref());
+    // The contents of a new volume depend on the container that starts first, which may have another image.
+    let new_contents = match seed.map(|seed| inspect_path(image, seed)) {
+        Some(Ok(SimulatedMountContents::File(_))) => SimulatedMountContents::NewFile,
+        Some(_) => SimulatedMountContents::Unknown,
+        None => SimulatedMountContents::EmptyDirectory,
+    };
+    match inspect_path(&root, path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound && planned.is_some() => Ok(new_contents),
+        Ok(SimulatedMountContents::Directory(volume)) if seed.is_some() && seed::is_pending(&volume) => {
+            Ok(SimulatedMountContents::Unknown)
         }
-        Err(e) => Err(to_problem(
+        Err(e) => Err(source_problem(
             &display_path,
             "create it on the host; if it is a !Persistent volume, you can set `mkdir: true` on the volume \
              instead",
             &e,
         )),
-        Ok(fd) => match at::fstat(fd.as_fd()) {
-            Ok(stat) if stat.kind() != FileKind::Dir => Ok(SimulatedMountContents::File(stat)),
-            _ => Ok(SimulatedMountContents::Directory(ConfinedRootDir::from_fd(
-                fd,
-                display_path,
-            ))),
-        },
+        Ok(contents) => Ok(contents),
     }
 }
 
@@ -330,8 +365,7 @@ fn check_output_file(view: &SimulatedRootfs<'_>, path: &Path) -> Result<(), Cont
 
 /// Checks `fileno-limit` against the sysctl `fs.nr_open`, which not even root can exceed.
 fn check_fileno_limit(requested: u64) -> Option<ContainerSetupProblem> {
-    let text = std::fs::read_to_string("/proc/sys/fs/nr_open").ok()?;
-    let host_limit: u64 = text.trim().parse().ok()?;
+    let host_limit = rlimits::max_open_files()?;
     if requested <= host_limit {
         return None;
     }

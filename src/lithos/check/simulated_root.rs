@@ -3,6 +3,7 @@
 //! Paths are resolved against the image and the planned mounts. Symlinks are resolved inside the container's
 //! root.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -17,6 +18,8 @@ use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of symlinks followed while resolving a path. See path_resolution(7).
 const MAX_SYMLINKS: usize = 40;
+/// Limits the memory that one missing path of an untrusted container file can use.
+const MAX_CREATED_COMPONENTS: usize = 64;
 
 /// A problem that `lithos_check` found in a container's setup.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub enum SimulatedMountContents {
     Directory(ConfinedRootDir),
     /// A host file of any type other than a directory.
     File(FileStatMetadata),
+    /// A file that is created together with the container.
+    NewFile,
     /// An empty directory that is created together with the container.
     EmptyDirectory,
     /// A kernel file system, or a source that cannot be inspected. Every path below it is assumed to exist.
@@ -56,6 +61,8 @@ struct SimulatedMount {
 #[derive(Debug)]
 pub struct SimulatedRootfs<'a> {
     mounts: Vec<SimulatedMount>,
+    /// The files and directories that `lithos_knot` would create, with symlinks resolved.
+    created: BTreeSet<PathBuf>,
     ids: &'a ContainerUidGidSettings,
 }
 
@@ -135,7 +142,23 @@ impl<'a> SimulatedRootfs<'a> {
         };
         SimulatedRootfs {
             mounts: vec![image],
+            created: BTreeSet::new(),
             ids,
+        }
+    }
+
+    /// Simulates `writable-root`.
+    pub fn make_root_writable(&mut self) {
+        if let Some(image) = self.mounts.first_mut() {
+            image.flags = MountFlags::empty();
+        }
+    }
+
+    /// Simulates the creation of `path` and its parents where they are missing in a writable mount.
+    pub fn create_missing(&mut self, path: &Path) {
+        let mut missing = Vec::new();
+        if self.walk(path, false, Some(&mut missing)).is_ok() {
+            self.created.extend(missing);
         }
     }
 
@@ -147,8 +170,12 @@ impl<'a> SimulatedRootfs<'a> {
         flags: MountFlags,
     ) -> Result<(), ContainerSetupProblem> {
         let resolved = self.resolve_as_root(target)?;
-        let is_directory = !matches!(contents, SimulatedMountContents::File(_));
-        if resolved.stat.is_some() && resolved.is_directory() != is_directory {
+        let is_directory = !matches!(
+            contents,
+            SimulatedMountContents::File(_) | SimulatedMountContents::NewFile
+        );
+        let is_known = resolved.stat.is_some() && !matches!(contents, SimulatedMountContents::Unknown);
+        if is_known && resolved.is_directory() != is_directory {
             let (source_kind, target_kind) = if is_directory {
                 ("a directory", "a file")
             } else {
@@ -162,6 +189,7 @@ impl<'a> SimulatedRootfs<'a> {
             return Err(ContainerSetupProblem::Error(text));
         }
         let point = resolved.path;
+        self.created.retain(|path| !path.starts_with(&point));
         self.mounts.push(SimulatedMount {
             point,
             contents,
@@ -171,30 +199,23 @@ impl<'a> SimulatedRootfs<'a> {
         Ok(())
     }
 
-    /// Simulates the creation of an empty directory in a tmpfs.
-    pub fn create_dir(&mut self, path: &Path) -> Result<(), ContainerSetupProblem> {
-        let parent = self.resolve_as_root(path.parent().unwrap_or(path))?;
-        let directory = SimulatedMount {
-            point: parent.path.join(path.file_name().unwrap_or_default()),
-            contents: SimulatedMountContents::EmptyDirectory,
-            name: parent.mounted.name.clone(),
-            flags: parent.mounted.flags,
-        };
-        self.mounts.push(directory);
-        Ok(())
-    }
-
     /// Resolves `path` without checking permissions.
     pub fn resolve_as_root(&self, path: &Path) -> Result<ResolvedContainerPath<'_>, ContainerSetupProblem> {
-        self.walk(path, false)
+        self.walk(path, false, None)
     }
 
     /// Resolves `path` as the container's user, who needs search permission on every directory in the path.
     pub fn resolve_as_user(&self, path: &Path) -> Result<ResolvedContainerPath<'_>, ContainerSetupProblem> {
-        self.walk(path, true)
+        self.walk(path, true, None)
     }
 
-    fn walk(&self, path: &Path, as_user: bool) -> Result<ResolvedContainerPath<'_>, ContainerSetupProblem> {
+    /// Resolves `path`. If `missing` is given, components that can be created are appended to it instead of failing.
+    fn walk(
+        &self,
+        path: &Path,
+        as_user: bool,
+        mut missing: Option<&mut Vec<PathBuf>>,
+    ) -> Result<ResolvedContainerPath<'_>, ContainerSetupProblem> {
         let mut rest = reversed_components(path);
         let mut resolved = self.lookup("/".into(), path)?;
         let mut links = 0;
@@ -211,12 +232,26 @@ impl<'a> SimulatedRootfs<'a> {
                     self.permission_denied_message(&resolved),
                 ));
             }
-            let current_dir = resolved.path;
+            let can_create = missing.is_some() && self.root_may_create_in(&resolved);
+            let (current_dir, mounted) = (resolved.path, resolved.mounted);
             if part == ".." {
                 resolved = self.lookup(current_dir.parent().unwrap_or(&current_dir).to_path_buf(), path)?;
                 continue;
             }
-            resolved = self.lookup(current_dir.join(part), path)?;
+            let next = current_dir.join(part);
+            resolved = match (self.lookup(next.clone(), path), &mut missing) {
+                (Err(ContainerSetupProblem::Error(_)), Some(missing))
+                    if can_create && missing.len() < MAX_CREATED_COMPONENTS =>
+                {
+                    missing.push(next.clone());
+                    ResolvedContainerPath {
+                        path: next,
+                        stat: None,
+                        mounted,
+                    }
+                }
+                (found, _) => found?,
+            };
             if resolved
                 .stat
                 .as_ref()
@@ -271,11 +306,19 @@ impl<'a> SimulatedRootfs<'a> {
             SimulatedMountContents::Directory(root) => root.lstat(below).map(Some),
             SimulatedMountContents::File(stat) if is_top => Ok(Some(*stat)),
             SimulatedMountContents::EmptyDirectory if !is_top => Err(io::ErrorKind::NotFound.into()),
-            SimulatedMountContents::File(_) => Err(io::ErrorKind::NotADirectory.into()),
+            SimulatedMountContents::NewFile if is_top => Ok(None),
+            SimulatedMountContents::File(_) | SimulatedMountContents::NewFile => {
+                Err(io::ErrorKind::NotADirectory.into())
+            }
             SimulatedMountContents::EmptyDirectory | SimulatedMountContents::Unknown => Ok(None),
         };
         match stat {
             Ok(stat) => Ok(ResolvedContainerPath { path, stat, mounted }),
+            Err(_) if self.created.contains(&path) => Ok(ResolvedContainerPath {
+                path,
+                stat: None,
+                mounted,
+            }),
             Err(e) if e.kind() == io::ErrorKind::NotFound && !requested.starts_with(&path) => {
                 let (requested, path) = (requested.display(), path.display());
                 let text = format!(
@@ -301,26 +344,38 @@ impl<'a> SimulatedRootfs<'a> {
         self.has_permission(resolved, 0o2)
     }
 
+    /// Returns `true` if the container's root user can create entries in `dir`.
+    fn root_may_create_in(&self, dir: &ResolvedContainerPath<'_>) -> bool {
+        let is_permitted = |stat: &FileStatMetadata| self.is_owner_mapped(stat) || self.may_write(dir);
+        !dir.has_mount_flag(MountFlags::READ_ONLY) && dir.stat.as_ref().is_none_or(is_permitted)
+    }
+
+    /// `CAP_DAC_OVERRIDE` applies only to files whose owner and group are mapped in the user namespace.
+    fn is_owner_mapped(&self, stat: &FileStatMetadata) -> bool {
+        !self.ids.is_mapped()
+            || self.ids.uid_map.to_inside(stat.uid).is_some()
+                && self.ids.gid_map.to_inside(stat.gid).is_some()
+    }
+
     /// Checks the permission `bit` against the file's mode and owner, as described in path_resolution(7).
     fn has_permission(&self, resolved: &ResolvedContainerPath<'_>, bit: u32) -> bool {
         let Some(stat) = &resolved.stat else { return true };
-        let (uid, gid) = (
-            self.ids.outside_uid(self.ids.uid),
-            self.ids.outside_gid(self.ids.gid),
-        );
+        let uid = self.ids.outside_uid(self.ids.uid);
+        let is_member = self
+            .ids
+            .groups
+            .iter()
+            .chain([&self.ids.gid])
+            .any(|gid| self.ids.outside_gid(*gid) == Some(stat.gid));
         let mode = stat.permissions();
-        let effective_bits = match (uid == Some(stat.uid), gid == Some(stat.gid)) {
+        let effective_bits = match (uid == Some(stat.uid), is_member) {
             (true, _) => mode >> 6,
             (false, true) => mode >> 3,
             (false, false) => mode,
         };
-        // `CAP_DAC_OVERRIDE` applies only to files whose owner and group are mapped in the user namespace.
-        let is_owner_mapped = !self.ids.is_mapped()
-            || self.ids.uid_map.to_inside(stat.uid).is_some()
-                && self.ids.gid_map.to_inside(stat.gid).is_some();
         let can_override = bit != 0o1 || mode & 0o111 != 0 || stat.kind() == FileKind::Dir;
         effective_bits & bit != 0
-            || self.ids.uid == 0 && is_owner_mapped && can_override
+            || self.ids.uid == 0 && self.is_owner_mapped(stat) && can_override
             || resolved.may_have_acl()
     }
 
@@ -400,6 +455,7 @@ mod tests {
         let ids = ContainerUidGidSettings {
             uid: 12_345,
             gid: 12_345,
+            groups: Vec::new(),
             uid_map: Default::default(),
             gid_map: Default::default(),
         };

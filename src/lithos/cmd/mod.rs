@@ -22,7 +22,7 @@ use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use super::knot::message::{
     self, ContainerExitStatus, KnotStartChannelMessage, DIE_WITH_TREE, INSTANCE, START_FD,
 };
-use super::knot::setup::{cgroup, inherited, state};
+use super::knot::setup::{cgroup, inherited, scratch, state};
 use super::log::umask;
 use super::tree::containers::cleanup::ContainerCleaner;
 use crate::cli::output::print_stderr;
@@ -248,6 +248,7 @@ impl OneOffCommand {
     fn leftovers(&self) -> ContainerCleaner {
         ContainerCleaner {
             state: self.master.state_dir(),
+            scratch: self.master.scratch_dir.clone(),
             cgroups: cgroup::find_tree_cgroups(&self.master).unwrap_or_default(),
             removal_time_limit: None,
             removers: Vec::new(),
@@ -262,7 +263,7 @@ impl OneOffCommand {
         }
     }
 
-    /// Removes the exited container's state directory, exit status file and cgroup.
+    /// Removes the exited container's state directory, exit status file, cgroup and scratch directory.
     fn clean_up(&self) {
         let name = self.name.to_string();
         if let Err(e) = state::remove(&self.master.state_dir(), &name) {
@@ -279,6 +280,9 @@ impl OneOffCommand {
                 "cannot remove the cgroup of {name}: {e}; processes of the command may still be running, so \
                  look for them with `systemd-cgls` (under lithos.slice by default)\n"
             ));
+        }
+        if let Err(reason) = scratch::remove_unused(&self.master.scratch_dir) {
+            print_stderr(&format!("{reason}\n"));
         }
     }
 

@@ -9,6 +9,7 @@ use serde::de::{Deserialize, DeserializeOwned, Deserializer, Error};
 use serde_derive::Deserialize;
 
 use super::ids::ID;
+use super::rlimits::RlimitConfig;
 use super::{with_alias, IdMappingConfig, IoLimitsByPath, LithosConfigFileKind, POSITIVE_LIMIT, SIZE};
 use crate::config::keys::{defaults, keys, HasConfigSchema};
 use crate::config::schema::{ConfigPathConstraint, YamlMappingKeyConstraint, ABSOLUTE, MODE, RELATIVE};
@@ -36,6 +37,11 @@ const SUBDIRS: ConfigValueSchema = ConfigValueSchema::Map(
     YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
     &TmpfsSubdirConfig::KIND,
 );
+const FILES: ConfigValueSchema = ConfigValueSchema::Map(
+    YamlMappingKeyConstraint::Path(ConfigPathConstraint::Relative),
+    &TEXT,
+);
+const IDS: ConfigValueSchema = ConfigValueSchema::List(&ID);
 const ACTIVATION: ConfigValueSchema = ConfigValueSchema::Choice(&["systemd"]);
 
 keys! {
@@ -47,12 +53,16 @@ keys! {
         arguments: Vec<String>,
         /// Environment variables for the program.
         environ: BTreeMap<String, String>,
-        /// Working directory of the program, as an absolute path.
+        /// Working directory of the program, as an absolute path. It is created if it is missing and its parent is writable.
         workdir: PathBuf = "/",
         /// User ID of the process inside the container. Defaults to the sandbox's `default-user`.
         user_id: Option<u32> as ID,
         /// Group ID of the process inside the container. Defaults to the sandbox's `default-group`.
         group_id: Option<u32> as ID,
+        /// Additional group IDs of the process inside the container. The sandbox must allow each one, like `group-id`.
+        supplementary_group_ids: Vec<u32> as IDS = ConfigKeyDefault::List,
+        /// Runs the program as PID 1 of a nested PID namespace, for init systems such as s6-overlay.
+        pid1: bool,
         /// Whether the processes file may run this container as a daemon, as a command, or as either.
         kind: DaemonOrCommandMode,
         /// Connects a command to the standard input and output of its caller.
@@ -68,7 +78,7 @@ keys! {
         tcp_ports: BTreeMap<String, TcpPortConfig>,
         /// Volumes to mount, by mount point.
         volumes: BTreeMap<PathBuf, LithosVolumeConfig>,
-        /// Makes the root file system writable. Changes are kept in the state directory and are lost when the container exits. The sandbox must set `allow-exec-volumes`.
+        /// Makes the root file system writable. Changes are kept in `scratch-dir` and are lost when the container exits. The sandbox must set `allow-exec-volumes`.
         writable_root: bool,
         /// How `/etc/resolv.conf` is generated.
         #[serde(deserialize_with = "or_defaults")]
@@ -94,6 +104,8 @@ keys! {
         io_limit: IoLimitsByPath,
         /// Maximum number of open files per process. The default is a soft limit of 1024 and a hard limit of 524288.
         fileno_limit: Option<u64> as SIZE,
+        /// Resource limits of the process, by name, such as `nofile` or `memlock`. They are lowered to the sandbox's maximums.
+        rlimits: BTreeMap<String, RlimitConfig>,
         /// Hostname of the container. Defaults to the host's name or, with `bridged-network`, to `web-0` for the container `web.0`.
         host_name: Option<String>,
         /// Time zone: a file in the host's `/usr/share/zoneinfo`, or `host` for the host's time zone.
@@ -211,6 +223,41 @@ keys! {
         Tmpfs(TmpfsVolumeConfig),
         /// A directory that is deleted when the container exits.
         Statedir(StateDirVolumeConfig),
+        /// A directory or file of the container's own image.
+        Image(ImageVolumeConfig),
+        /// An empty directory on disk that is deleted when the container exits.
+        Scratch(ScratchVolumeConfig),
+        /// A read-only file in memory.
+        File(FileVolumeConfig),
+    }
+}
+
+keys! {
+    /// A directory or file of the container's own image.
+    #[scalar(path)]
+    pub struct ImageVolumeConfig {
+        /// Path in the image. Other volumes do not affect it.
+        path: PathBuf as ABSOLUTE,
+        /// Allows changes. They are kept in `scratch-dir` and are lost when the container exits.
+        writable: bool,
+    }
+}
+
+keys! {
+    /// An empty directory on disk that is deleted when the container exits.
+    pub struct ScratchVolumeConfig {
+        /// Permissions. The directory belongs to the container's root user.
+        mode: u32 as MODE = 0o1777,
+    }
+}
+
+keys! {
+    /// A read-only file in memory.
+    pub struct FileVolumeConfig {
+        /// The file's text, which can contain template variables and secrets.
+        content: String,
+        /// Permissions. The file belongs to the user and group of the process.
+        mode: u32 as MODE = 0o444,
     }
 }
 
@@ -228,6 +275,12 @@ keys! {
         user: u32 as ID = 0,
         /// Group of the created directory, as a group ID inside the container.
         group: u32 as ID = 0,
+        /// Gives the missing parents of a created volume its `user` and `group`, and mode `0o755`. By default they belong to the host's root.
+        own_parents: bool,
+        /// Directory or file in the image that is copied into a missing or empty volume. Implies `mkdir`.
+        seed: Option<PathBuf> as ABSOLUTE,
+        /// Mounts the volume read-only.
+        read_only: bool,
     }
 }
 
@@ -260,6 +313,8 @@ keys! {
         group: Option<u32> as ID,
         /// Directories to create in the volume. They belong to the user and group of the process.
         subdirs: BTreeMap<PathBuf, TmpfsSubdirConfig> as SUBDIRS,
+        /// Files to create in the volume, with mode `0o644` and the owner of `subdirs`. Their text can contain template variables and secrets.
+        files: BTreeMap<PathBuf, String> as FILES,
     }
 }
 
@@ -291,6 +346,10 @@ keys! {
         /// Adds the host's name with its first IPv4 address, or its first IPv6 address if it has no IPv4 address. Enabled by default
         /// if the host's file is not copied.
         public_hostname: Option<bool>,
+        /// Maps each alias to a name in the sandbox's `hosts-file`, whose addresses the alias gets. An alias of an unknown name is omitted.
+        aliases: BTreeMap<String, String>,
+        /// Additional names with their IP addresses.
+        extra: BTreeMap<String, IpAddr>,
         /// If `true`, failing to mount the file is an error. If `false`, it is never mounted. By default it is mounted when possible.
         mount: Option<bool>,
     }
@@ -310,7 +369,7 @@ keys! {
 keys! {
     /// A readiness check.
     pub struct ReadinessCheckConfig {
-        /// TCP port that accepts connections once the process is ready.
+        /// TCP port that accepts connections once the process is ready. If `command` is set too, both must pass.
         tcp: Option<String>,
         /// `PORT` or `PORT/PATH` that responds to an HTTP GET request with a status from 200 to 399 once the process is ready.
         http: Option<String>,
@@ -346,6 +405,25 @@ keys! {
         max_age: u32 as WHOLE_SECONDS = 60,
         /// Number of consecutive failed checks after which the process is restarted.
         failures: u32 as FAILURES = 3,
+    }
+}
+
+impl LithosVolumeConfig {
+    /// Returns the text of each file that lithos writes into this volume.
+    pub fn file_templates_mut(&mut self) -> Vec<&mut String> {
+        match self {
+            LithosVolumeConfig::File(file) => vec![&mut file.content],
+            LithosVolumeConfig::Tmpfs(tmpfs) => tmpfs.files.values_mut().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns whether the volume is a directory that each container gets anew.
+    pub fn is_temporary_dir(&self) -> bool {
+        matches!(
+            self,
+            LithosVolumeConfig::Statedir(_) | LithosVolumeConfig::Tmpfs(_) | LithosVolumeConfig::Scratch(_)
+        )
     }
 }
 

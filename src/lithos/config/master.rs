@@ -25,6 +25,8 @@ keys! {
         runtime_dir: PathBuf as ABSOLUTE = "/run/lithos",
         /// Parent of the per-container state directories, which are deleted when their containers exit.
         state_dir: PathBuf = "state",
+        /// Directory on disk for writable roots, writable `!Image` volumes and `!Scratch` volumes. It is created on first use.
+        scratch_dir: PathBuf as ABSOLUTE = "/var/lib/lithos/scratch",
         /// Empty directory in which the root file systems of containers are assembled.
         mount_dir: PathBuf = "mnt",
         /// Directory mounted as `/dev` in containers. Create it with `lithos mkdev`.

@@ -14,6 +14,7 @@ pub mod io;
 pub mod master;
 pub mod network;
 pub mod processes;
+pub mod rlimits;
 pub mod sandbox;
 
 #[cfg(test)]

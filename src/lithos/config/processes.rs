@@ -47,6 +47,8 @@ keys! {
         environ: BTreeMap<String, String>,
         /// Like `environ`, with encrypted secrets as values.
         secret_environ: BTreeMap<String, String>,
+        /// Encrypted secrets that the container file can use as `@{secret:ID}`, by ID. The sandbox must set `allow-environ`.
+        secret_variables: BTreeMap<String, String>,
         /// Hard memory limit, in bytes. It can only lower the limits of the container file and the sandbox.
         memory_limit: Option<u64> as POSITIVE_LIMIT,
         /// Seconds for which a stopping daemon keeps running before it gets the stop signal, so that a load balancer can remove it.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 use super::ids::ID;
+use super::rlimits::RLIMITS_BY_NAME;
 use super::{
     AllowedIdRange, BridgedNetworkConfig, IdMappingConfig, IoLimitsByPath, LithosConfigFileKind,
     LithosMasterConfig, POSITIVE_LIMIT, SIZE,
@@ -84,7 +85,7 @@ keys! {
         secrets_private_key: Option<PathBuf>,
         /// Namespaces whose secrets may be decrypted. If empty, only secrets without a namespace are allowed.
         secrets_namespaces: Vec<String>,
-        /// Allows the processes file to set environment variables with `environ` and `secret-environ`.
+        /// Allows the processes file to set `environ`, `secret-environ` and `secret-variables`.
         allow_environ: bool,
         /// Lets verwalter's built-in scheduler run the sandbox's application. lithos ignores this key.
         application: Option<SandboxApplicationConfig>,
@@ -100,6 +101,8 @@ keys! {
         max_fileno: Option<u64> as POSITIVE_LIMIT,
         /// Maximum size of a core dump, in bytes. 0 disables core dumps.
         max_core: Option<u64> as SIZE,
+        /// Maximum values for the `rlimits` of container files, by name. -1 is unlimited.
+        max_rlimits: BTreeMap<String, i64> as RLIMITS_BY_NAME = ConfigKeyDefault::Map,
         /// Disk I/O limits per container, by block device or by a path on the disk.
         max_io: IoLimitsByPath,
         /// Whether the sandbox has one output log for all processes, or one per process.

@@ -128,6 +128,7 @@ fn tags_without_value_use_defaults() {
     assert_eq!(
         volume("/a"),
         LithosVolumeConfig::Tmpfs(container::TmpfsVolumeConfig {
+            files: Default::default(),
             size,
             mode: None,
             user: None,

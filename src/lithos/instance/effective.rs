@@ -2,11 +2,13 @@
 //! file.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
-use super::InstanceTemplateVariables;
+use super::substitute::{MAX_SUBSTITUTED_BYTES, TOO_LARGE};
+use super::{InstanceTemplateVariables, SecretVariables};
 use crate::daemon::http_check::HttpCheckTarget;
 use crate::lithos::config::container::PortVariableOptions;
-use crate::lithos::config::{LithosContainerConfig, TcpPortConfig, TemplateVariableType};
+use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType};
 
 /// First file descriptor used for socket activation. See sd_listen_fds(3).
 const FIRST_FD: u16 = 3;
@@ -22,7 +24,7 @@ pub struct TcpListenerSpec {
 }
 
 /// The settings of a container file that can contain template variables, after substitution.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct SubstitutedContainerConfig {
     /// Command-line arguments, excluding `argv[0]`.
     pub arguments: Vec<String>,
@@ -31,6 +33,8 @@ pub struct SubstitutedContainerConfig {
     pub environ: BTreeMap<String, String>,
     /// Names of the environment variables that are set to the process's PID inside the container.
     pub pid_variables: Vec<String>,
+    /// The volumes by mount point, with the final text of their files.
+    pub volumes: BTreeMap<PathBuf, LithosVolumeConfig>,
     /// Listening sockets to pass to the process.
     pub listeners: Vec<TcpListenerSpec>,
     /// The value of `host-name`, if set.
@@ -53,6 +57,13 @@ pub enum SubstitutedProbe {
 }
 
 impl SubstitutedProbe {
+    pub fn arguments(&self) -> &[String] {
+        match self {
+            SubstitutedProbe::Http(_) => &[],
+            SubstitutedProbe::Command { arguments, .. } => arguments,
+        }
+    }
+
     pub fn http_port(&self) -> Option<u16> {
         match self {
             SubstitutedProbe::Http(target) => Some(target.port),
@@ -88,21 +99,29 @@ impl SubstitutedContainerConfig {
         let mut substituter = TemplateSubstituter {
             variables,
             errors: Vec::new(),
+            total_bytes: 0,
         };
         let mut effective = SubstitutedContainerConfig {
             arguments: container
                 .arguments
                 .iter()
-                .map(|a| substituter.substitute("arguments", a))
+                .map(|a| substituter.substitute_with_secrets("arguments", a))
                 .collect(),
+            volumes: container.volumes.clone(),
             ..SubstitutedContainerConfig::default()
         };
         for (name, value) in &container.environ {
             if value == PID_PLACEHOLDER {
                 effective.pid_variables.push(name.clone())
             } else {
-                let value = substituter.substitute(&format!("environ.{name}"), value);
+                let value = substituter.substitute_with_secrets(&format!("environ.{name}"), value);
                 effective.environ.insert(name.clone(), value);
+            }
+        }
+        for (point, volume) in &mut effective.volumes {
+            let key = format!("volumes.{}", point.display());
+            for text in volume.file_templates_mut() {
+                *text = substituter.substitute_with_secrets(&key, text);
             }
         }
         for (key, socket) in &container.tcp_ports {
@@ -165,15 +184,32 @@ fn add_socket_activation(
 struct TemplateSubstituter<'a> {
     variables: &'a InstanceTemplateVariables<'a>,
     errors: Vec<String>,
+    total_bytes: usize,
 }
 
 impl TemplateSubstituter<'_> {
-    fn substitute(&mut self, key: &str, substitute: &str) -> String {
-        self.variables.substitute(substitute).unwrap_or_else(|errors| {
+    fn substitute(&mut self, key: &str, text: &str) -> String {
+        self.expand(self.variables.with_secrets(SecretVariables::Forbidden), key, text)
+    }
+
+    fn substitute_with_secrets(&mut self, key: &str, text: &str) -> String {
+        self.expand(*self.variables, key, text)
+    }
+
+    fn expand(&mut self, variables: InstanceTemplateVariables<'_>, key: &str, text: &str) -> String {
+        if self.total_bytes > MAX_SUBSTITUTED_BYTES {
+            return String::new();
+        }
+        let value = variables.substitute(text).unwrap_or_else(|errors| {
             self.errors
                 .extend(errors.iter().map(|reason| format!("{key}: {reason}")));
             String::new()
-        })
+        });
+        self.total_bytes += value.len();
+        if self.total_bytes > MAX_SUBSTITUTED_BYTES {
+            self.errors.push(format!("{key}: {TOO_LARGE}"));
+        }
+        value
     }
 
     fn substitute_probe(
@@ -191,10 +227,13 @@ impl TemplateSubstituter<'_> {
             return target.ok().map(SubstitutedProbe::Http);
         }
         let key = format!("{section}.command");
-        let mut words = command?.iter().map(|word| self.substitute(&key, word));
+        let (program, arguments) = command?.split_first()?;
         Some(SubstitutedProbe::Command {
-            program: words.next()?,
-            arguments: words.collect(),
+            program: self.substitute(&key, program),
+            arguments: arguments
+                .iter()
+                .map(|word| self.substitute_with_secrets(&key, word))
+                .collect(),
         })
     }
 
@@ -235,6 +274,7 @@ mod tests {
                 values: &values,
                 name: &name,
                 config: "/c",
+                secrets: SecretVariables::Unchecked,
             },
         )
     }

@@ -5,6 +5,7 @@
 mod effective;
 mod name;
 pub mod origin;
+mod secret_variables;
 mod substitute;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use crate::lithos::config::{ConfiguredProcess, ConfiguredProcessKind};
 
 pub use effective::{socket_activation_fds, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
 pub use name::{is_component, ContainerInstanceName, InstanceNameSuffix};
+pub use secret_variables::{is_secret_id, PlaintextSecrets, SecretVariables};
 pub use substitute::InstanceTemplateVariables;
 
 /// The configuration of one instance (container) of a daemon or command from the processes file.
@@ -50,6 +52,9 @@ pub struct ContainerInstanceConfig {
     /// Like `environ`, with encrypted values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_environ: BTreeMap<String, String>,
+    /// The encrypted values of `@{secret:ID}`, by ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secret_variables: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_limit: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,6 +84,7 @@ impl ContainerInstanceConfig {
             revision: entry.revision.clone(),
             environ: entry.environ.clone(),
             secret_environ: entry.secret_environ.clone(),
+            secret_variables: entry.secret_variables.clone(),
             memory_limit: entry.memory_limit,
             drain_timeout_secs: entry.drain_timeout,
             kind: entry.kind,
@@ -98,6 +104,7 @@ impl ContainerInstanceConfig {
             revision: None,
             environ: BTreeMap::new(),
             secret_environ: BTreeMap::new(),
+            secret_variables: BTreeMap::new(),
             memory_limit: None,
             drain_timeout_secs: None,
             kind: ConfiguredProcessKind::Command,
@@ -118,6 +125,7 @@ impl ContainerInstanceConfig {
             &mut instance.variables,
             &mut instance.environ,
             &mut instance.secret_environ,
+            &mut instance.secret_variables,
         ]
         .map(std::mem::take);
         hidden

@@ -4,11 +4,17 @@
 
 use std::collections::BTreeMap;
 
-use super::ContainerInstanceName;
-use crate::lithos::config::TemplateVariableType;
+use super::{ContainerInstanceConfig, ContainerInstanceName, SecretVariables};
+use crate::lithos::config::{LithosContainerConfig, TemplateVariableType};
+
+/// Limits the substituted text of a container. An image could otherwise exhaust the host's memory by repeating
+/// a large value.
+pub(super) const MAX_SUBSTITUTED_BYTES: usize = 8 << 20;
+pub(super) const TOO_LARGE: &str =
+    "the container file exceeds 8 MiB after substitution; use large values less often";
 
 /// The template variables available to one container instance.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct InstanceTemplateVariables<'a> {
     /// The variables that the container file declares.
     pub declared: &'a BTreeMap<String, TemplateVariableType>,
@@ -19,9 +25,29 @@ pub struct InstanceTemplateVariables<'a> {
     /// The path of the container's configuration file, which is the value of the predefined template variable
     /// `lithos:config_filename`.
     pub config: &'a str,
+    pub secrets: SecretVariables<'a>,
 }
 
-impl InstanceTemplateVariables<'_> {
+impl<'a> InstanceTemplateVariables<'a> {
+    /// Returns the variables of `instance`, with its secrets still encrypted.
+    pub fn new(
+        container: &'a LithosContainerConfig,
+        instance: &'a ContainerInstanceConfig,
+        name: &'a ContainerInstanceName,
+    ) -> Self {
+        InstanceTemplateVariables {
+            declared: &container.variables,
+            values: &instance.variables,
+            name,
+            config: &instance.config,
+            secrets: SecretVariables::Encrypted(&instance.secret_variables),
+        }
+    }
+
+    pub fn with_secrets(self, secrets: SecretVariables<'a>) -> Self {
+        InstanceTemplateVariables { secrets, ..self }
+    }
+
     /// Returns `text` with every `@{name}` replaced by its value.
     ///
     /// On failure, returns one message per invalid reference. The messages do not include a file location.
@@ -37,6 +63,9 @@ impl InstanceTemplateVariables<'_> {
                 Ok(value) => out.push_str(&value),
                 Err(reason) => errors.push(reason),
             }
+            if out.len() > MAX_SUBSTITUTED_BYTES {
+                return Err(vec![TOO_LARGE.into()]);
+            }
             rest = tail;
         }
         out.push_str(rest);
@@ -50,6 +79,9 @@ impl InstanceTemplateVariables<'_> {
     /// Looks up a variable. Undeclared variables are errors, and the predefined `lithos:` names cannot be
     /// overridden.
     fn value(&self, name: &str) -> Result<String, String> {
+        if let Some(secret) = self.secrets.value(name) {
+            return secret;
+        }
         match name {
             "lithos:name" => Ok(self.name.to_string()),
             "lithos:config_filename" => Ok(self.config.to_string()),
@@ -91,6 +123,7 @@ mod tests {
             values: &values,
             name: &name,
             config: "/c.yaml",
+            secrets: SecretVariables::Forbidden,
         };
         variables.substitute(text)
     }

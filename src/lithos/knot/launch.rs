@@ -29,10 +29,12 @@ use crate::lithos::knot::setup::decryption::NamedPlaintextSecret;
 use crate::lithos::knot::setup::inherited;
 use crate::lithos::knot::setup::init_fork::{fork, wait_for_release};
 use crate::lithos::knot::setup::init_setup::ContainerInitSetup;
+use crate::lithos::knot::setup::private_mounts;
 use crate::lithos::knot::setup::rlimits;
+use crate::lithos::knot::setup::scratch::{self, ContainerScratch};
 use crate::lithos::knot::setup::secret_files;
+use crate::lithos::knot::setup::seed::VolumeSeeder;
 use crate::lithos::knot::setup::state;
-use crate::lithos::knot::setup::writable_root;
 use crate::lithos::knot::supervision::command_output;
 use crate::lithos::knot::supervision::init::ContainerInitProcess;
 use crate::lithos::knot::supervision::logger::ContainerLogger;
@@ -46,6 +48,7 @@ use crate::lithos::network::PendingIpAnnouncement;
 use crate::sys::cgroup::ContainerCgroup;
 use crate::sys::descriptors::{close_all_but, take_inherited};
 use crate::sys::fd_passing::FdPassingSocket;
+use crate::sys::fs::FileLock;
 use crate::sys::listen;
 use crate::sys::mount::MountFlags;
 use crate::sys::namespace::{write_maps, IdMapWriteMethod};
@@ -163,22 +166,29 @@ impl ContainerLauncher {
         // container, because every container's init process has PID 1.
         let syslog = lithos::log::syslog(&loaded.master, &format!("-{}", loaded.name.sandbox));
         let syslog = syslog.map(|syslog| syslog.map(SyslogClient::connected));
-        let journal =
-            umask::with_log_umask(|| DaemonLogger::open_or_stderr(&log, &level, stderr)).with_syslog(syslog);
+        let journal = umask::with_log_file_umask(|| DaemonLogger::open_or_stderr(&log, &level, stderr))
+            .with_syslog(syslog);
         let report = ContainerLogger::open(formatter, journal, &loaded.output_log());
         let log_error = |e: String| {
             report.log(Level::Error, &format!("{name}: {e}"));
             e
         };
+        let term = std::env::var("TERM").ok();
         let mut spec = loaded
-            .build_spec(&parsed.positionals, std::env::var("TERM").ok())
+            .build_spec(&parsed.positionals, term.clone())
             .map_err(log_error)?;
+        // Secrets are decrypted only for a configuration that has passed validation.
+        let secrets = crate::lithos::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
+        if !secrets.variables.is_empty() {
+            spec = loaded
+                .build_spec_with_secrets(&parsed.positionals, term, &secrets.variables)
+                .map_err(log_error)?;
+        }
         // The `interactive` setting applies only to one-off commands. For a daemon, ignore it, so that an
         // image cannot use it to get the stdout and stderr of `lithos_tree`.
         spec.process.interactive &= !loaded.is_supervised_by_tree(channel);
         // Secrets override the environment variables from the container's configuration file, but not the
         // reserved variables that lithos sets.
-        let secrets = crate::lithos::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
         spec.set_environment(secrets.environ);
         let inherits_output = if channel.is_some() && !loaded.is_supervised_by_tree(channel) {
             command_output::inherited_streams(&spec.process, &loaded.output_log())
@@ -262,9 +272,11 @@ impl ContainerLauncher {
         if channel.is_some() {
             return self.start(channel).0;
         }
+        let scratch_dir = self.loaded.master.scratch_dir.clone();
         let (code, is_host_process) = self.start(None);
         if is_host_process {
             let _ = state::remove(&base, &name);
+            let _ = scratch::remove_unused(&scratch_dir);
         }
         code
     }
@@ -273,10 +285,11 @@ impl ContainerLauncher {
     /// Returns the exit code, and a flag that is `true` in the original process on the host and `false` in
     /// the child.
     fn start(mut self, channel: Option<FdPassingSocket>) -> (u8, bool) {
+        let mut scratch = ContainerScratch::new(&self.loaded.master.scratch_dir, &self.spec.name);
         let prepared = self
-            .create_host_resources(channel.is_some())
+            .create_host_resources(channel.is_some(), &mut scratch)
             .and_then(|resources| {
-                let root = self.prepare_root(channel.as_ref())?;
+                let root = self.prepare_root(channel.as_ref(), &mut scratch)?;
                 Ok((resources, root))
             });
         let (resources, root) = match prepared {
@@ -304,12 +317,15 @@ impl ContainerLauncher {
                     return (exit::SETUP, false);
                 }
                 drop(read);
-                self.into_init_setup(channel, resources).run(root)
+                self.into_init_setup(channel, resources, scratch.into_lock())
+                    .run(root)
             }
             Ok((ForkParentOrChild::Parent(child), _, write)) => {
                 // Do not close the descriptors of `root` one by one. They are closed when this process or the
                 // container exits.
                 std::mem::forget(root);
+                // This process can outlive the container, so it must not keep the lock.
+                drop(scratch);
                 let code = self.finish_on_host(&child, write, channel.as_ref(), resources.scope.as_ref());
                 if channel.is_some() {
                     // Exit immediately, so that the kernel closes all descriptors at once instead of one by
@@ -326,26 +342,15 @@ impl ContainerLauncher {
     fn prepare_root(
         &mut self,
         channel: Option<&FdPassingSocket>,
+        scratch: &mut ContainerScratch,
     ) -> Result<PreparedMountPlan<'static>, String> {
         // Leak the mount plan, because it must live as long as this process and its clones.
         let plan: &'static MountPlan = Box::leak(Box::new(MountPlan {
             base: self.spec.root.base.clone(),
             ops: std::mem::take(&mut self.spec.root.ops),
         }));
-        let base = if self.loaded.container.writable_root {
-            let state_dir = self.loaded.master.state_dir().join(&self.spec.name);
-            writable_root::mount(&self.loaded.image, &state_dir).map_err(|e| {
-                format!(
-                    "writable-root: cannot mount an overlay over the image: {e}; use a directory image on a \
-                     kernel with overlayfs, or use `!Tmpfs` volumes instead"
-                )
-            })?
-        } else {
-            self.loaded
-                .image
-                .detach()
-                .map_err(|e| format!("cannot mount the image ({}): {e}", plan.base))?
-        };
+        let base =
+            private_mounts::create_root(&self.loaded.image, self.loaded.container.writable_root, scratch)?;
         let root = plan.prepare(base).map_err(|e| e.to_string())?;
         if self.loaded.is_supervised_by_tree(channel) && self.sockets.iter().all(|(_, number)| *number != 0) {
             let null = root.null_device();
@@ -374,7 +379,11 @@ impl ContainerLauncher {
     }
 
     /// Creates the host resources that must exist before the root file system is prepared.
-    fn create_host_resources(&mut self, has_tree: bool) -> Result<ContainerCgroupAndFds, String> {
+    fn create_host_resources(
+        &mut self,
+        has_tree: bool,
+        scratch: &mut ContainerScratch,
+    ) -> Result<ContainerCgroupAndFds, String> {
         let master = &self.loaded.master;
         let name = &self.spec.name;
         let state = state::create(&master.state_dir(), name).map_err(|e| {
@@ -383,11 +392,10 @@ impl ContainerLauncher {
                 master.state_dir().join(name).display()
             )
         })?;
-        for directory in &self.spec.directories {
-            state::create_volume_dir(directory)
-                .map_err(|e| format!("cannot prepare a volume on the host ({directory}): {e}"))?;
-        }
-        let mut files = Vec::new();
+        self.create_volume_dirs()?;
+        let volumes = std::mem::take(&mut self.spec.private_volumes);
+        let mut files =
+            private_mounts::create_volumes(volumes, &mut self.spec.root.ops, &self.loaded.image, scratch)?;
         for file in &self.spec.files {
             let fd = state::write_file(&state, file).map_err(|e| format!("cannot write {file}: {e}"))?;
             if let Some(target) = &file.target {
@@ -450,6 +458,23 @@ impl ContainerLauncher {
         Ok(ContainerCgroupAndFds { files, scope, record })
     }
 
+    fn create_volume_dirs(&self) -> Result<(), String> {
+        for volume in &self.spec.directories {
+            let seeder = VolumeSeeder {
+                volume,
+                image: &self.loaded.image.root,
+                ids: &self.spec.ids,
+                runtime_dir: &self.loaded.master.runtime_dir,
+            };
+            let result = match &volume.seed {
+                Some(seed) => seeder.run(seed),
+                None => state::create_volume_dir(volume),
+            };
+            result.map_err(|e| format!("cannot prepare a volume on the host ({volume}): {e}"))?;
+        }
+        Ok(())
+    }
+
     /// Creates the file in which the container's state and exit status are stored for `lithos_tree`.
     fn create_record_file(&self) -> Result<File, String> {
         let dir = self.loaded.master.runtime_dir.join("knots");
@@ -476,6 +501,7 @@ impl ContainerLauncher {
         self,
         channel: Option<FdPassingSocket>,
         resources: ContainerCgroupAndFds,
+        scratch_lock: Option<FileLock>,
     ) -> ContainerInitSetup {
         // Keep the descriptors of the detached mounts open until the container's root file system is
         // assembled. A detached mount disappears when its last descriptor is closed, and the parent process
@@ -485,7 +511,6 @@ impl ContainerLauncher {
         let ContainerSpec {
             name,
             settings,
-            tmpfs_subdirs,
             ids,
             process,
             sockets,
@@ -495,7 +520,7 @@ impl ContainerLauncher {
         } = self.spec;
         ContainerInitSetup {
             settings,
-            tmpfs_subdirs,
+            scratch_lock,
             container_sockets: sockets.into_iter().filter(|socket| socket.inside).collect(),
             network,
             init: ContainerInitProcess {

@@ -2,6 +2,7 @@
 
 pub mod limit;
 pub mod lines;
+pub mod permissions;
 pub mod reopen;
 pub mod rotation;
 pub mod umask;

@@ -127,7 +127,7 @@ pub fn reopen_logs(pid: i32, logs: &ContainerLogPaths) -> io::Result<()> {
 
 /// Opens a log for appending, creating it if necessary. Error messages include the path.
 pub fn open_for_append(path: &Path) -> io::Result<File> {
-    let opened = umask::with_log_umask(|| OpenOptions::new().append(true).create(true).open(path));
+    let opened = umask::with_log_file_umask(|| OpenOptions::new().append(true).create(true).open(path));
     opened.map_err(|e| io::Error::new(e.kind(), format!("cannot open log {}: {e}", path.display())))
 }
 

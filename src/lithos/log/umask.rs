@@ -1,5 +1,5 @@
 //! Ensures that new log files and log directories get the umask that `lithos_tree` was started with (`UMask=`
-//! in its systemd unit), whichever lithos program creates them.
+//! in its systemd unit), whichever lithos program creates them. Log files are never accessible to other users.
 //!
 //! All other files use the default umask of 022.
 
@@ -43,12 +43,20 @@ pub fn adopt(runtime: &Path) {
     }
 }
 
-/// Runs `create`, which creates a log or log directory, with the log umask in effect.
+/// Runs `create`, which creates a log directory, with the log umask in effect.
 pub fn with_log_umask<T>(create: impl FnOnce() -> T) -> T {
     let Some(log_umask) = from_environment().filter(|mode| *mode != DEFAULT_UMASK) else {
         return create();
     };
     let previous = umask(log_umask);
+    let result = create();
+    umask(previous);
+    result
+}
+
+/// Runs `create`, which creates a log file, with the log umask and without permissions for other users.
+pub fn with_log_file_umask<T>(create: impl FnOnce() -> T) -> T {
+    let previous = umask(from_environment().unwrap_or(DEFAULT_UMASK) | Mode::S_IRWXO);
     let result = create();
     umask(previous);
     result

@@ -1,8 +1,8 @@
-//! Validation rules for the environment variables that an entry of the processes file sets.
+//! Validation rules for the environment variables and secrets that an entry of the processes file sets.
 
 use super::SandboxPolicyViolation;
 use crate::lithos::config::SandboxConfig;
-use crate::lithos::instance::ContainerInstanceConfig;
+use crate::lithos::instance::{is_secret_id, ContainerInstanceConfig};
 
 /// The variables reach `lithos_knot` as one JSON string, which execve(2) limits to 128 KiB.
 const MAX_INSTANCE_JSON_BYTES: usize = 120 << 10;
@@ -12,9 +12,10 @@ pub(super) fn check(
     instance: &ContainerInstanceConfig,
 ) -> Vec<SandboxPolicyViolation> {
     let mut violations = Vec::new();
-    for (key, variables) in [
-        ("environ", &instance.environ),
-        ("secret-environ", &instance.secret_environ),
+    for (key, variables, is_encrypted) in [
+        ("environ", &instance.environ, false),
+        ("secret-environ", &instance.secret_environ, true),
+        ("secret-variables", &instance.secret_variables, true),
     ] {
         if variables.is_empty() {
             continue;
@@ -24,6 +25,12 @@ pub(super) fn check(
             violations.push(SandboxPolicyViolation::new(
                 key,
                 "needs `allow-environ: true` in the sandbox",
+            ));
+        }
+        if is_encrypted && sandbox.secrets_private_key.is_none() {
+            violations.push(SandboxPolicyViolation::new(
+                key,
+                "needs `secrets-private-key` in the sandbox",
             ));
         }
         if instance.to_json().len() > MAX_INSTANCE_JSON_BYTES {
@@ -41,11 +48,9 @@ pub(super) fn check(
             }
         }
     }
-    if !instance.secret_environ.is_empty() && sandbox.secrets_private_key.is_none() {
-        violations.push(SandboxPolicyViolation::new(
-            "secret-environ",
-            "needs `secrets-private-key` in the sandbox",
-        ));
+    for id in instance.secret_variables.keys().filter(|id| !is_secret_id(id)) {
+        let text = format!("{id:?} is not a valid ID; use only letters, digits, `_`, `.` and `-`");
+        violations.push(SandboxPolicyViolation::new("secret-variables", text));
     }
     violations
 }

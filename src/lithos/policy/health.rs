@@ -81,16 +81,12 @@ pub(super) fn check_http_ports(
     })
 }
 
-/// Returns whether `file` is in a volume that is private to one container: a `!Statedir` or `!Tmpfs` volume.
+/// Returns whether `file` is in a volume that is private to one container: `!Statedir`, `!Tmpfs` or `!Scratch`.
 ///
 /// Only those volumes are suitable for a file that a health check polls. Other volumes are shared by all
 /// instances, and may be on a disk that hangs and blocks the polling process.
 fn is_in_private_volume(container: &LithosContainerConfig, file: &Path) -> bool {
-    let volume = containing_volume(container, file);
-    matches!(
-        volume,
-        Some((_, LithosVolumeConfig::Statedir(_) | LithosVolumeConfig::Tmpfs(_)))
-    )
+    containing_volume(container, file).is_some_and(|(_, volume)| volume.is_temporary_dir())
 }
 
 /// Returns the innermost volume that contains `file`, with its mount point.

@@ -95,7 +95,17 @@ pub(super) fn check(
             &sandbox.allow_groups,
         ),
     ];
-    for (key, rule, id, map, container_map, allowed) in id_checks {
+    let supplementary = container.supplementary_group_ids.iter().map(|gid| {
+        (
+            "supplementary-group-ids",
+            "allow-groups",
+            *gid,
+            gids,
+            &container.gid_map,
+            &sandbox.allow_groups,
+        )
+    });
+    for (key, rule, id, map, container_map, allowed) in id_checks.into_iter().chain(supplementary) {
         violations.extend(check_id(
             key,
             rule,

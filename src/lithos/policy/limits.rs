@@ -112,6 +112,9 @@ fn check_io(container: &LithosContainerConfig, point: &Path) -> Option<SandboxPo
         Some(LithosVolumeConfig::Tmpfs(_)) => {
             "is a !Tmpfs volume; I/O limits apply only to disks, so remove this limit"
         }
+        Some(LithosVolumeConfig::File(_)) => {
+            "is a !File volume; I/O limits apply only to disks, so remove this limit"
+        }
         Some(_) => return None,
         None => "is neither / nor the mount point of a volume; use / or a path listed in `volumes`",
     };

@@ -8,12 +8,14 @@ mod addresses;
 mod dependencies;
 mod environ;
 mod health;
+mod hosts;
 mod ids;
 mod image;
 mod limits;
 mod logs;
 mod ports;
 mod process;
+mod rlimits;
 mod secrets;
 mod surge;
 mod sysctls;
@@ -36,6 +38,7 @@ pub use ids::{effective_ids, id_maps, to_host_id, to_kernel_id_map, ContainerUid
 pub use image::check_image;
 pub use limits::{effective_limits, DEFAULT_HARD_FILENO_LIMIT, DEFAULT_SOFT_FILENO_LIMIT};
 pub use logs::SandboxesByLogFile;
+pub use rlimits::{effective_rlimits, EffectiveRlimit};
 pub use secrets::SECRETS_DIR;
 pub use surge::concurrent_writer_warning;
 pub use variables::check_declarations;
@@ -86,17 +89,18 @@ pub fn check(
         let text = "needs `allow-exec-volumes: true` in the sandbox, because the container can then run files that it has written";
         violations.push(SandboxPolicyViolation::new("writable-root", text));
     }
+    if container.pid1 && container.restart_process_only {
+        let text = "cannot be used together with restart-process-only; remove one of them";
+        violations.push(SandboxPolicyViolation::new("pid1", text));
+    }
     violations.extend(variables::check_values(sandbox, container, instance));
     violations.extend(volumes::check(sandbox, container));
     violations.extend(limits::check(sandbox, container));
+    violations.extend(rlimits::check(sandbox, container));
+    violations.extend(hosts::check(&container.hosts_file));
     violations.extend(sysctls::check(sandbox));
     violations.extend(ports::check_address(sandbox, instance, name));
-    let variables = InstanceTemplateVariables {
-        declared: &container.variables,
-        values: &instance.variables,
-        name,
-        config: &instance.config,
-    };
+    let variables = InstanceTemplateVariables::new(container, instance, name);
     match SubstitutedContainerConfig::resolve(container, &variables) {
         Ok(mut effective) => {
             effective.environ.extend(instance.environ.clone());

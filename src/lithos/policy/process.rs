@@ -91,16 +91,15 @@ pub(super) fn check_name(name: &ContainerInstanceName) -> Option<SandboxPolicyVi
 pub(super) fn check_ready(container: &LithosContainerConfig) -> Option<SandboxPolicyViolation> {
     let ready = container.ready.as_ref()?;
     let kinds = [
-        ready.tcp.is_some(),
+        ready.tcp.is_some() || ready.command.is_some(),
         ready.http.is_some(),
-        ready.command.is_some(),
         ready.file.is_some(),
         ready.notify,
     ];
     if kinds.iter().filter(|is_set| **is_set).count() != 1 {
         return Some(SandboxPolicyViolation::new(
             "ready",
-            "needs exactly one of tcp, http, command, file and notify",
+            "needs exactly one of tcp, http, command, file and notify; only tcp and command can be combined",
         ));
     }
     super::health::check_probe("ready", ready.http.as_deref(), ready.command.as_deref())

@@ -13,7 +13,7 @@ pub fn concurrent_writer_warning(
 ) -> Option<String> {
     let volumes = container.volumes.values();
     let mut paths = volumes.filter_map(|volume| match volume {
-        LithosVolumeConfig::Persistent(volume) => Some(&volume.path),
+        LithosVolumeConfig::Persistent(volume) if !volume.read_only => Some(&volume.path),
         _ => None,
     });
     let path = paths

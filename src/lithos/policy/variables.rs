@@ -3,7 +3,9 @@
 use super::process::{check_activation, check_host_name};
 use super::SandboxPolicyViolation;
 use crate::lithos::config::{is_within, LithosContainerConfig, SandboxConfig, TemplateVariableType};
-use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables};
+use crate::lithos::instance::{
+    ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, SecretVariables,
+};
 
 /// The maximum size of the JSON configuration of a container instance, including its template variable
 /// values.
@@ -62,6 +64,7 @@ pub fn check_declarations(container: &LithosContainerConfig) -> Vec<SandboxPolic
         values: &values,
         name: &name,
         config: "",
+        secrets: SecretVariables::Unchecked,
     };
     let mut check_template = |key: String, text: &str| {
         let errors = variables.substitute(text).err().unwrap_or_default();
@@ -76,6 +79,11 @@ pub fn check_declarations(container: &LithosContainerConfig) -> Vec<SandboxPolic
     }
     for (name, value) in container.environ.iter().filter(|(_, v)| *v != "@{lithos:pid}") {
         check_template(format!("environ.{name}"), value);
+    }
+    for (point, mut volume) in container.volumes.clone() {
+        for text in volume.file_templates_mut() {
+            check_template(format!("volumes.{}", point.display()), text);
+        }
     }
     for port in container.tcp_ports.keys() {
         check_template("tcp-ports".into(), port);

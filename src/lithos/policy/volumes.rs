@@ -8,7 +8,7 @@ use super::{effective_ids, id_maps, to_host_id, ContainerUidAndGid, SandboxPolic
 use crate::lithos::config::container::StateDirVolumeConfig;
 use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 
-/// Limits for the `subdirs` of `!Tmpfs` volumes. Planning copies every ancestor of each path on the host, so
+/// Limits for the `subdirs` and `files` of `!Tmpfs` volumes. Planning copies every ancestor of each path on the host, so
 /// an image could otherwise exhaust the host's memory. The count applies to all volumes of a container.
 const MAX_SUBDIRS: usize = 256;
 const MAX_SUBDIR_PATH_BYTES: usize = 4096;
@@ -75,9 +75,13 @@ pub(super) fn check(
             LithosVolumeConfig::Statedir(volume) => has_parent_dir_component(&volume.path)
                 .then(|| format!("{:?} must not contain `..`", volume.path)),
             LithosVolumeConfig::Tmpfs(volume) => {
-                subdir_count += volume.subdirs.len();
-                let mut subdirs = volume.subdirs.keys();
-                subdirs.find_map(|path| check_subdir(target, path, subdir_count))
+                subdir_count += volume.subdirs.len() + volume.files.len();
+                let subdirs = volume.subdirs.keys().map(|path| ("subdirs", path));
+                let mut entries = subdirs.chain(volume.files.keys().map(|path| ("files", path)));
+                entries.find_map(|(key, path)| check_tmpfs_entry(key, target, path, subdir_count))
+            }
+            LithosVolumeConfig::Image(_) | LithosVolumeConfig::Scratch(_) | LithosVolumeConfig::File(_) => {
+                None
             }
         };
         let object = format!("volumes.{}", target.display());
@@ -101,9 +105,9 @@ pub(super) fn check(
     violations
 }
 
-/// Checks one `subdirs` entry of the volume at `target`. `count` is the number of entries in this volume and
+/// Checks one `subdirs` or `files` entry of the volume at `target`. `count` is the number of entries in this volume and
 /// the preceding ones.
-fn check_subdir(target: &Path, path: &Path, count: usize) -> Option<String> {
+fn check_tmpfs_entry(key: &str, target: &Path, path: &Path, count: usize) -> Option<String> {
     let reason = if count > MAX_SUBDIRS {
         format!("the container has more than {MAX_SUBDIRS} entries; remove some")
     } else if target.as_os_str().len() + 1 + path.as_os_str().len() > MAX_SUBDIR_PATH_BYTES {
@@ -115,7 +119,7 @@ fn check_subdir(target: &Path, path: &Path, count: usize) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("subdirs: {reason}"))
+    Some(format!("{key}: {reason}"))
 }
 
 /// Returns whether `target` is reserved for the root or a kernel file system, so that no volume may be
@@ -190,7 +194,7 @@ fn check_owner(
     volume: &LithosVolumeConfig,
 ) -> Option<String> {
     let (user, group) = match volume {
-        LithosVolumeConfig::Persistent(v) if v.mkdir => (v.user, v.group),
+        LithosVolumeConfig::Persistent(v) if v.mkdir || v.seed.is_some() => (v.user, v.group),
         LithosVolumeConfig::Statedir(v) => {
             let owner =
                 state_dir_permissions(sandbox, container, v, effective_ids(sandbox, container)?).owner;

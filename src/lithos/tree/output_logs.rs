@@ -2,10 +2,10 @@
 //!
 //! All file system access happens in a forked helper process, because a disk may be unresponsive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::fd::BorrowedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use serde_derive::{Deserialize, Serialize};
@@ -17,11 +17,11 @@ use crate::daemon::worker::{self, ForkedWorkerProcess};
 use crate::lithos::config::LithosMasterConfig;
 use crate::lithos::knot::message::RunningContainerStatusRecord;
 use crate::lithos::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
-use crate::lithos::log::reopen;
 use crate::lithos::log::rotation::{
     self, LogRotationRule, LogRotationScheduler, PendingLogRotation, RotationRulesBySandbox,
 };
 use crate::lithos::log::write_watcher::LogWriteWatcher;
+use crate::lithos::log::{permissions, reopen};
 
 /// The interval between log rotation checks. If no log has a rotation rule, the checks are disabled, so that
 /// an idle supervisor never wakes up.
@@ -43,6 +43,8 @@ pub struct LogMaintenanceScheduler {
     /// Whether the next check must reopen logs, because containers may be writing to deleted or renamed
     /// files.
     needs_reopen: bool,
+    /// The logs whose permissions the next helper process must check.
+    unchecked_logs: BTreeSet<PathBuf>,
     /// The forked helper process that is currently rotating or reopening logs, if any.
     helper: Option<ForkedWorkerProcess>,
     /// Whether the supervisor has read all output of the log maintenance helper process.
@@ -71,6 +73,8 @@ impl LogMaintenanceScheduler {
     /// Sets the log files and their rotation rules after a configuration reload, and schedules the recreation
     /// of missing log files.
     pub fn configure(&mut self, rules: RotationRulesBySandbox, master: &LithosMasterConfig) {
+        let logs = rules.values().flat_map(BTreeMap::keys).cloned();
+        self.unchecked_logs = logs.chain([master.log_file()]).collect();
         let (limited, rotated): (BTreeMap<_, _>, BTreeMap<_, _>) =
             (rules.into_values().flatten()).partition(|(_, rule)| *rule == LogRotationRule::NONE);
         let limited = limited.into_keys().chain([master.log_file()]);
@@ -126,7 +130,9 @@ impl LogMaintenanceScheduler {
             containers.running().filter_map(reopen_one).collect()
         };
         let (rotation, limits, growth) = (&mut self.rotation, &mut self.limits, &self.growth);
+        let unchecked_logs = std::mem::take(&mut self.unchecked_logs);
         let work = |output: &mut File| {
+            let open_logs = permissions::close_to_other_users(&unchecked_logs);
             let (mut due, mut large, mut has_unwatched_logs) = (Vec::new(), Vec::new(), false);
             if rotation_check_due {
                 needs_reopen |= rotation.detect_missing_log();
@@ -136,12 +142,13 @@ impl LogMaintenanceScheduler {
                 has_unwatched_logs = !growth.arm(&limits.directories());
                 large = limits.find_oversized();
             }
-            let report = LogMaintenanceReport {
+            let mut report = LogMaintenanceReport {
                 rotation: std::mem::take(rotation),
                 limits: std::mem::take(limits),
                 has_unwatched_logs,
                 ..maintain_logs(&due, &large, needs_reopen, &reopen_all, &master.log_file())
             };
+            report.warnings.extend(open_logs);
             worker::write_json_line(output, &report)
         };
         match ForkedWorkerProcess::start_with_fd(growth.watch(), HELPER_PROCESS_NAME, work) {

@@ -9,13 +9,15 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
+use nix::fcntl::OFlag;
+
 use super::{is_syscall_unavailable, make_private, syscalls, MountFlags};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::namespace::unshare;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
-/// The directory on which the child process forked by `clone_tree` creates a temporary bind mount. `/proc` is
+/// The directory on which the child process forked by `mount_in_child` creates a temporary mount. `/proc` is
 /// known to exist, because the fallback to `mount(2)` needs `/proc/self/fd` anyway.
 const TEMP_MOUNT_POINT: &str = "/proc";
 
@@ -26,7 +28,7 @@ const TEMP_MOUNT_POINT: &str = "/proc";
 /// namespace. The kernel does not allow revealing the files that such a submount hides.
 pub fn clone_tree(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
     match syscalls::open_tree(source, false) {
-        Err(e) if is_syscall_unavailable(&e) => clone_tree_in_child(source),
+        Err(e) if is_syscall_unavailable(&e) => mount_in_child(|| bind_in_new_namespace(source)),
         tree => tree.map(Some),
     }
 }
@@ -77,13 +79,29 @@ pub fn attach_to_path(tree: BorrowedFd<'_>, target: &str) -> io::Result<()> {
     syscalls::move_mount_to_path(tree, OsStr::new(target))
 }
 
-/// Forks a child that bind-mounts `source` in a new mount namespace and sends back a descriptor for the
-/// mount. The mount exists as long as the descriptor does. The caller's namespace is unchanged.
-fn clone_tree_in_child(source: BorrowedFd<'_>) -> io::Result<Option<OwnedFd>> {
+/// Turns the detached mount `tree` into a detached mount of its file or directory `path`, with `flags`.
+///
+/// Before Linux 6.15, only an attached mount can be cloned. A child process therefore attaches `tree` in a
+/// temporary mount namespace.
+pub fn detached_subtree(tree: OwnedFd, path: &Path, flags: MountFlags) -> io::Result<OwnedFd> {
+    let root = ConfinedRootDir::from_fd(tree, "/".into());
+    let source = root.open_with(path, OFlag::O_PATH, 0)?;
+    let subtree = mount_in_child(|| {
+        unshare(NamespaceFlags::MOUNT)?;
+        make_private()?;
+        attach_to_path(root.as_fd(), TEMP_MOUNT_POINT)?;
+        detached_private_bind(source.as_fd(), flags)
+    })?;
+    subtree.ok_or_else(|| io::Error::from_raw_os_error(libc::EPERM))
+}
+
+/// Forks a child that runs `mount` and sends back the resulting descriptor. The mount exists as long as the
+/// descriptor does. Returns `None` if the child lacks permission.
+fn mount_in_child(mount: impl FnOnce() -> io::Result<OwnedFd>) -> io::Result<Option<OwnedFd>> {
     let (parent_end, child_end) = FdPassingSocket::pair()?;
     match process::fork(NamespaceFlags::empty())? {
         ForkParentOrChild::Child => {
-            let sent = match bind_in_new_namespace(source) {
+            let sent = match mount() {
                 Ok(top) => child_end.send(b"0", &[top.as_fd()]),
                 Err(e) => child_end.send(e.raw_os_error().unwrap_or(libc::EIO).to_string().as_bytes(), &[]),
             };

@@ -29,7 +29,7 @@ use super::path::ConfinedRootDir;
 pub use attributes::{has_mount_setattr, mount_id, same_mount, set_flags, unescape};
 pub use detached::{
     attach, attach_to_path, clone_tree, detached_bind, detached_disk, detached_filesystem,
-    detached_private_bind,
+    detached_private_bind, detached_subtree,
 };
 pub use lock::{lock, lock_in, start_locked};
 
@@ -306,16 +306,16 @@ pub fn overlay_volatile(
 }
 
 /// Creates a detached overlayfs mount like [`overlay`]. It is read-only without an upper and a work directory.
-/// The caller must be root on the host.
+/// The changes are never flushed to disk, as with [`overlay_volatile`]. The caller must be root on the host.
 pub fn detached_overlay(
     lower: &[BorrowedFd<'_>],
     upper_and_work: Option<[BorrowedFd<'_>; 2]>,
 ) -> io::Result<OwnedFd> {
-    detached_filesystem(
-        "overlay",
-        MountFlags::empty(),
-        &overlay_layer_options(lower, upper_and_work),
-    )
+    let mut options = overlay_layer_options(lower, upper_and_work);
+    if upper_and_work.is_some() {
+        options.push(",volatile");
+    }
+    detached_filesystem("overlay", MountFlags::empty(), &options)
 }
 
 fn overlay_with(

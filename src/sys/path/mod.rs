@@ -7,6 +7,7 @@
 //! swapped symlink cannot cause an escape.
 
 mod containment;
+mod symlinks;
 mod walk;
 
 use std::ffi::OsStr;
@@ -223,16 +224,11 @@ impl ConfinedRootDir {
         at::rename(from.dir(), from.name, to.dir(), to.name)
     }
 
-    /// Renames `from` to `to`, which must not exist. Falls back to a plain rename if the file system does not
-    /// support `RENAME_NOREPLACE`. In that case a directory can replace an empty directory.
+    /// Renames `from` to `to`, which must not exist. See [`at::rename_new`].
     pub fn rename_new(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
         let from = self.resolve_parent(from.as_ref())?;
         let to = self.resolve_parent(to.as_ref())?;
-        let flags = nix::fcntl::RenameFlags::RENAME_NOREPLACE;
-        match nix::fcntl::renameat2(from.dir(), from.name, to.dir(), to.name, flags) {
-            Err(Errno::EINVAL | Errno::ENOSYS) => at::rename(from.dir(), from.name, to.dir(), to.name),
-            result => Ok(result?),
-        }
+        at::rename_new(from.dir(), from.name, to.dir(), to.name)
     }
 
     /// Removes an entry that is not a directory.

@@ -9,15 +9,12 @@ use std::time::Duration;
 
 use crate::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::lithos::config::{self, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
-use crate::lithos::instance::SubstitutedProbe;
-use crate::lithos::instance::TcpListenerSpec;
+use crate::lithos::instance::{SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
 use crate::lithos::knot::planning::hosts;
 use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
 use crate::lithos::knot::planning::spec::*;
 use crate::lithos::knot::planning::timezone::TimeZoneMechanism;
-use crate::lithos::knot::planning::volumes::{
-    disk_io_limits, has_private_shm, plan_volume, shared_memory, tmpfs_subdirs,
-};
+use crate::lithos::knot::planning::volumes::{disk_io_limits, has_private_shm, shared_memory, VolumePlan};
 use crate::lithos::knot::setup::sysctl::{default_host_name, ContainerHostnameAndSysctls};
 use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
 use crate::lithos::knot::supervision::health::probe::ServiceProbe;
@@ -47,7 +44,7 @@ const ROOT_CAPABILITIES: CapabilitySet = CapabilitySet::CHOWN
     .union(CapabilitySet::SYS_CHROOT);
 
 /// Paths in procfs and sysfs that are masked because they expose information about the host or its memory.
-const MASKED_PATHS: [&str; 14] = [
+pub const MASKED_PATHS: [&str; 14] = [
     "/proc/acpi",
     "/proc/asound",
     "/proc/interrupts",
@@ -63,6 +60,9 @@ const MASKED_PATHS: [&str; 14] = [
     "/sys/devices/virtual/powercap",
     "/sys/firmware",
 ];
+
+/// The directory of an image that the container cannot see. It holds the files of all the image's services.
+pub const PRIVATE_IMAGE_DIR: &str = "/.lithos";
 
 /// The environment variable and path through which a process publishes metrics for the monitoring agent
 /// cantal. All containers can use the same path, because each has a private `/dev/shm`.
@@ -86,19 +86,25 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
     files.extend(s.facts.account.passwd.clone());
     let mut ops = kernel_mounts(s.master, &ids, bridged);
     ops.extend(shared_memory(s, &ids));
-    let mut directories = Vec::new();
-    let mut points: Vec<_> = s.container.volumes.iter().collect();
-    // Mount parent directories before their subdirectories.
-    points.sort_by_key(|(point, _)| point.as_os_str().len());
-    for (point, volume) in points {
-        ops.push(plan_volume(s, &ids, point, volume, &mut directories)?);
+    if s.facts.has_private_dir {
+        ops.push(MountOperation::Empty {
+            target: PRIVATE_IMAGE_DIR.into(),
+            mode: 0o555,
+        });
     }
+    let volumes = VolumePlan::new(s, &ids)?;
+    ops.extend(volumes.ops);
     let mut process = process(s, &ids, bridged);
     if let Some(zone) = &s.facts.zone {
         match zone.choose_mechanism(s.facts.has_localtime)? {
             TimeZoneMechanism::File(file) => files.push(file),
             TimeZoneMechanism::Variable(value) => process.set_environment(vec![("TZ".into(), value)]),
         }
+    }
+    for file in &mut files {
+        // A volume takes precedence over a generated file.
+        file.target
+            .take_if(|target| s.container.volumes.contains_key(target));
     }
     Ok(ContainerSpec {
         name: s.name.to_string(),
@@ -113,13 +119,13 @@ pub fn compose(s: &ContainerSpecInputs<'_>) -> Result<ContainerSpec, String> {
             ops,
         },
         files,
-        directories,
+        directories: volumes.directories,
         sockets: sockets(s, bridged),
         limits: cgroup_limits(s.sandbox, s.container),
         disks: disk_io_limits(s)?,
         network,
         settings,
-        tmpfs_subdirs: tmpfs_subdirs(s.container),
+        private_volumes: volumes.private_volumes,
         supervision: supervision(s, &process, &ids)?,
         ids,
         process,
@@ -149,6 +155,7 @@ fn ids(
     Ok(ContainerUidGidSettings {
         uid: ids.uid,
         gid: ids.gid,
+        groups: container.supplementary_group_ids.clone(),
         uid_map: policy::to_kernel_id_map(uid_map),
         gid_map: policy::to_kernel_id_map(gid_map),
     })
@@ -200,12 +207,15 @@ fn process(
     ContainerProcessSpec {
         program: s.container.executable.clone(),
         arguments: s.values.arguments.clone(),
+        loggable_arguments: s.loggable_values.arguments.clone(),
+        is_pid1: s.container.pid1,
         environment,
         pid_variables,
         workdir: s.container.workdir.clone(),
         open_files: limits.soft_fileno,
         open_files_hard_limit: limits.hard_fileno,
         core: limits.core,
+        rlimits: policy::effective_rlimits(s.sandbox, s.container),
         capabilities,
         ambient: !root && bridged,
         seccomp: s.sandbox.seccomp == config::sandbox::SeccompMode::Default,
@@ -310,9 +320,22 @@ fn supervision(
 ) -> Result<ProcessSupervisionSpec, String> {
     let container = s.container;
     let port = s.values.health_port.map(|port| probe_address(s, port));
-    let probe = |probe: &Option<SubstitutedProbe>| Some(service_probe(s, probe.as_ref()?, process, ids));
+    let probe = |select: fn(&SubstitutedContainerConfig) -> Option<&SubstitutedProbe>| {
+        Some(service_probe(
+            s,
+            select(s.values)?,
+            select(s.loggable_values)?,
+            process,
+            ids,
+        ))
+    };
     let health = container.health.as_ref().map(|keys| {
-        LivenessCheckSpec::from_config(keys, port, probe(&s.values.health_probe), (ids.uid, ids.gid))
+        LivenessCheckSpec::from_config(
+            keys,
+            port,
+            probe(|values| values.health_probe.as_ref()),
+            (ids.uid, ids.gid),
+        )
     });
     Ok(ProcessSupervisionSpec {
         stop_signal: signal_by_name(&container.stop_signal).ok_or_else(|| {
@@ -326,7 +349,7 @@ fn supervision(
         restart_in_place: container.restart_process_only,
         restart_timeout: Duration::from_millis(container.restart_timeout),
         normal_exit_codes: container.normal_exit_codes.iter().copied().collect(),
-        ready: readiness_check(s, probe(&s.values.ready_probe))?,
+        ready: readiness_check(s, probe(|values| values.ready_probe.as_ref()))?,
         health: health.transpose()?,
     })
 }
@@ -340,6 +363,7 @@ fn probe_address(s: &ContainerSpecInputs<'_>, port: u16) -> SocketAddr {
 fn service_probe(
     s: &ContainerSpecInputs<'_>,
     probe: &SubstitutedProbe,
+    loggable: &SubstitutedProbe,
     service: &ContainerProcessSpec,
     ids: &ContainerUidGidSettings,
 ) -> ServiceProbe {
@@ -353,6 +377,8 @@ fn service_probe(
             let process = ContainerProcessSpec {
                 program: program.clone(),
                 arguments: arguments.clone(),
+                loggable_arguments: loggable.arguments().to_vec(),
+                is_pid1: false,
                 pid_variables: Vec::new(),
                 output: None,
                 ..service.clone()
@@ -371,21 +397,25 @@ fn readiness_check(
     };
     let condition = match (s.values.ready_port, probe, &ready.file, ready.notify) {
         (Some(port), None, None, false) => ReadinessCondition::Tcp(probe_address(s, port)),
-        (None, Some(probe), None, false) => ReadinessCondition::Service(probe),
+        (_, Some(probe), None, false) => ReadinessCondition::Service(probe),
         (None, None, Some(file), false) => ReadinessCondition::File(file.clone()),
         (None, None, None, true) => ReadinessCondition::Notify,
         _ => return Err("ready: needs exactly one of tcp, http, command, file and notify".into()),
     };
-    if s.values
+    let own_port = s
+        .values
         .ready_port
-        .is_some_and(|port| policy::is_lithos_owned_port(s.values, port))
-    {
-        return Ok(None);
-    }
+        .filter(|port| !policy::is_lithos_owned_port(s.values, *port));
+    let required_listener = match condition {
+        ReadinessCondition::Tcp(_) if own_port.is_none() => return Ok(None),
+        ReadinessCondition::Service(_) => own_port.map(|port| probe_address(s, port)),
+        _ => None,
+    };
     let ids = policy::effective_ids(s.sandbox, s.container)
         .ok_or("user-id: is not set; set it in the container file, or set `default-user` in the sandbox")?;
     Ok(Some(ReadinessCheckSpec {
         condition,
+        required_listener,
         ids: (ids.uid, ids.gid),
         timeout: Duration::from_millis(ready.timeout),
     }))

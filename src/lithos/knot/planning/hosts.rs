@@ -10,7 +10,7 @@ use crate::lithos::knot::planning::spec::{ContainerNetworkMode, GeneratedContain
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostResolverFiles {
     /// Contents of the host file that the sandbox's `hosts-file` setting names. `None` unless the container's
-    /// `/etc/hosts` is configured to include it.
+    /// `/etc/hosts` is configured to include it or has aliases.
     pub hosts: Option<Vec<u8>>,
     /// Contents and mode of the host file that the sandbox's `resolv-conf` setting names. `None` unless the
     /// container is configured to use a copy of it.
@@ -113,6 +113,17 @@ pub fn generate_files(
     Ok(files)
 }
 
+/// Returns the addresses of `name` in the text of a hosts(5) file.
+fn addresses_of<'a>(hosts: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
+    hosts.lines().filter_map(move |line| {
+        let mut words = line.split('#').next()?.split_whitespace();
+        let address = words.next()?;
+        words
+            .any(|word| word.eq_ignore_ascii_case(name))
+            .then_some(address)
+    })
+}
+
 fn generate_hosts(
     sandbox: &SandboxConfig,
     container: &LithosContainerConfig,
@@ -121,7 +132,7 @@ fn generate_hosts(
 ) -> Option<GeneratedContainerFile> {
     let file = &container.hosts_file;
     let mut content = Vec::new();
-    if let Some(text) = &facts.resolver_files.hosts {
+    if let (Some(text), true) = (&facts.resolver_files.hosts, file.copy_from_host) {
         content.extend_from_slice(text);
         content.push(b'\n');
     }
@@ -131,8 +142,12 @@ fn generate_hosts(
         lines.push("127.0.0.1 localhost.localdomain localhost".to_string());
     }
     lines.extend(facts.resolver_files.public_hostname_entry.clone());
-    let additional = &sandbox.additional_hosts;
-    lines.extend(additional.iter().map(|(name, ip)| format!("{ip} {name}")));
+    let additional = sandbox.additional_hosts.iter().chain(&file.extra);
+    lines.extend(additional.map(|(name, ip)| format!("{ip} {name}")));
+    let sandbox_hosts = String::from_utf8_lossy(facts.resolver_files.hosts.as_deref().unwrap_or_default());
+    for (alias, name) in &file.aliases {
+        lines.extend(addresses_of(&sandbox_hosts, name).map(|ip| format!("{ip} {alias}")));
+    }
     // Add the line for the container's own hostname only if the generated `/etc/hosts` has other content.
     // That line alone does not justify replacing the image's `/etc/hosts`.
     if !content.is_empty() || !lines.is_empty() {

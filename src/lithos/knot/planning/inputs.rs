@@ -1,6 +1,7 @@
 //! The inputs from which a container spec is built.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 use crate::lithos::config::{LithosContainerConfig, LithosMasterConfig, SandboxConfig};
 use crate::lithos::instance::SubstitutedContainerConfig;
@@ -28,6 +29,10 @@ pub struct ProbedHostImageFiles {
     /// Whether the host directory that is mounted as the container's `/dev` has a `shm` subdirectory.
     /// `lithos_mkdev` creates that subdirectory.
     pub has_shm: bool,
+    /// Whether the image has the directory `/.lithos`.
+    pub has_private_dir: bool,
+    /// The mount points of the volumes, each after those that contain it.
+    pub mount_order: Vec<PathBuf>,
 }
 
 /// The configuration and host information from which a container spec is built.
@@ -49,6 +54,8 @@ pub struct ContainerSpecInputs<'a> {
     pub address: Option<IpAddr>,
     /// The container file's settings after template variable substitution.
     pub values: &'a SubstitutedContainerConfig,
+    /// Like `values`, but without plaintext secrets and without the arguments of a one-off command.
+    pub loggable_values: &'a SubstitutedContainerConfig,
     /// Information gathered from the host and the image.
     pub facts: &'a ProbedHostImageFiles,
 }

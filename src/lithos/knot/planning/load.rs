@@ -16,13 +16,16 @@ use crate::lithos::config::{
 };
 use crate::lithos::image::{trust::ImageVerificationMode, OpenedImage};
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
+use crate::lithos::instance::{
+    ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, PlaintextSecrets,
+    SecretVariables, SubstitutedContainerConfig,
+};
 use crate::lithos::knot::planning::account::ContainerUserAccount;
-use crate::lithos::knot::planning::compose::compose;
-use crate::lithos::knot::planning::hosts;
+use crate::lithos::knot::planning::compose::{compose, PRIVATE_IMAGE_DIR};
 use crate::lithos::knot::planning::inputs::{ContainerSpecInputs, ProbedHostImageFiles};
 use crate::lithos::knot::planning::spec::ContainerSpec;
 use crate::lithos::knot::planning::timezone::ContainerTimeZone;
+use crate::lithos::knot::planning::{hosts, mount_order};
 use crate::lithos::{image, policy};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::fs::FileKind;
@@ -92,11 +95,29 @@ pub fn load(master_path: &Path, name: &str, json: &str) -> Result<LoadedContaine
 
 impl LoadedContainerConfig {
     /// Validates the configuration and builds the container spec. `arguments` are appended to those in the
-    /// container file.
+    /// container file. References to secrets stay in the spec, which is therefore safe to print.
     pub fn build_spec(&self, arguments: &[String], term: Option<String>) -> Result<ContainerSpec, String> {
+        self.build_spec_with_secrets(arguments, term, &PlaintextSecrets::new())
+    }
+
+    /// Builds the spec like `build_spec`, with the decrypted `secret-variables` substituted.
+    pub fn build_spec_with_secrets(
+        &self,
+        arguments: &[String],
+        term: Option<String>,
+        secrets: &PlaintextSecrets,
+    ) -> Result<ContainerSpec, String> {
         let name = self.name.to_string();
-        let mut values = policy::check(&self.sandbox, &self.container, &self.instance, &self.name)
+        let loggable_values = policy::check(&self.sandbox, &self.container, &self.instance, &self.name)
             .map_err(|violations| policy::join_violations(&violations))?;
+        let mut values = loggable_values.clone();
+        if !secrets.is_empty() {
+            let variables = InstanceTemplateVariables::new(&self.container, &self.instance, &self.name)
+                .with_secrets(SecretVariables::Decrypted(secrets));
+            values = SubstitutedContainerConfig::resolve(&self.container, &variables)
+                .map_err(|errors| errors.join("; "))?;
+            values.environ.extend(self.instance.environ.clone());
+        }
         values.arguments.extend_from_slice(arguments);
         let facts = self.gather_facts(term)?;
         let mut spec = compose(&ContainerSpecInputs {
@@ -108,6 +129,7 @@ impl LoadedContainerConfig {
             image: &self.instance.image,
             address: self.instance.ip_address,
             values: &values,
+            loggable_values: &loggable_values,
             facts: &facts,
         })?;
         if self.instance.kind != ConfiguredProcessKind::Daemon {
@@ -151,6 +173,10 @@ impl LoadedContainerConfig {
             zone,
             resolver_files: self.read_resolver_files()?,
             has_shm: self.master.devfs_dir.join("shm").is_dir(),
+            has_private_dir: image
+                .lstat(PRIVATE_IMAGE_DIR)
+                .is_ok_and(|stat| stat.kind() == FileKind::Dir),
+            mount_order: mount_order::parents_first(image, self.container.volumes.keys().cloned().collect()),
             term,
         })
     }
@@ -160,7 +186,7 @@ impl LoadedContainerConfig {
             read_with_mode(path).map_err(|e| format!("cannot copy the host's file {}: {e}", path.display()))
         };
         let mut texts = hosts::HostResolverFiles::default();
-        if self.container.hosts_file.copy_from_host {
+        if self.container.hosts_file.copy_from_host || !self.container.hosts_file.aliases.is_empty() {
             texts.hosts = Some(read(&self.sandbox.hosts_file)?.0);
         }
         if self.container.resolv_conf.copy_from_host {

@@ -5,6 +5,8 @@ pub mod compose;
 pub mod hosts;
 pub mod inputs;
 pub mod load;
+pub mod mount_order;
+pub mod private_volume;
 pub mod seccomp_profile;
 pub mod spec;
 pub mod timezone;

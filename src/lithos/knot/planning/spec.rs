@@ -11,10 +11,12 @@ use std::time::Duration;
 use crate::container::MountPlan;
 use crate::lithos::config::IoRateLimits;
 use crate::lithos::knot::message::RunningContainerStatusRecord;
+use crate::lithos::knot::planning::private_volume::PrivateVolume;
 use crate::lithos::knot::setup::sysctl::ContainerHostnameAndSysctls;
 use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
 use crate::lithos::knot::supervision::health::probe::ServiceProbe;
 use crate::lithos::network::BridgeAttachmentSettings;
+use crate::lithos::policy::EffectiveRlimit;
 use crate::sys::capability::CapabilitySet;
 use crate::sys::cgroup::CgroupLimits;
 use crate::sys::listen;
@@ -32,8 +34,8 @@ pub struct ContainerSpec {
     pub files: Vec<GeneratedContainerFile>,
     /// Host directories that must exist before the root file system is assembled.
     pub directories: Vec<VolumeDirectorySpec>,
-    /// Directories to create in `!Tmpfs` volumes, with their modes. A parent sorts before its children.
-    pub tmpfs_subdirs: BTreeMap<PathBuf, u32>,
+    /// The sources to create for mounts of `root`, by mount point.
+    pub private_volumes: BTreeMap<PathBuf, PrivateVolume>,
     /// The hostname and namespaced sysctls.
     pub settings: ContainerHostnameAndSysctls,
     /// The user and group IDs, and their mappings to host IDs.
@@ -83,6 +85,10 @@ pub struct VolumeDirectorySpec {
     pub reset_if_exists: bool,
     /// Host IDs of additional users who get write access.
     pub writers: Vec<u32>,
+    /// The path in the image that is copied into a missing or empty volume.
+    pub seed: Option<PathBuf>,
+    /// Whether missing parent directories get `uid` and `gid` too.
+    pub owns_parents: bool,
 }
 
 /// An I/O rate limit for the block device that holds a host path.
@@ -104,6 +110,8 @@ pub struct ContainerUidGidSettings {
     pub uid: u32,
     /// Group ID inside the container.
     pub gid: u32,
+    /// Supplementary group IDs inside the container.
+    pub groups: Vec<u32>,
     /// User ID mappings. Empty if the container has no user namespace.
     pub uid_map: UserNamespaceIdMap,
     /// Group ID mappings of the user namespace.
@@ -114,6 +122,15 @@ impl ContainerUidGidSettings {
     /// Returns `true` if the container has its own user namespace.
     pub fn is_mapped(&self) -> bool {
         !self.uid_map.0.is_empty() || !self.gid_map.0.is_empty()
+    }
+
+    /// Returns the IDs of the container's root user and group. Where the user namespace does not map them, returns
+    /// those of the process.
+    pub fn root_or_process(&self) -> (u32, u32) {
+        (
+            self.outside_uid(0).map_or(self.uid, |_| 0),
+            self.outside_gid(0).map_or(self.gid, |_| 0),
+        )
     }
 
     /// Maps a container user ID to its host user ID.
@@ -142,6 +159,10 @@ pub struct ContainerProcessSpec {
     pub program: String,
     /// Command-line arguments, excluding `argv[0]`.
     pub arguments: Vec<String>,
+    /// The arguments for logs and messages. They contain no secrets and no arguments of a one-off command.
+    pub loggable_arguments: Vec<String>,
+    /// Whether the process is PID 1 of a nested PID namespace.
+    pub is_pid1: bool,
     /// Environment variables, in the order in which they are passed.
     pub environment: Vec<(String, String)>,
     /// Names of the environment variables that are set to the process's PID inside the container.
@@ -155,6 +176,8 @@ pub struct ContainerProcessSpec {
     pub open_files_hard_limit: u64,
     /// Soft and hard `RLIMIT_CORE` in bytes. 0 disables core dumps, and `None` keeps the inherited limit.
     pub core: Option<u64>,
+    /// The `rlimits` of the container file. They replace the limits above.
+    pub rlimits: Vec<EffectiveRlimit>,
     /// The capabilities of the process. If the process does not run as root, it gets them only if the
     /// `ambient` field is set.
     pub capabilities: CapabilitySet,
@@ -254,9 +277,11 @@ impl ProcessSupervisionSpec {
 pub struct ReadinessCheckSpec {
     /// The condition that marks the process as ready.
     pub condition: ReadinessCondition,
+    /// An address on which the process must listen before a command probe runs.
+    pub required_listener: Option<SocketAddr>,
     /// User and group ID of the process inside the container.
     pub ids: (u32, u32),
-    /// Time after which a process that is not ready counts as failed.
+    /// Time after which a process that is not ready counts as failed, until it becomes ready.
     pub timeout: Duration,
 }
 
@@ -298,8 +323,16 @@ impl fmt::Display for ContainerSpec {
             writeln!(f, "{directory}")?;
         }
         write!(f, "{}", self.root)?;
-        for (path, mode) in &self.tmpfs_subdirs {
-            writeln!(f, "subdir {} mode={mode:o}", path.display())?;
+        for (point, volume) in &self.private_volumes {
+            let PrivateVolume::Tmpfs(tmpfs) = volume else {
+                continue;
+            };
+            for (path, mode) in &tmpfs.subdirs {
+                writeln!(f, "subdir {} mode={mode:o}", point.join(path).display())?;
+            }
+            for path in tmpfs.files.keys() {
+                writeln!(f, "file {} in memory", point.join(path).display())?;
+            }
         }
         for file in &self.files {
             writeln!(f, "{file}")?;
@@ -327,6 +360,8 @@ impl fmt::Display for VolumeDirectorySpec {
             gid,
             reset_if_exists: always,
             writers,
+            seed,
+            ..
         } = self;
         let path = path.strip_prefix("/").unwrap_or(path).display();
         let when = if *always { "" } else { " if missing" };
@@ -339,7 +374,9 @@ impl fmt::Display for VolumeDirectorySpec {
             f,
             "directory {}//{path} mode={mode:o} uid={uid} gid={gid}{when}{others}",
             beneath.display()
-        )
+        )?;
+        seed.iter()
+            .try_for_each(|seed| write!(f, ", seeded from {}", seed.display()))
     }
 }
 
@@ -379,12 +416,11 @@ impl fmt::Display for ContainerUidGidSettings {
         let format_id = |id: Option<u32>| id.map_or("not mapped".into(), |id| id.to_string());
         let (uid, gid) = (self.outside_uid(self.uid), self.outside_gid(self.gid));
         writeln!(f, "user {} (outside {})", self.uid, format_id(uid))?;
-        writeln!(
-            f,
-            "group {} (outside {}) no supplementary groups",
-            self.gid,
-            format_id(gid)
-        )?;
+        write!(f, "group {} (outside {}) ", self.gid, format_id(gid))?;
+        match self.groups.as_slice() {
+            [] => writeln!(f, "no supplementary groups")?,
+            groups => writeln!(f, "supplementary groups {groups:?}")?,
+        }
         for (name, map) in [("uid-map", &self.uid_map), ("gid-map", &self.gid_map)] {
             for line in map.to_string().lines() {
                 writeln!(f, "{name} {line}")?;
@@ -399,7 +435,7 @@ impl fmt::Display for ContainerUidGidSettings {
 impl fmt::Display for ContainerProcessSpec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "run {:?}", self.program)?;
-        for argument in &self.arguments {
+        for argument in &self.loggable_arguments {
             write!(f, " {argument:?}")?;
         }
         writeln!(f, "\nworkdir {}", self.workdir.display())?;
@@ -421,6 +457,12 @@ impl fmt::Display for ContainerProcessSpec {
         }
         if let Some(bytes) = self.core {
             writeln!(f, "core-dump bytes={bytes}")?;
+        }
+        for limit in &self.rlimits {
+            writeln!(f, "{limit}")?;
+        }
+        if self.is_pid1 {
+            writeln!(f, "pid 1 of a nested namespace")?;
         }
         match (&self.output, self.interactive) {
             (_, true) => writeln!(f, "output to the caller"),
@@ -477,6 +519,9 @@ impl fmt::Display for ProcessSupervisionSpec {
             match &ready.condition {
                 ReadinessCondition::Service(probe) => write!(f, "ready {probe}")?,
                 condition => write!(f, "ready {condition:?}")?,
+            }
+            if let Some(address) = ready.required_listener {
+                write!(f, " tcp={address}")?;
             }
             writeln!(f, " timeout={:?}", ready.timeout)?;
         }

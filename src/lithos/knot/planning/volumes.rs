@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use crate::container::plan::FileOwnerOverride;
-use crate::container::{BindMountSource, MountOperation};
-use crate::lithos::config::container::{PersistentVolumeConfig, StateDirVolumeConfig};
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig};
+use crate::container::{BindMountSource, DetachedMountSource, MountOperation};
+use crate::lithos::config::container::{PersistentVolumeConfig, StateDirVolumeConfig, TmpfsVolumeConfig};
+use crate::lithos::config::LithosVolumeConfig;
 use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
+use crate::lithos::knot::planning::private_volume::{FileContent, PopulatedTmpfs, PrivateVolume};
 use crate::lithos::knot::planning::spec::{ContainerUidGidSettings, DiskIoLimit, VolumeDirectorySpec};
 use crate::lithos::policy;
 use crate::sys::mount::MountFlags;
@@ -32,7 +33,7 @@ pub fn shared_memory(s: &ContainerSpecInputs<'_>, ids: &ContainerUidGidSettings)
         // A size of 0 would mean unlimited.
         size: memory.map(|bytes| (bytes / 2).max(4096)),
         mode: 0o1777,
-        owner: tmpfs_owner(ids),
+        owner: owner_override(ids.root_or_process()),
     })
 }
 
@@ -44,70 +45,147 @@ pub fn has_private_shm(s: &ContainerSpecInputs<'_>) -> bool {
     }
 }
 
-/// Returns the operation that mounts `volume` on `point`. Host directories that must be created first are
-/// appended to `directories`.
-pub fn plan_volume(
-    s: &ContainerSpecInputs<'_>,
-    ids: &ContainerUidGidSettings,
-    point: &Path,
-    volume: &LithosVolumeConfig,
-    directories: &mut Vec<VolumeDirectorySpec>,
-) -> Result<MountOperation, String> {
-    let exec = if s.sandbox.allow_exec_volumes {
+/// The mounts of a container's volumes, and the sources that must be created for them.
+#[derive(Default)]
+pub struct VolumePlan {
+    pub ops: Vec<MountOperation>,
+    pub directories: Vec<VolumeDirectorySpec>,
+    pub private_volumes: BTreeMap<PathBuf, PrivateVolume>,
+}
+
+impl VolumePlan {
+    pub fn new(s: &ContainerSpecInputs<'_>, ids: &ContainerUidGidSettings) -> Result<VolumePlan, String> {
+        let mut plan = VolumePlan::default();
+        let points = s.facts.mount_order.iter();
+        for (point, volume) in points.filter_map(|point| s.values.volumes.get_key_value(point)) {
+            plan.add(s, ids, point, volume)
+                .map_err(|reason| format!("volume {}: {reason}", point.display()))?;
+        }
+        // A volume would no longer be empty, and not be seeded, once another volume had been created inside it.
+        plan.directories
+            .sort_by_key(|directory| directory.path.components().count());
+        Ok(plan)
+    }
+
+    fn add(
+        &mut self,
+        s: &ContainerSpecInputs<'_>,
+        ids: &ContainerUidGidSettings,
+        point: &Path,
+        volume: &LithosVolumeConfig,
+    ) -> Result<(), String> {
+        let mut private = |volume: PrivateVolume| {
+            let source = BindMountSource::Detached(DetachedMountSource::Pending(volume.to_string()));
+            self.private_volumes.insert(point.into(), volume);
+            source
+        };
+        let source = match volume {
+            LithosVolumeConfig::Readonly(path) => {
+                resolve_volume_path(path, &[&s.sandbox.readonly_paths, &s.sandbox.writable_paths])?
+                    .into_source()
+            }
+            LithosVolumeConfig::Persistent(v) => persistent(s, ids, v, &mut self.directories)?.into_source(),
+            LithosVolumeConfig::Statedir(v) => {
+                state_directory(s, ids, v, &mut self.directories)?.into_source()
+            }
+            LithosVolumeConfig::Image(v) => private(PrivateVolume::Image {
+                path: v.path.clone(),
+                writable: v.writable,
+            }),
+            LithosVolumeConfig::Scratch(v) => {
+                let (uid, gid) = ids.root_or_process();
+                private(PrivateVolume::Scratch {
+                    mode: v.mode,
+                    owner: host_owner(ids, uid, gid)?,
+                })
+            }
+            LithosVolumeConfig::File(v) => private(PrivateVolume::File {
+                content: FileContent(v.content.clone().into()),
+                mode: v.mode,
+                owner: host_owner(ids, ids.uid, ids.gid)?,
+            }),
+            LithosVolumeConfig::Tmpfs(v) => return self.add_tmpfs(ids, point, v),
+        };
+        self.ops.push(MountOperation::Volume {
+            source,
+            target: point.into(),
+            flags: mount_flags(volume, s.sandbox.allow_exec_volumes),
+        });
+        Ok(())
+    }
+
+    fn add_tmpfs(
+        &mut self,
+        ids: &ContainerUidGidSettings,
+        point: &Path,
+        volume: &TmpfsVolumeConfig,
+    ) -> Result<(), String> {
+        // Do not set the sticky bit on directories such as `/tmp` if the container runs as root. Such a
+        // container may run processes as several users. For backward compatibility, these users must
+        // still be able to delete each other's files.
+        let is_sticky = ids.uid != 0 && STICKY_DIRS.iter().any(|dir| point == Path::new(dir));
+        let mode = volume.mode.unwrap_or(if is_sticky { 0o1777 } else { 0o777 });
+        let (uid, gid) = ids.root_or_process();
+        let (uid, gid) = (volume.user.unwrap_or(uid), volume.group.unwrap_or(gid));
+        self.ops.push(MountOperation::Tmpfs {
+            target: point.into(),
+            size: Some(volume.size),
+            mode,
+            owner: owner_override((uid, gid)),
+        });
+        if !volume.subdirs.is_empty() || !volume.files.is_empty() {
+            let files = volume.files.iter();
+            let tmpfs = PopulatedTmpfs {
+                size: volume.size,
+                mode,
+                owner: host_owner(ids, uid, gid)?,
+                content_owner: host_owner(ids, ids.uid, ids.gid)?,
+                subdirs: tmpfs_subdirs(volume)?,
+                files: files
+                    .map(|(path, text)| (path.clone(), FileContent(text.clone().into())))
+                    .collect(),
+            };
+            self.private_volumes
+                .insert(point.into(), PrivateVolume::Tmpfs(tmpfs));
+        }
+        Ok(())
+    }
+}
+
+fn mount_flags(volume: &LithosVolumeConfig, allow_exec_volumes: bool) -> MountFlags {
+    let exec = if allow_exec_volumes {
         MountFlags::empty()
     } else {
         MountFlags::NOEXEC
     };
-    let writable = MountFlags::NOSUID | MountFlags::NODEV | exec;
-    let (location, flags) = match volume {
-        LithosVolumeConfig::Readonly(path) => {
-            let maps = [&s.sandbox.readonly_paths, &s.sandbox.writable_paths];
-            let flags = MountFlags::READ_ONLY | MountFlags::NOSUID | MountFlags::NODEV;
-            (resolve_volume_path(path, &maps), flags)
-        }
-        LithosVolumeConfig::Persistent(v) => (persistent(s, ids, v, directories), writable),
-        LithosVolumeConfig::Statedir(v) => (state_directory(s, ids, v, directories), writable),
-        LithosVolumeConfig::Tmpfs(v) => {
-            // Do not set the sticky bit on directories such as `/tmp` if the container runs as root. Such a
-            // container may run processes as several users. For backward compatibility, these users must
-            // still be able to delete each other's files.
-            let is_sticky = ids.uid != 0 && STICKY_DIRS.iter().any(|dir| point == Path::new(dir));
-            let default_owner = tmpfs_owner(ids);
-            return Ok(MountOperation::Tmpfs {
-                target: point.into(),
-                size: Some(v.size),
-                mode: v.mode.unwrap_or(if is_sticky { 0o1777 } else { 0o777 }),
-                owner: FileOwnerOverride {
-                    uid: v.user.or(default_owner.uid),
-                    gid: v.group.or(default_owner.gid),
-                },
-            });
-        }
+    let access = match volume {
+        LithosVolumeConfig::Readonly(_) => MountFlags::READ_ONLY,
+        LithosVolumeConfig::Image(image) if !image.writable => MountFlags::READ_ONLY,
+        LithosVolumeConfig::Persistent(persistent) if persistent.read_only => MountFlags::READ_ONLY | exec,
+        LithosVolumeConfig::File(_) => MountFlags::READ_ONLY | exec,
+        _ => exec,
     };
-    let location = location.map_err(|reason| format!("volume {}: {reason}", point.display()))?;
-    Ok(MountOperation::Volume {
-        source: location.into_source(),
-        target: point.into(),
-        flags,
-    })
+    access | MountFlags::NOSUID | MountFlags::NODEV
 }
 
-/// Returns the `subdirs` of all `!Tmpfs` volumes and their missing parents, as absolute paths with modes.
-pub fn tmpfs_subdirs(container: &LithosContainerConfig) -> BTreeMap<PathBuf, u32> {
+/// Returns the `subdirs` of a volume and the parents of its `subdirs` and `files`, with their modes.
+fn tmpfs_subdirs(volume: &TmpfsVolumeConfig) -> Result<BTreeMap<PathBuf, u32>, String> {
     let mut modes = BTreeMap::new();
-    for (point, volume) in &container.volumes {
-        let LithosVolumeConfig::Tmpfs(tmpfs) = volume else {
-            continue;
-        };
-        for (subdir, options) in &tmpfs.subdirs {
-            let path: PathBuf = point.join(subdir).components().collect();
-            for parent in path.ancestors().take_while(|parent| parent != point) {
-                modes.entry(parent.to_path_buf()).or_insert(0o755);
-            }
-            modes.insert(path, options.mode);
-        }
+    for path in volume.subdirs.keys().chain(volume.files.keys()) {
+        let path = to_relative(path)?;
+        let parents = path
+            .ancestors()
+            .skip(1)
+            .filter(|parent| parent.file_name().is_some());
+        modes.extend(parents.map(|parent| (parent.to_path_buf(), 0o755)));
     }
-    modes
+    for (path, options) in &volume.subdirs {
+        modes.insert(to_relative(path)?, options.mode);
+    }
+    match volume.files.keys().find(|path| modes.contains_key(*path)) {
+        Some(path) => Err(format!("files: {path:?} is also a directory; rename the file")),
+        None => Ok(modes),
+    }
 }
 
 fn persistent(
@@ -117,9 +195,13 @@ fn persistent(
     directories: &mut Vec<VolumeDirectorySpec>,
 ) -> Result<HostVolumeLocation, String> {
     let location = resolve_volume_path(&volume.path, &[&s.sandbox.writable_paths])?;
-    if volume.mkdir {
+    if volume.mkdir || volume.seed.is_some() {
         let (uid, gid) = host_owner(ids, volume.user, volume.group)?;
-        directories.push(location.directory(volume.mode, uid, gid, false));
+        directories.push(VolumeDirectorySpec {
+            seed: volume.seed.clone(),
+            owns_parents: volume.own_parents,
+            ..location.directory(volume.mode, uid, gid, false)
+        });
     }
     Ok(location)
 }
@@ -158,13 +240,10 @@ fn host_owner(ids: &ContainerUidGidSettings, uid: u32, gid: u32) -> Result<(u32,
     })
 }
 
-/// Returns the default owner of a tmpfs volume. This is the container's root user. If the user namespace does
-/// not map root, it is the user that the container's process runs as.
-fn tmpfs_owner(ids: &ContainerUidGidSettings) -> FileOwnerOverride {
-    let root = |outside: Option<u32>, fallback: u32| if outside.is_some() { 0 } else { fallback };
+fn owner_override((uid, gid): (u32, u32)) -> FileOwnerOverride {
     FileOwnerOverride {
-        uid: Some(root(ids.outside_uid(0), ids.uid)),
-        gid: Some(root(ids.outside_gid(0), ids.gid)),
+        uid: Some(uid),
+        gid: Some(gid),
     }
 }
 
@@ -204,6 +283,8 @@ impl HostVolumeLocation {
             gid,
             reset_if_exists,
             writers: Vec::new(),
+            seed: None,
+            owns_parents: false,
         }
     }
 }
@@ -245,6 +326,10 @@ pub fn disk_io_limits(s: &ContainerSpecInputs<'_>) -> Result<Vec<DiskIoLimit>, S
 
 fn mount_point_location(s: &ContainerSpecInputs<'_>, point: &Path) -> Result<HostVolumeLocation, String> {
     let (readonly, writable) = (&s.sandbox.readonly_paths, &s.sandbox.writable_paths);
+    let image = HostVolumeLocation {
+        beneath: s.sandbox.image_dir.clone(),
+        path: s.image.into(),
+    };
     match s.container.volumes.get(point) {
         Some(LithosVolumeConfig::Readonly(path)) => resolve_volume_path(path, &[readonly, writable]),
         Some(LithosVolumeConfig::Persistent(v)) => resolve_volume_path(&v.path, &[writable]),
@@ -252,13 +337,15 @@ fn mount_point_location(s: &ContainerSpecInputs<'_>, point: &Path) -> Result<Hos
             beneath: s.master.state_dir(),
             path: s.name.into(),
         }),
-        Some(LithosVolumeConfig::Tmpfs(_)) => {
-            Err("is a !Tmpfs volume; I/O limits apply only to disks, so remove this limit".into())
+        Some(LithosVolumeConfig::Tmpfs(_) | LithosVolumeConfig::File(_)) => {
+            Err("is in memory; I/O limits apply only to disks, so remove this limit".into())
         }
-        None if point == Path::new("/") => Ok(HostVolumeLocation {
-            beneath: s.sandbox.image_dir.clone(),
-            path: s.image.into(),
+        Some(LithosVolumeConfig::Image(v)) if !v.writable => Ok(image),
+        Some(LithosVolumeConfig::Image(_) | LithosVolumeConfig::Scratch(_)) => Ok(HostVolumeLocation {
+            beneath: s.master.scratch_dir.clone(),
+            path: PathBuf::new(),
         }),
+        None if point == Path::new("/") => Ok(image),
         None => {
             Err("is neither / nor the mount point of a volume; use / or a path listed in `volumes`".into())
         }
@@ -273,10 +360,14 @@ mod tests {
     fn subdirs_include_their_parents() {
         let text =
             "executable: /x\nvolumes: {/run: !Tmpfs {subdirs: {a/b/c: {mode: 0o700}, a: {mode: 0o777}}}}";
-        let container = crate::lithos::config::parse("c", text.as_bytes()).unwrap();
-        let expected = [("/run/a", 0o777), ("/run/a/b", 0o755), ("/run/a/b/c", 0o700)];
+        let container: crate::lithos::config::LithosContainerConfig =
+            crate::lithos::config::parse("c", text.as_bytes()).unwrap();
+        let LithosVolumeConfig::Tmpfs(volume) = &container.volumes[Path::new("/run")] else {
+            panic!("not a tmpfs")
+        };
+        let expected = [("a", 0o777), ("a/b", 0o755), ("a/b/c", 0o700)];
         assert_eq!(
-            Vec::from_iter(tmpfs_subdirs(&container)),
+            Vec::from_iter(tmpfs_subdirs(volume).unwrap()),
             expected.map(|(path, mode)| (PathBuf::from(path), mode))
         );
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 use log::Level;
 
 use crate::container::enter::CGROUP_MOUNT_POINT;
-use crate::container::{BindMountSource, MountOperation};
+use crate::container::{BindMountSource, DetachedMountSource, MountOperation};
 use crate::daemon::pid_file;
 use crate::lithos::config::{ConfiguredProcessKind, LithosMasterConfig};
 use crate::lithos::knot::planning::load::LoadedContainerConfig;
@@ -101,7 +101,7 @@ fn running_tree(runtime: &Path) -> Option<i32> {
 /// With cgroup v1, each hierarchy that enforces a limit gets its own directory, as on a host.
 pub fn prepare_mounts(scope: &ContainerCgroup) -> io::Result<(Vec<OwnedFd>, Vec<MountOperation>)> {
     let mount_op = |tree: &OwnedFd, target: &Path| MountOperation::Volume {
-        source: BindMountSource::Detached(tree.as_raw_fd()),
+        source: BindMountSource::Detached(DetachedMountSource::Open(tree.as_raw_fd())),
         target: target.into(),
         flags: FLAGS,
     };

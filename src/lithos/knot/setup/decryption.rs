@@ -1,7 +1,6 @@
 //! Decrypts a container's secrets with its sandbox's private key.
 //!
-//! The plaintext goes only into the process's environment or into files that only the container's user can
-//! read.
+//! The plaintext goes only into the process's environment and arguments, or into files in the container's memory.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,6 +9,7 @@ use zeroize::Zeroizing;
 
 use crate::lithos::config::container::SecretEnvironFile;
 use crate::lithos::image;
+use crate::lithos::instance::PlaintextSecrets;
 use crate::lithos::knot::planning::load::LoadedContainerConfig;
 use crate::secrets::{self, file, Ed25519PrivateKey};
 
@@ -23,6 +23,8 @@ pub struct DecryptedContainerSecrets {
     pub environ: Vec<(String, String)>,
     /// Secrets to provide as files.
     pub files: Vec<NamedPlaintextSecret>,
+    /// The values of `@{secret:ID}`.
+    pub variables: PlaintextSecrets,
 }
 
 /// Decrypts all secrets of the container. The private key is read only if there are secrets.
@@ -36,7 +38,11 @@ pub fn decrypt_all(loaded: &LoadedContainerConfig) -> Result<DecryptedContainerS
         encrypted.insert(name.clone(), vec![value.clone()]);
     }
     let files = &loaded.container.secret_files;
-    if encrypted.is_empty() && files.is_empty() {
+    let variables = loaded.instance.secret_variables.iter();
+    let variables: BTreeMap<_, _> = variables
+        .map(|(id, value)| (id.clone(), vec![value.clone()]))
+        .collect();
+    if encrypted.is_empty() && files.is_empty() && variables.is_empty() {
         return Ok(DecryptedContainerSecrets::default());
     }
     let path = loaded.sandbox.secrets_private_key.as_ref();
@@ -52,6 +58,9 @@ pub fn decrypt_all(loaded: &LoadedContainerConfig) -> Result<DecryptedContainerS
     Ok(DecryptedContainerSecrets {
         environ: environ.map(|(name, secret)| (name, secret.to_string())).collect(),
         files: decrypt_each(files, &keys, &namespaces)?,
+        variables: decrypt_each(&variables, &keys, &namespaces)?
+            .into_iter()
+            .collect(),
     })
 }
 

@@ -4,13 +4,8 @@
 //! The init process is a fork of the `lithos_knot` process on the host and never calls exec, so it needs no
 //! host files inside the container. Its exit code counts as the exit code of `lithos_knot`.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
-
-use nix::sys::stat::{fchmod, Mode};
-use nix::sys::statfs::{fstatfs, TMPFS_MAGIC};
 
 use crate::container::PreparedMountPlan;
 use crate::lithos::knot::message::{self, exit};
@@ -22,19 +17,19 @@ use crate::lithos::knot::supervision::relay::ServiceOutputRelay;
 use crate::lithos::log::reopen::ReopenedLogFdReceiver;
 use crate::sys::capability::{self, CapabilitySet};
 use crate::sys::descriptors::{close_all_but, set_non_dumpable};
+use crate::sys::fs::FileLock;
 use crate::sys::namespace::unshare;
-use crate::sys::path::ConfinedRootDir;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, NamespaceFlags};
-use crate::sys::{at, keyring, listen};
+use crate::sys::{keyring, listen};
 
 /// The settings that a container's init process applies before it starts the service.
 #[derive(Debug)]
 pub struct ContainerInitSetup {
     /// The hostname and sysctls.
     pub settings: ContainerHostnameAndSysctls,
-    /// Directories to create in `!Tmpfs` volumes, with their modes.
-    pub tmpfs_subdirs: BTreeMap<PathBuf, u32>,
+    /// Protects the container's directory in `scratch-dir` from removal until this process exits.
+    pub scratch_lock: Option<FileLock>,
     /// Sockets to open in the container's network namespace.
     pub container_sockets: Vec<ListenSocketSpec>,
     /// The container's network mode.
@@ -74,26 +69,22 @@ impl ContainerInitSetup {
             randomize_next_pid();
         }
         self.init.report.leave_root();
-        let host_devices = if self.tmpfs_subdirs.is_empty() {
-            Vec::new()
-        } else {
-            root.source_devices()?
-        };
-        root.enter().map_err(|e| {
-            let hint = e
-                .hint
-                .as_ref()
-                .map(|hint| format!(" ({hint})"))
-                .unwrap_or_default();
-            io::Error::other(format!("{e}{hint}"))
-        })?;
+        root.enter(self.init.ids.root_or_process(), &self.init.process.workdir)
+            .map_err(|e| {
+                let hint = e
+                    .hint
+                    .as_ref()
+                    .map(|hint| format!(" ({hint})"))
+                    .unwrap_or_default();
+                io::Error::other(format!("{e}{hint}"))
+            })?;
         for socket in std::mem::take(&mut self.container_sockets) {
             let fd = listen::tcp(socket.address, &socket.options)
                 .map_err(|e| io::Error::new(e.kind(), format!("cannot listen on {}: {e}", socket.address)))?;
             self.init.sockets.push((fd, socket.fd));
         }
         self.close_unused_fds()?;
-        self.drop_privileges(&host_devices)?;
+        self.drop_privileges()?;
         // Make the process non-dumpable only after changing its user and group IDs, because that change can
         // make it dumpable again. See `fs.suid_dumpable` in proc(5).
         set_non_dumpable()?;
@@ -121,35 +112,15 @@ impl ContainerInitSetup {
         let mut keep = self.init.report.fds();
         keep.extend(self.init.sockets.iter().map(|(fd, _)| fd.as_fd()));
         keep.extend(self.init.record.fd());
+        keep.extend(self.scratch_lock.as_ref().map(AsFd::as_fd));
         keep.extend(self.init.channel.as_ref().map(AsFd::as_fd));
         keep.extend(self.init.oom_monitor.iter().flat_map(OomKillMonitor::fds));
         keep.extend(self.init.log_receiver.iter().flat_map(ReopenedLogFdReceiver::fds));
         close_all_but(3, &keep)
     }
 
-    /// Creates the `subdirs` of `!Tmpfs` volumes. This is not part of the mount plan, because a process cannot
-    /// create files in a tmpfs of a user namespace until it has switched to a mapped user.
-    fn create_tmpfs_subdirs(&self, host_devices: &[u64]) -> io::Result<()> {
-        for (path, mode) in &self.tmpfs_subdirs {
-            let create = || {
-                capability::raise_permitted()?;
-                let root = ConfinedRootDir::open("/")?;
-                let owner = (self.init.ids.uid, self.init.ids.gid);
-                create_tmpfs_subdir(&root, path, *mode, owner, host_devices)
-            };
-            create().map_err(|e| {
-                io::Error::new(
-                    e.kind(),
-                    format!("cannot create {} from `subdirs`: {e}", path.display()),
-                )
-            })?;
-        }
-        Ok(())
-    }
-
-    /// Drops the privileges of the container's init process. It keeps only the capabilities that the service
-    /// gets, plus those needed to signal the service and to switch to the service's user on a restart.
-    fn drop_privileges(&mut self, host_devices: &[u64]) -> io::Result<()> {
+    /// Drops the privileges of the container's init process.
+    fn drop_privileges(&mut self) -> io::Result<()> {
         let with_context = |context: &str, e: io::Error| io::Error::new(e.kind(), format!("{context}: {e}"));
         capability::limit_bounding_set(self.init.process.capabilities).map_err(|e| {
             with_context(
@@ -157,16 +128,7 @@ impl ContainerInitSetup {
                 e,
             )
         })?;
-        let uid = if self.init.ids.outside_uid(0).is_some() {
-            0
-        } else {
-            self.init.ids.uid
-        };
-        let gid = if self.init.ids.outside_gid(0).is_some() {
-            0
-        } else {
-            self.init.ids.gid
-        };
+        let (uid, gid) = self.init.ids.root_or_process();
         capability::keep_across_setuid()?;
         process::set_ids(uid, gid, Some(&[])).map_err(|e| {
             with_context(
@@ -177,7 +139,6 @@ impl ContainerInitSetup {
                 e,
             )
         })?;
-        self.create_tmpfs_subdirs(host_devices)?;
         if self.init.process.output.is_none() && self.init.inherits_output != [true; 2] {
             let relay = ServiceOutputRelay::new(self.init.report.formats_lines());
             self.init.relay = Some(relay.map_err(|e| {
@@ -187,60 +148,18 @@ impl ContainerInitSetup {
                 )
             })?);
         }
-        let init_capabilities = CapabilitySet::KILL
-            .union(CapabilitySet::SETUID)
-            .union(CapabilitySet::SETGID);
-        capability::restrict_to(init_capabilities.union(self.init.process.capabilities), false).map_err(
-            |e| {
-                with_context(
-                    "cannot drop the capabilities of the init process (check that lithos runs as root with \
+        let mut capabilities = self.init.capabilities();
+        if self.init.process.is_pid1 {
+            // Init drops this capability as soon as it has created the service's namespaces.
+            capabilities = capabilities.union(CapabilitySet::SYS_ADMIN);
+        }
+        capability::restrict_to(capabilities, false).map_err(|e| {
+            with_context(
+                "cannot drop the capabilities of the init process (check that lithos runs as root with \
                  all capabilities)",
-                    e,
-                )
-            },
-        )?;
+                e,
+            )
+        })?;
         capability::no_new_privileges()
-    }
-}
-
-/// Creates a directory in one of the container's own tmpfs mounts. A symlink in the image or a later mount can
-/// redirect `path` to a host volume, so the parent is opened once and checked. A host volume can be on a tmpfs
-/// too, so the parent must not be on one of `host_devices`.
-fn create_tmpfs_subdir(
-    root: &ConfinedRootDir,
-    path: &Path,
-    mode: u32,
-    (uid, gid): (u32, u32),
-    host_devices: &[u64],
-) -> io::Result<()> {
-    let entry = root.resolve_parent(path)?;
-    let is_tmpfs = fstatfs(entry.dir())?.filesystem_type() == TMPFS_MAGIC;
-    if !is_tmpfs || host_devices.contains(&at::fstat(entry.dir())?.dev) {
-        return Err(io::Error::other(
-            "the path leads out of the !Tmpfs volume; check for a symlink in the image or another volume \
-             that covers it",
-        ));
-    }
-    at::mkdir(entry.dir(), entry.name, 0o700)?;
-    let dir = at::open_dir(entry.dir(), entry.name)?;
-    std::os::unix::fs::fchown(&dir, Some(uid), Some(gid))?;
-    Ok(fchmod(&dir, Mode::from_bits_truncate(mode))?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::sys::fs::LockedTempDir;
-
-    #[test]
-    fn subdir_is_not_created_in_a_host_volume() {
-        let temp = LockedTempDir::new(&std::env::temp_dir(), "subdirs").unwrap();
-        let root = ConfinedRootDir::open(temp.path()).unwrap();
-        root.mkdir("data", 0o755).unwrap();
-        root.symlink("/data", "t").unwrap();
-        let host_devices = [root.stat("data").unwrap().dev];
-        let error = create_tmpfs_subdir(&root, Path::new("/t/a"), 0o755, (0, 0), &host_devices).unwrap_err();
-        assert!(error.to_string().contains("!Tmpfs"), "{error}");
-        assert!(!root.exists("data/a"));
     }
 }

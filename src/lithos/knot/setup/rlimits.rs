@@ -1,21 +1,26 @@
-//! Applies the configurable resource limits, which cover open files and core dump size. See getrlimit(2). The
-//! `inherited` module resets all other limits.
+//! Applies the resource limits of a container file. See getrlimit(2). The `inherited` module resets all other limits.
 
 use std::io;
 
 use nix::sys::resource::{getrlimit, setrlimit, Resource};
 
 use crate::lithos::knot::planning::spec::ContainerProcessSpec;
+use crate::lithos::policy::EffectiveRlimit;
+
+/// A core dump limit of 0 becomes 1 byte, to disable core dumps completely. With a limit of 0, the kernel
+/// writes no core file but still runs a `core_pattern` handler program. With a limit of 1, it does
+/// neither, because it uses that value to mark the handler processes themselves (`fs/coredump.c`). A
+/// process that wants the handler to run can still lower its limit to 0.
+const MIN_CORE_BYTES: u64 = 1;
 
 /// A resource, its configuration key, and its soft and hard limits.
 type ConfiguredRlimit = (Resource, &'static str, u64, u64);
 
 fn limits(process: &ContainerProcessSpec) -> impl Iterator<Item = ConfiguredRlimit> {
-    // Raise a core dump limit of 0 to 1 byte, to disable core dumps completely. With a limit of 0, the kernel
-    // writes no core file but still runs a `core_pattern` handler program. With a limit of 1, it does
-    // neither, because it uses that value to mark the handler processes themselves (`fs/coredump.c`). A
-    // process that wants the handler to run can still lower its limit to 0.
-    let core = process.core.map(|bytes| bytes.max(1));
+    let core = process
+        .core
+        .filter(|_| !is_in_rlimits(process, Resource::RLIMIT_CORE))
+        .map(|bytes| bytes.max(MIN_CORE_BYTES));
     let core = core.map(|bytes| (Resource::RLIMIT_CORE, "core-limit", bytes, bytes));
     let (soft, hard) = (
         process.open_files,
@@ -24,6 +29,19 @@ fn limits(process: &ContainerProcessSpec) -> impl Iterator<Item = ConfiguredRlim
     [(Resource::RLIMIT_NOFILE, "fileno-limit", soft, hard)]
         .into_iter()
         .chain(core)
+}
+
+fn is_in_rlimits(process: &ContainerProcessSpec, resource: Resource) -> bool {
+    process.rlimits.iter().any(|limit| limit.resource == resource)
+}
+
+/// Returns the sysctl `fs.nr_open`, which not even root can exceed.
+pub fn max_open_files() -> Option<u64> {
+    std::fs::read_to_string("/proc/sys/fs/nr_open")
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
 }
 
 fn for_each_limit(
@@ -38,8 +56,17 @@ fn for_each_limit(
 
 /// Raises the hard limits as needed. This runs on the host, because only the host's root may raise them.
 ///
-/// It fails only if the requested soft limit cannot be reached.
+/// It fails only if `fileno-limit` or `core-limit` cannot be reached.
 pub fn raise_hard_limits(process: &ContainerProcessSpec) -> io::Result<()> {
+    for limit in process.rlimits.iter().filter(|limit| limit.may_raise) {
+        let (soft, hard) = getrlimit(limit.resource)?;
+        let requested = match limit.resource {
+            Resource::RLIMIT_NOFILE => limit.hard.min(max_open_files().unwrap_or(hard)),
+            _ => limit.hard,
+        };
+        // Without `CAP_SYS_RESOURCE`, the inherited limit remains the maximum.
+        let _ = setrlimit(limit.resource, soft, requested.max(hard));
+    }
     for_each_limit(process, |resource, requested_soft, requested_hard| {
         let (soft, hard) = getrlimit(resource)?;
         if requested_hard <= hard
@@ -68,7 +95,29 @@ pub fn apply_before_setup(process: &ContainerProcessSpec) -> io::Result<()> {
 
 /// Applies the final limits. After [`apply_before_setup`], this only lowers them and needs no privileges.
 pub fn apply(process: &ContainerProcessSpec) -> io::Result<()> {
-    for_each_limit(process, set_limit)
+    for_each_limit(process, |resource, soft, hard| {
+        if is_in_rlimits(process, resource) {
+            Ok(())
+        } else {
+            set_limit(resource, soft, hard)
+        }
+    })?;
+    process
+        .rlimits
+        .iter()
+        .try_for_each(|limit| set_capped(limit).map_err(|e| io::Error::other(format!("{limit}: {e}"))))
+}
+
+/// Sets `limit`, lowered to the current hard limit.
+fn set_capped(limit: &EffectiveRlimit) -> nix::Result<()> {
+    let (_, max) = getrlimit(limit.resource)?;
+    let min = if limit.resource == Resource::RLIMIT_CORE {
+        MIN_CORE_BYTES
+    } else {
+        0
+    };
+    let [soft, hard] = [limit.soft, limit.hard].map(|value| value.max(min).min(max));
+    setrlimit(limit.resource, soft, hard)
 }
 
 fn set_limit(resource: Resource, soft: u64, requested_hard: u64) -> nix::Result<()> {

@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use crate::container::{BindMountSource, MountOperation};
+use crate::container::{BindMountSource, DetachedMountSource, MountOperation};
 use crate::lithos::knot::planning::spec::ContainerUidGidSettings;
 use crate::lithos::knot::setup::decryption::NamedPlaintextSecret;
 use crate::lithos::policy::SECRETS_DIR;
@@ -42,7 +42,7 @@ pub fn create(
     let flags = flags | MountFlags::READ_ONLY;
     mount::set_flags(tree.as_fd(), false, flags)?;
     let op = MountOperation::Volume {
-        source: BindMountSource::Detached(tree.as_raw_fd()),
+        source: BindMountSource::Detached(DetachedMountSource::Open(tree.as_raw_fd())),
         target: SECRETS_DIR.into(),
         flags,
     };

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 
+use crate::container::replace_procfs;
+use crate::lithos::knot::planning::compose::MASKED_PATHS;
 use crate::lithos::knot::planning::seccomp_profile;
 use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
 use crate::lithos::knot::setup::rlimits;
@@ -102,7 +104,12 @@ pub fn start_in_background(
     {
         child_end = dup_at_least(child_end.as_fd(), child_end.as_raw_fd() + 1)?;
     }
-    match process::fork(NamespaceFlags::empty())? {
+    let namespaces = if process.is_pid1 {
+        NamespaceFlags::PID | NamespaceFlags::MOUNT
+    } else {
+        NamespaceFlags::empty()
+    };
+    match process::fork(namespaces)? {
         ForkParentOrChild::Child => {
             drop(parent_end);
             let (step, error) = exec_service(process, ids, descriptors, child_end.as_fd());
@@ -225,6 +232,9 @@ fn prepare(
             )(e.into())
         })?;
     }
+    if process.is_pid1 {
+        replace_procfs(&MASKED_PATHS).map_err(step("cannot mount /proc for `pid1`"))?;
+    }
     let (uid, gid) = (ids.uid, ids.gid);
     if process.ambient {
         capability::keep_across_setuid().map_err(step(
@@ -235,7 +245,7 @@ fn prepare(
     rlimits::apply_before_setup(process).map_err(step(
         "cannot set resource limits (lower this value in the container file)",
     ))?;
-    process::set_ids(uid, gid, Some(&[])).map_err(step(format!(
+    process::set_ids(uid, gid, Some(&ids.groups)).map_err(step(format!(
         "cannot switch to user {uid} and group {gid} (`uid-map` and `gid-map` in the sandbox or container \
          file must include these container IDs)"
     )))?;

@@ -7,7 +7,7 @@
 use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
@@ -113,6 +113,24 @@ fn open_sandbox_dir(top: &ConfinedRootDir, sandbox: &str) -> io::Result<OwnedFd>
     )
 }
 
+/// Creates the missing parents of a volume. `root` is the volume's base directory.
+pub fn create_volume_parents(root: &ConfinedRootDir, volume: &VolumeDirectorySpec) -> io::Result<()> {
+    let parents = volume.path.parent().unwrap_or(&volume.path);
+    if !volume.owns_parents {
+        return root.mkdir_all(parents, 0o755);
+    }
+    let mut parent = VolumeDirectorySpec {
+        path: PathBuf::new(),
+        mode: 0o755,
+        owns_parents: false,
+        ..volume.clone()
+    };
+    parents.components().try_for_each(|name| {
+        parent.path.push(name);
+        create_volume_dir(&parent)
+    })
+}
+
 /// Creates the host directory of a volume and sets its owner and mode.
 pub fn create_volume_dir(directory: &VolumeDirectorySpec) -> io::Result<()> {
     let root = ConfinedRootDir::open(&directory.beneath)?;
@@ -120,7 +138,7 @@ pub fn create_volume_dir(directory: &VolumeDirectorySpec) -> io::Result<()> {
     if !directory.reset_if_exists && root.stat(path).is_ok() {
         return Ok(());
     }
-    root.mkdir_all(path.parent().unwrap_or(path), 0o755)?;
+    create_volume_parents(&root, directory)?;
     let entry = root.resolve_parent(path)?;
     match at::mkdir(entry.dir(), entry.name, 0o700) {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists && directory.reset_if_exists => {}
@@ -232,6 +250,8 @@ mod tests {
         symlink(&outside.0, t.0.join("out")).unwrap();
         let make = |path: &str, mode, always| {
             create_volume_dir(&VolumeDirectorySpec {
+                seed: None,
+                owns_parents: false,
                 beneath: t.0.clone(),
                 path: path.into(),
                 mode,
@@ -276,6 +296,8 @@ mod tests {
             });
             for _ in 0..3000 {
                 let _ = create_volume_dir(&VolumeDirectorySpec {
+                    seed: None,
+                    owns_parents: false,
                     beneath: t.0.clone(),
                     path: "/own/x".into(),
                     mode: 0o707,

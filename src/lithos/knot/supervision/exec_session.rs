@@ -36,6 +36,7 @@ impl ContainerExecSession {
         let mut process = ContainerProcessSpec {
             program: request.program,
             arguments: request.arguments,
+            is_pid1: false,
             pid_variables: Vec::new(),
             output: None,
             ..service.clone()

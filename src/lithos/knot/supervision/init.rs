@@ -21,6 +21,7 @@ use crate::lithos::knot::planning::spec::{
 };
 use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
 use crate::lithos::log::reopen::{self, ReopenedLogFdReceiver};
+use crate::sys::capability::{self, CapabilitySet};
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
@@ -80,6 +81,16 @@ type SpawnServiceFn = fn(
 ) -> io::Result<ChildProcess>;
 
 impl ContainerInitProcess {
+    /// Returns the capabilities that init keeps: those of the service, and those needed to signal the service and
+    /// to switch to its user.
+    pub fn capabilities(&self) -> CapabilitySet {
+        self.process
+            .capabilities
+            .union(CapabilitySet::KILL)
+            .union(CapabilitySet::SETUID)
+            .union(CapabilitySet::SETGID)
+    }
+
     /// Logs that container setup failed, and sends `reason` to the program that started the container
     /// (`lithos_tree` or `lithos_cmd`).
     pub fn report_failure(&self, reason: &str) {
@@ -97,14 +108,14 @@ impl ContainerInitProcess {
     /// Reports the result of the readiness check. The result is written to the container's `.exit` file and
     /// sent on the status socket to `lithos_tree` or `lithos_cmd`.
     ///
-    /// For a daemon that is not restarted inside its container, the socket is then closed, so that
+    /// For a ready daemon that is not restarted inside its container, the socket is then closed, so that
     /// `lithos_tree` does not hold a descriptor for every running container. The daemon's exit status is
     /// later written to the `.exit` file. For a one-off command, the socket stays open, because `lithos_cmd`
     /// waits for the exit status on it.
     fn report_readiness(&mut self, is_ready: bool) {
         self.record.set_ready(is_ready);
         self.send_message(&KnotStartChannelMessage::Ready(is_ready));
-        if self.daemon && !self.supervision.restart_in_place {
+        if is_ready && self.daemon && !self.supervision.restart_in_place {
             self.channel = None;
         }
     }
@@ -128,7 +139,7 @@ impl ContainerInitProcess {
 
     fn log_start(&self) {
         self.report
-            .log_start(&self.process.program, &self.process.arguments);
+            .log_start(&self.process.program, &self.process.loggable_arguments);
     }
 
     fn spawn_with(&self, health: &ServiceHealthMonitor, spawn: SpawnServiceFn) -> io::Result<ChildProcess> {
@@ -163,6 +174,9 @@ impl ContainerInitProcess {
         }
         let health = ServiceHealthMonitor::new(&self.supervision, &self.name)?;
         let child = self.start(&health)?;
+        if self.process.is_pid1 {
+            capability::restrict_to(self.capabilities(), false)?;
+        }
         self.run_event_loop(signals, child, health)
     }
 
@@ -194,7 +208,7 @@ impl ContainerInitProcess {
             fds.extend(self.exec_sessions.iter().map(ContainerExecSession::fd));
             let oom_event = self.oom_monitor.as_ref().and_then(OomKillMonitor::poll_event);
             let polls_oom = oom_event.is_some();
-            let extra_events = health.poll_condition().into_iter().chain(oom_event);
+            let extra_events = health.poll_conditions().chain(oom_event);
             let ready = poll::wait_with_conditions(&fds, extra_events, deadline)?;
             if polls_oom && ready.last() == Some(&true) {
                 self.oom_monitor

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::lithos::config::sandbox::output_log_name;
-use crate::lithos::config::{ConfiguredProcess, LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
+use crate::lithos::config::{ConfiguredProcess, LithosContainerConfig, SandboxConfig};
 use crate::lithos::instance::{
     self, ContainerInstanceName, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec,
 };
@@ -75,10 +75,7 @@ fn has_reliable_readiness_check(container: &LithosContainerConfig) -> bool {
             .iter()
             .filter(|(point, _)| file.starts_with(point));
         let nearest = ancestors.max_by_key(|(point, _)| point.components().count());
-        matches!(
-            nearest,
-            Some((_, LithosVolumeConfig::Statedir(_) | LithosVolumeConfig::Tmpfs(_)))
-        )
+        nearest.is_some_and(|(_, volume)| volume.is_temporary_dir())
     })
 }
 

@@ -29,10 +29,10 @@ type ConfiguredVolumePath = (PathBuf, PathBuf);
 pub struct VolumePathResolver(BTreeMap<String, BTreeSet<ConfiguredVolumePath>>);
 
 impl VolumePathResolver {
-    /// Records the persistent volumes of the entry `key`.
+    /// Records the writable persistent volumes of the entry `key`.
     pub fn add_entry(&mut self, key: &str, sandbox: &SandboxConfig, container: &LithosContainerConfig) {
         let volumes = container.volumes.values().filter_map(|volume| match volume {
-            LithosVolumeConfig::Persistent(volume) => {
+            LithosVolumeConfig::Persistent(volume) if !volume.read_only => {
                 policy::host_path(&volume.path, &[&sandbox.writable_paths]).ok()
             }
             _ => None,

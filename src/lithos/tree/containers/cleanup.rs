@@ -1,16 +1,17 @@
-//! Removes the state directories and cgroups of containers. This happens after a container exits, and for all
+//! Removes the state directories, scratch directories and cgroups of containers. This happens after a container exits, and for all
 //! leftovers of dead containers when `lithos_tree` starts.
 //!
 //! This module never follows symlinks and never removes resources of a running container.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::daemon::worker::ForkedWorkerProcess;
+use crate::lithos::knot::setup::scratch;
 use crate::lithos::tree::takeover::adoption::command_pid;
 use crate::lithos::tree::HELPER_PROCESS_NAME;
 use crate::sys::at;
@@ -28,12 +29,14 @@ const CGROUP_EMPTY_TIMEOUT: Duration = Duration::from_millis(100);
 pub struct ContainerCleaner {
     /// The parent directory of the containers' state directories.
     pub state: PathBuf,
+    /// The `scratch-dir` of the master file.
+    pub scratch: PathBuf,
     /// The supervisor's cgroup hierarchy, or `None` if cgroups are disabled.
     pub cgroups: Option<CgroupManager>,
     /// The time allowed for removing a state directory in this process. A helper process removes whatever
     /// remains. `None` means no limit.
     pub removal_time_limit: Option<Duration>,
-    /// The helper processes that are still removing state directories.
+    /// The helper processes that are still removing directories.
     pub removers: Vec<ForkedWorkerProcess>,
 }
 
@@ -57,7 +60,20 @@ impl ContainerCleaner {
         } else {
             Ok(())
         };
-        state.and(group)
+        state.and(group).and(self.remove_unused_scratch())
+    }
+
+    /// Starts a helper process that removes the scratch directories of exited containers. On a disk, even deleting
+    /// a single file can take seconds.
+    fn remove_unused_scratch(&mut self) -> Result<(), String> {
+        if !self.scratch.exists() {
+            return Ok(());
+        }
+        let remover = ForkedWorkerProcess::start(HELPER_PROCESS_NAME, |output| {
+            scratch::remove_unused(&self.scratch).or_else(|reason| output.write_all(reason.as_bytes()))
+        });
+        self.removers.push(remover.map_err(|e| format!("cannot start a process to clean scratch-dir: {e}; lithos tries again when the next container exits"))?);
+        Ok(())
     }
 
     fn remove_state(&mut self, name: &str) -> io::Result<()> {
@@ -102,12 +118,16 @@ impl ContainerCleaner {
         Ok(())
     }
 
-    /// Handles the exit of the child process `pid`. Returns `false` if that process is not one of the helper
-    /// processes that remove state directories.
-    pub fn handle_remover_exit(&mut self, pid: i32) -> bool {
-        let before = self.removers.len();
-        self.removers.retain(|remover| remover.pid() != pid);
-        self.removers.len() < before
+    /// Handles the exit of the child process `pid` and returns its result. Returns `None` if that process is not one
+    /// of the helper processes that remove directories.
+    pub fn handle_remover_exit(&mut self, pid: i32) -> Option<Result<(), String>> {
+        let index = self.removers.iter().position(|remover| remover.pid() == pid)?;
+        let mut remover = self.removers.swap_remove(index);
+        remover.read_output();
+        Some(match remover.received.as_slice() {
+            [] => Ok(()),
+            reason => Err(String::from_utf8_lossy(reason).into()),
+        })
     }
 
     /// Removes the cgroup of a container whose processes were all killed at once, so that the cgroup is not
@@ -179,7 +199,7 @@ impl ContainerCleaner {
     /// Removes the state directories and cgroups that belong neither to a container in `alive` nor to a
     /// running command. Returns messages for the log.
     pub fn remove_orphans(&mut self, alive: &BTreeSet<String>) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = Vec::from_iter(self.remove_unused_scratch().err());
         let is_in_use = |name: &str| alive.contains(name) || is_running_command(name);
         for name in self.orphaned_state_dirs(alive) {
             match self.remove_state(&name) {
@@ -285,6 +305,7 @@ mod tests {
         symlink("/nowhere", state.join("app/web.1/hosts")).unwrap();
         symlink(t.0.join("victim"), state.join("app/web.1/deep/x")).unwrap();
         let mut cleaner = ContainerCleaner {
+            scratch: PathBuf::new(),
             state: state.clone(),
             cgroups: None,
             removal_time_limit: None,
@@ -318,6 +339,7 @@ mod tests {
             std::fs::write(dir.join(n.to_string()), "").unwrap();
         }
         let mut cleaner = ContainerCleaner {
+            scratch: PathBuf::new(),
             state: t.0.clone(),
             cgroups: None,
             removal_time_limit: Some(Duration::ZERO),

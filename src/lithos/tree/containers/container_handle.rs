@@ -39,6 +39,8 @@ pub struct ContainerHandle {
     /// Whether this supervisor took over the container from a previous supervisor before the container had
     /// reported readiness. The supervisor then polls the container's status file for the result.
     pub(super) readiness_pending: bool,
+    /// Whether polling has already reported a readiness timeout.
+    pub(super) has_polled_timeout: bool,
 }
 
 impl ContainerHandle {

@@ -331,8 +331,8 @@ impl ContainerManager {
     /// Polls the readiness of containers that this supervisor took over from a previous supervisor before
     /// they had reported readiness.
     ///
-    /// Such containers have no socket to this supervisor, so their status files are read instead. They write
-    /// a result at the latest when `ready.timeout` expires.
+    /// Such containers have no socket to this supervisor, so their status files are read instead. Polling
+    /// continues after a readiness timeout, because a container can still become ready.
     pub fn poll_adopted_readiness(
         &mut self,
         now: MonotonicTime,
@@ -343,8 +343,9 @@ impl ContainerManager {
         }
         let mut events = Vec::new();
         for (name, live) in self.handles.iter_mut().filter(|(_, live)| live.readiness_pending) {
-            if let Some(is_ready) = self.records.knot_status(name).and_then(|living| living.ready) {
-                live.readiness_pending = false;
+            let readiness = self.records.knot_status(name).and_then(|living| living.ready);
+            if let Some(is_ready) = readiness.filter(|is_ready| *is_ready || !live.has_polled_timeout) {
+                (live.readiness_pending, live.has_polled_timeout) = (!is_ready, !is_ready);
                 events.push((
                     name.clone(),
                     container_handle::readiness_event(name, is_ready, journal),
@@ -457,9 +458,13 @@ impl ContainerManager {
     }
 
     /// Handles the exit of the child process `pid`. Returns `false` if that process is not one of the helper
-    /// processes that remove state directories.
-    pub fn handle_remover_exit(&mut self, pid: i32) -> bool {
-        self.cleaner.handle_remover_exit(pid)
+    /// processes that remove directories.
+    pub fn handle_remover_exit(&mut self, pid: i32, journal: &DaemonLogger) -> bool {
+        let result = self.cleaner.handle_remover_exit(pid);
+        if let Some(Err(reason)) = &result {
+            journal.warn(reason);
+        }
+        result.is_some()
     }
 
     /// Sets whether the containers' descriptors and the listening sockets stay open when `lithos_tree`

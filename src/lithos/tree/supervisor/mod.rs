@@ -309,7 +309,7 @@ impl NodeContainerSupervisor {
     /// helper processes, such as the configuration loader or the log rotation process.
     fn handle_helper_exit(&mut self, pid: i32) -> bool {
         self.config_loader.is_helper(pid)
-            || self.containers.handle_remover_exit(pid)
+            || self.containers.handle_remover_exit(pid, &self.journal)
             || self
                 .logs
                 .handle_helper_exit(pid, &self.master_file.master, &mut self.journal)

@@ -112,6 +112,7 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
     problems.for_each(|problem| journal.error(problem));
     let cleaner = ContainerCleaner {
         state: loaded.master.state_dir(),
+        scratch: loaded.master.scratch_dir.clone(),
         cgroups: set_up_cgroups(&loaded.master, state.is_some(), &journal).map_err(fatal)?,
         removal_time_limit: Some(STATE_REMOVAL_TIME_LIMIT),
         removers: Vec::new(),
@@ -201,7 +202,7 @@ fn recover_from_faults(program: &Path) -> std::io::Result<()> {
 fn open_journal(master: &LithosMasterConfig, parsed: &ParsedArgs<LithosTreeFlag>) -> DaemonLogger {
     let path = master.log_file();
     let level = parsed.last(LithosTreeFlag::LogLevel).unwrap_or(&master.log_level);
-    let opened = log::umask::with_log_umask(|| {
+    let opened = log::umask::with_log_file_umask(|| {
         DaemonLogger::open(&path, level, parsed.has(LithosTreeFlag::LogStderr))
     });
     let journal = opened.unwrap_or_else(|e| {

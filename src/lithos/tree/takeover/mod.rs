@@ -92,7 +92,7 @@ fn adopt_one(
     journal.warn(&format!("Taking over container {name:?} (pid: {pid})"));
     containers.adopt(
         &name,
-        ContainerHandle::adopted(pid, container.is_child, container.pidfd, ready.is_none()),
+        ContainerHandle::adopted(pid, container.is_child, container.pidfd, ready != Some(true)),
     );
     if container.has_record {
         return None;

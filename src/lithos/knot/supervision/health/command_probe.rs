@@ -12,6 +12,7 @@ use super::probe::ProbeOutcome;
 use crate::lithos::knot::message::describe_status;
 use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
 use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
+use crate::lithos::knot::supervision::relay::OUTPUT_PIPE_MODE;
 use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
 
 /// A failure message quotes this much of the end of the command's output.
@@ -40,6 +41,7 @@ impl RunningProbeCommand {
     ) -> io::Result<RunningProbeCommand> {
         let (empty_input, _) = process::pipe()?;
         let (output, output_writer) = process::pipe()?;
+        nix::sys::stat::fchmod(&output_writer, OUTPUT_PIPE_MODE)?;
         fcntl(&output, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let descriptors = ServiceFileDescriptors {
             output: [Some(output_writer.as_fd()); 2],

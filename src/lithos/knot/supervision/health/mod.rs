@@ -26,7 +26,7 @@ use crate::sys::process::ChildWaitStatus;
 /// An event from a service's health checks. Each event is reported once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HealthCheckEvent {
-    /// The readiness check passed (`true`) or timed out (`false`).
+    /// The readiness check passed (`true`) or timed out (`false`). It can still pass after a timeout.
     Ready(bool),
     /// A result of the liveness check.
     Liveness(LivenessProblem),
@@ -68,7 +68,10 @@ impl ServiceHealthMonitor {
                 Some(ReadinessCondition::Service(ServiceProbe::Http { address, .. })) => {
                     foreign_sockets_on_port(address.port())
                 }
-                _ => Vec::new(),
+                _ => {
+                    let address = config.ready.as_ref().and_then(|ready| ready.required_listener);
+                    address.map_or_else(Vec::new, |address| foreign_sockets_on_port(address.port()))
+                }
             },
             readiness: ReadinessChecker::default(),
             liveness: None,
@@ -111,15 +114,21 @@ impl ServiceHealthMonitor {
         self.notify_socket.as_ref().map(SdNotifySocket::fd)
     }
 
-    /// Returns the event that a probe in progress is waiting for. At most one probe runs at a time.
-    pub fn poll_condition(&self) -> Option<FdPollCondition<'_>> {
-        let Some(liveness) = &self.liveness else {
-            return self.readiness.runner.as_ref()?.poll_condition();
-        };
-        match &liveness.runner {
-            Some(runner) => runner.poll_condition(),
-            None => liveness.connecting().map(FdPollCondition::Connected),
-        }
+    /// Returns the events that the probes in progress are waiting for. After a readiness timeout, both checks run.
+    pub fn poll_conditions(&self) -> impl Iterator<Item = FdPollCondition<'_>> {
+        let readiness = self
+            .readiness
+            .runner
+            .as_ref()
+            .and_then(|runner| runner.poll_condition());
+        let liveness = self
+            .liveness
+            .as_ref()
+            .and_then(|liveness| match &liveness.runner {
+                Some(runner) => runner.poll_condition(),
+                None => liveness.connecting().map(FdPollCondition::Connected),
+            });
+        readiness.into_iter().chain(liveness)
     }
 
     /// Handles the exit of a child of the init process, which may be the command of a check.
@@ -254,6 +263,7 @@ mod tests {
         let timeout = Duration::from_secs(60);
         ProcessSupervisionSpec {
             ready: ready.map(|condition| ReadinessCheckSpec {
+                required_listener: None,
                 condition,
                 ids: (0, 0),
                 timeout,

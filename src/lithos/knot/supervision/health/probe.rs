@@ -36,7 +36,7 @@ impl fmt::Display for ServiceProbe {
             ServiceProbe::Command(process, _) => {
                 write!(f, "command {:?}", process.program)?;
                 process
-                    .arguments
+                    .loggable_arguments
                     .iter()
                     .try_for_each(|argument| write!(f, " {argument:?}"))
             }

@@ -1,4 +1,4 @@
-//! Runs the readiness check of a service. Polling stops once the service is ready or the check times out.
+//! Runs the readiness check of a service. Polling continues until the service is ready, even after the timeout.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -13,6 +13,8 @@ use crate::sys::listeners::ListenerOwnerCheckResult;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between HTTP or command probes, which cost the service more than the other kinds.
 const SERVICE_PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between probes after the timeout. The service may never become ready.
+const LATE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Time allowed for one HTTP or command probe. The first request to an application is often slow.
 const SERVICE_PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the connection of a TCP readiness probe.
@@ -42,11 +44,14 @@ pub struct ReadinessChecker {
 #[derive(Debug)]
 struct PendingReadinessCheck {
     condition: ReadinessCondition,
+    /// The address on which the service has yet to listen before `condition` is checked.
+    required_listener: Option<SocketAddr>,
     ids: (u32, u32),
     /// Inodes of the sockets that were listening on the checked port before the service started. They cannot
     /// belong to the service.
     preexisting_sockets: Vec<u64>,
-    timeout_at: Instant,
+    /// `None` once the timeout has been reported.
+    timeout_at: Option<Instant>,
     next_probe_at: Instant,
 }
 
@@ -60,9 +65,10 @@ impl ReadinessChecker {
     ) -> ReadinessChecker {
         let pending = ready.map(|ready| PendingReadinessCheck {
             condition: ready.condition.clone(),
+            required_listener: ready.required_listener,
             ids: ready.ids,
             preexisting_sockets: preexisting_sockets.to_vec(),
-            timeout_at: now + ready.timeout,
+            timeout_at: Some(now + ready.timeout),
             next_probe_at: now,
         });
         let runner = match ready.map(|ready| &ready.condition) {
@@ -83,16 +89,15 @@ impl ReadinessChecker {
     pub fn deadline(&self) -> Option<Instant> {
         let pending = self.pending.as_ref()?;
         let probe_end = self.runner.as_ref().and_then(ServiceProbeRunner::deadline);
-        Some(match pending.condition {
-            ReadinessCondition::Notify => pending.timeout_at,
-            _ => probe_end.unwrap_or(pending.next_probe_at).min(pending.timeout_at),
-        })
+        let next_probe = (pending.condition != ReadinessCondition::Notify)
+            .then(|| probe_end.unwrap_or(pending.next_probe_at));
+        next_probe.into_iter().chain(pending.timeout_at).min()
     }
 
     /// Extends the timeout to at least `at`.
     pub fn extend(&mut self, at: Instant) {
         if let Some(pending) = &mut self.pending {
-            pending.timeout_at = pending.timeout_at.max(at);
+            pending.timeout_at = pending.timeout_at.map(|timeout_at| timeout_at.max(at));
         }
     }
 
@@ -101,6 +106,19 @@ impl ReadinessChecker {
         let Some(pending) = &mut self.pending else {
             return ReadinessPollResult::Pending;
         };
+        let interval = match (pending.timeout_at, &self.runner) {
+            (None, _) => LATE_PROBE_INTERVAL,
+            (Some(_), Some(_)) => SERVICE_PROBE_INTERVAL,
+            (Some(_), None) => POLL_INTERVAL,
+        };
+        if let Some(address) = pending.required_listener.filter(|_| now >= pending.next_probe_at) {
+            if is_service_listening(address, pending.ids, &pending.preexisting_sockets) {
+                (pending.required_listener, self.failure_reason) = (None, None);
+            } else {
+                self.failure_reason = Some(format!("the service does not listen on {address}"));
+                pending.next_probe_at = now + interval;
+            }
+        }
         let is_ready = match &pending.condition {
             ReadinessCondition::Notify => has_notified,
             _ if now < pending.next_probe_at => false,
@@ -117,20 +135,19 @@ impl ReadinessChecker {
                 Some(ProbeOutcome::Passed) => true,
                 Some(ProbeOutcome::Failed(reason) | ProbeOutcome::CannotRun(reason)) => {
                     self.failure_reason = Some(reason);
-                    pending.next_probe_at = now + SERVICE_PROBE_INTERVAL;
+                    pending.next_probe_at = now + interval;
                     false
                 }
             },
         };
         if self.runner.is_none() && now >= pending.next_probe_at {
-            pending.next_probe_at = now + POLL_INTERVAL;
+            pending.next_probe_at = now + interval;
         }
         if is_ready {
             (self.pending, self.runner) = (None, None);
             return ReadinessPollResult::Ready;
         }
-        if now >= pending.timeout_at {
-            (self.pending, self.runner) = (None, None);
+        if pending.timeout_at.take_if(|at| now >= *at).is_some() {
             return ReadinessPollResult::TimedOut;
         }
         ReadinessPollResult::Pending
@@ -169,6 +186,7 @@ mod tests {
     fn port_is_ready_once_it_listens() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let ready = ReadinessCheckSpec {
+            required_listener: None,
             condition: ReadinessCondition::Tcp(listener.local_addr().unwrap()),
             ids: (geteuid().as_raw(), getegid().as_raw()),
             timeout: Duration::from_secs(5),

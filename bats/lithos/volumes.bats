@@ -1,0 +1,119 @@
+# Volumes that belong to one container, nested mounts, and `scratch-dir`.
+# bats file_tags=root,young
+load lithos.bash
+load world.bash
+
+setup() {
+    setup_lithos
+    printf '%s\n' "writable-paths: {/: $L/host}" 'allow-exec-volumes: true' | sandbox
+    mkdir -p "$IMAGE"/{.lithos/app,app/modules,run,var}
+    ln -s /run "$IMAGE/var/run"
+    echo project > "$IMAGE/.lithos/app/code"
+    echo library > "$IMAGE/app/modules/lib"
+    chown -hR 10000:10000 "$IMAGE"
+}
+
+# checked [IMAGE]: runs the script `s` with lithos cmd, after lithos check has accepted it.
+checked() {
+    echo "s: {image: ${1:-img.v1}, config: /config/s.yaml, kind: Command}" | processes
+    lithos_check -C "$L/master.yaml" >&2 && lithos_cmd --master "$L/master.yaml" app s < /dev/null | xargs
+}
+
+scratch_is_empty() { [ -z "$(ls -A "$L/scratch")" ]; }
+
+@test "!Image mounts come from the image or its base image, and their changes are discarded" {
+    script s 'user-id: 0' 'volumes:' '  /app: !Image {path: /.lithos/app, writable: true}' \
+        '  /app/modules: !Image {path: /app/modules, writable: true}' '  /mnt: !Image /.lithos/app' \
+        '  /app/new/file: !Image {path: /.lithos/app/code, writable: true}' '  /etc/hosts: !Image /app/modules/lib' <<'SH'
+ls -A /.lithos
+for file in /app/code /app/modules/lib /app/new/file /mnt/code /etc/hosts; do echo + >> $file; cat $file; done 2> /dev/null
+SH
+    mkdir "$L/images/img.v2"
+    ln -s img.v1 "$L/images/img.v2/.lithos-base"
+    for image in img.v1 img.v2; do
+        [ "$(checked "$image")" = 'project + library + project + project library' ]
+    done
+    scratch_is_empty
+}
+
+@test "an !Image path stays in the image, and a missing one is an error" {
+    ln -s "$L/master.yaml" "$IMAGE/link"
+    for writable in true false; do
+        script s "volumes: {/etc/hosts: !Image {path: /link, writable: $writable}}" < /dev/null
+        run -1 checked
+        contains "$output" 'volume /etc/hosts: /link does not exist'
+        run -1 inside s
+        contains "$output" 'add the path to the image'
+    done
+}
+
+@test "mounts nest, and the container's root creates missing mount points and the workdir" {
+    script s 'writable-root: true' 'workdir: /new/dir' 'volumes:' '  /var/run: !Tmpfs {files: {a/b: text}}' \
+        '  /run/db: !Tmpfs {mode: 0o750}' '  /run/a/key: !File {content: "@{lithos:config_filename}", mode: 0o600}' \
+        '  /srv/data: !Persistent {path: /outer, mkdir: true}' '  /srv/data/x/in: !Persistent {path: /inner, mkdir: true}' \
+        '  /srv/data/code: !Image /.lithos/app/code' '  /etc/resolv.conf: !File {content: mine}' <<'SH'
+touch /srv/data/x/in/file
+echo changed 2> /dev/null > /run/a/key
+stat -c %a:%u /run/db /run/a/b /run/a/key /new/dir
+grep -h . /run/a/b /run/a/key /srv/data/code /etc/resolv.conf
+SH
+    [ "$(checked)" = '750:0 644:1 600:1 755:0 text /config/s.yaml project mine' ]
+    [ -e "$L/host/inner/file" ]
+    [ "$(stat -c %u:%g "$L"/host/outer/{x,x/in,code} | uniq)" = 10000:10000 ]
+}
+
+@test "subdirs stay in their tmpfs when another volume covers it" {
+    ln -s /mnt "$IMAGE/other"
+    script s 'volumes: {/mnt: !Tmpfs {subdirs: {a: {}}}, /other: !Persistent {path: /data, mkdir: true}}' < /dev/null
+    inside s
+    [ -z "$(ls -A "$L/host/data")" ]
+}
+
+@test "own-parents gives missing parents the owner of the volume" {
+    script s 'volumes: {/data: !Persistent {path: /a/b/c, mkdir: true, user: 7, own-parents: true}}' < /dev/null
+    inside s
+    [ "$(stat -c %u:%a "$L"/host/{,a,a/b,a/b/c} | xargs)" = '0:755 10007:755 10007:755 10007:777' ]
+}
+
+@test "temporary files are on disk, private, and removed after an exit or a crash" {
+    shell web 'stat -c %a:%u /tmp > /tmp/written; touch /written; exec sleep 1000' 'user-id: 0' 'writable-root: true' \
+        'volumes: {/tmp: !Scratch {}}'
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    mkdir -p "$L/scratch/foreign"
+    written() { [ "$(find "$L/scratch" -name written | wc -l)" -eq "$1" ]; }
+    start_tree
+    eventually written 2
+    grep -qx 1777:0 "$L"/scratch/*/*/written
+    grep -q ' / overlay .*volatile' "/proc/$(knot_of app/web.0)/mounts"
+    [ -z "$(find "$L/run" -name written)" ]
+    [ "$(stat -c %a:%u "$L"/scratch/*.lithos-scratch)" = 700:0 ]
+
+    # The cleanup after another container keeps the files of this one.
+    script s 'volumes: {/tmp: !Scratch {}}' <<< 'touch /tmp/written'
+    inside s
+    written 2
+
+    first=$(echo "$L"/scratch/*.lithos-scratch)
+    kill -KILL "$(knot_of app/web.0)"
+    eventually test ! -e "$first"
+    eventually written 2
+
+    init=$(knot_of app/web.0)
+    kill -KILL "$TREE" "$init"
+    eventually has_exited "$init"
+    rm -r "$L/run"
+    processes <<< '{}'
+    start_tree
+    eventually written 0
+    rmdir "$L/scratch/foreign"
+    eventually scratch_is_empty
+}
+
+@test "a failed mount appears in the output log of a daemon and of a job" {
+    sleeper web 'kind: CommandOrDaemon' 'volumes: {/none: !Scratch {}}'
+    printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'job: {image: img.v1, config: /config/web.yaml, kind: Job}' | processes
+    start_tree
+    for name in web job; do
+        eventually grep -q "Cannot start \"app/$name.0\": cannot mount /none" "$L/log/stderr/app.log"
+    done
+}

@@ -1,0 +1,45 @@
+//! Restricts a container's `/proc`.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+
+use nix::fcntl::OFlag;
+
+use crate::sys::mount::{self, MountFlags};
+use crate::sys::path::ConfinedRootDir;
+
+const PROC: &str = "/proc";
+/// Entries of `/proc` through which the host's root user could modify the host, even without capabilities.
+const READ_ONLY_ENTRIES: [&str; 5] = ["sys", "sysrq-trigger", "irq", "bus", "fs"];
+
+/// Makes the dangerous entries of the procfs `proc` read-only.
+pub(super) fn guard(proc: &ConfinedRootDir) -> io::Result<()> {
+    for name in READ_ONLY_ENTRIES {
+        match mount::restrict_subtree(proc, name, MountFlags::READ_ONLY) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            result => result?,
+        }
+    }
+    Ok(())
+}
+
+/// Covers `/proc` with a guarded procfs of this process's PID namespace. The mounts that hide `masked_paths` in
+/// the old procfs are copied to the new one.
+pub fn replace_procfs(masked_paths: &[&str]) -> io::Result<()> {
+    let root = ConfinedRootDir::open("/")?;
+    let old = root.subroot(PROC)?;
+    mount::proc(&root, PROC)?;
+    let new = root.subroot(PROC)?;
+    guard(&new)?;
+    for name in masked_paths
+        .iter()
+        .filter_map(|path| Path::new(path).strip_prefix(PROC).ok())
+    {
+        match old.open_with(name, OFlag::O_PATH, 0) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+            mask => mount::bind(mask?.as_fd(), &new, name, false, MountFlags::empty())?,
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,54 @@
+//! Closes existing logs to other users. Earlier releases created world-readable logs.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
+use crate::sys::fs::FileKind;
+use crate::sys::path::ConfinedRootDir;
+
+const OTHER_USERS_MODE_BITS: u32 = 0o007;
+
+/// Removes the permissions of other users from `logs` and their rotated copies. Returns one message per problem.
+pub fn close_to_other_users(logs: &BTreeSet<PathBuf>) -> Vec<String> {
+    let mut problems = Vec::new();
+    let dirs: BTreeSet<&Path> = logs.iter().filter_map(|log| log.parent()).collect();
+    for dir in dirs.into_iter().filter_map(|dir| ConfinedRootDir::open(dir).ok()) {
+        // The default directory also holds the logs of removed sandboxes. A configured one may be shared with
+        // other programs.
+        let has_only_logs = dir.path() == Path::new(DEFAULT_STDIO_LOG_DIR);
+        for entry in dir.read_dir(".").unwrap_or_default() {
+            let name = entry.name.to_string_lossy();
+            let is_log =
+                has_only_logs || possible_log_names(&name).any(|log| logs.contains(&dir.path().join(log)));
+            if entry.kind != FileKind::File || !is_log {
+                continue;
+            }
+            match close_file(&dir, &name) {
+                Err(e) if e.kind() != io::ErrorKind::NotFound => problems.push(format!(
+                    "cannot close the log {} to other users: {e}; run chmod o= on it",
+                    dir.path().join(&entry.name).display()
+                )),
+                _ => {}
+            }
+        }
+    }
+    problems
+}
+
+/// Returns `name`, and `name` without each possible rotation suffix, such as `.1`, `.2.gz` or `-20260101`.
+fn possible_log_names(name: &str) -> impl Iterator<Item = &str> {
+    let prefixes = name
+        .match_indices(['.', '-'])
+        .filter_map(|(end, _)| name.get(..end));
+    prefixes.chain([name])
+}
+
+fn close_file(dir: &ConfinedRootDir, name: &str) -> io::Result<()> {
+    let mode = dir.lstat(name)?.permissions();
+    if mode & OTHER_USERS_MODE_BITS == 0 {
+        return Ok(());
+    }
+    dir.chmod(name, mode & !OTHER_USERS_MODE_BITS)
+}
