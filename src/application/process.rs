@@ -1,6 +1,6 @@
 //! The release variable `processes`, which describes everything that an application runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -15,8 +15,12 @@ const MAX_PROCESS_NAME_BYTES: usize = 48;
 const SCHEDULED_RUN_SUFFIX: &str = "-scheduled";
 /// Each process needs addresses from a node's /24 network.
 const MAX_PROCESSES: usize = 100;
-/// The schedule has a copy of the environment for each node, and all applications share its size limit.
+/// Limits the distinct variables of a release, because all applications share the schedule's size limit.
 const MAX_ENVIRONMENT_BYTES: usize = 128 * 1024;
+/// lithos expands the variables of every process when it reads a processes file, which has a token limit.
+const MAX_EXPANDED_VARIABLES: usize = 30_000;
+/// The name of a command that runs any program as a service or in a container starts with this prefix.
+pub const RUN_COMMAND_PREFIX: &str = "run-";
 
 /// The processes of a release by name.
 pub type ReleaseProcesses = BTreeMap<String, ReleaseProcess>;
@@ -93,6 +97,16 @@ pub struct ReleaseProcess {
     pub restart: Option<String>,
 }
 
+impl ReleaseProcess {
+    /// Returns the entries of `environ`, `secrets` and `secret_variables`.
+    pub fn variables(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.environ
+            .iter()
+            .chain(&self.secrets)
+            .chain(&self.secret_variables)
+    }
+}
+
 /// The output of `verwalter app describe`, with which vagga compares a new release.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -126,26 +140,40 @@ pub fn scheduled_run_name(command: &str) -> String {
 
 /// Checks the rules that do not depend on the cluster. The caller checks `image` and the instance limit.
 pub fn validate(processes: &ReleaseProcesses) -> Result<(), String> {
-    if processes.len() > MAX_PROCESSES {
+    let is_run_command = |(name, process): &(&String, &ReleaseProcess)| {
+        let original = name
+            .strip_prefix(RUN_COMMAND_PREFIX)
+            .and_then(|name| processes.get(name));
+        process.kind == ReleaseProcessKind::Command
+            && process.schedule.is_none()
+            && original.is_some_and(|original| original.kind != ReleaseProcessKind::Command)
+    };
+    let count = processes.len() - processes.iter().filter(is_run_command).count();
+    if count > MAX_PROCESSES {
         return Err(format!(
-            "the release has {} services, jobs and commands, but the limit is {MAX_PROCESSES}; split the application",
-            processes.len()
+            "the release has {count} services, jobs and commands, but the limit is {MAX_PROCESSES}; split the application"
         ));
     }
     for (name, process) in processes {
         validate_process(name, process, processes)
             .map_err(|problem| format!("process {name:?}: {problem}"))?;
     }
-    let variables = processes
-        .values()
-        .flat_map(|process| process.environ.iter().chain(&process.secrets));
-    let bytes: usize = variables
+    let variables = Vec::from_iter(processes.values().flat_map(ReleaseProcess::variables));
+    if variables.len() > MAX_EXPANDED_VARIABLES {
+        return Err(format!(
+            "the processes together have {} variables, but the limit is {MAX_EXPANDED_VARIABLES}; set them only \
+             for the services that need them",
+            variables.len()
+        ));
+    }
+    let bytes: usize = BTreeSet::from_iter(variables)
+        .into_iter()
         .map(|(name, value)| json_len(name) + json_len(value))
         .sum();
     if bytes > MAX_ENVIRONMENT_BYTES {
         return Err(format!(
-            "the environment variables and secrets of all processes total {} KiB, but the limit is {} KiB; move \
-             large values into files, or set them only for the services that need them",
+            "the distinct environment variables and secrets total {} KiB, but the limit is {} KiB; move \
+             large values into files",
             bytes.div_ceil(1024),
             MAX_ENVIRONMENT_BYTES / 1024
         ));
@@ -184,6 +212,16 @@ fn validate_process(name: &str, process: &ReleaseProcess, all: &ReleaseProcesses
             ));
         }
     }
+    let is_id_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    if let Some(id) = process
+        .secret_variables
+        .keys()
+        .find(|id| id.is_empty() || !id.bytes().all(is_id_byte))
+    {
+        return Err(format!(
+            "invalid secret name {id:?}; use only letters, digits and _.-"
+        ));
+    }
     let Some(schedule) = &process.schedule else {
         return Ok(());
     };
@@ -194,7 +232,7 @@ fn validate_process(name: &str, process: &ReleaseProcess, all: &ReleaseProcesses
         if *other_name == run_name || has_same_run_name {
             return Err(format!(
                 "its scheduled runs are named {run_name:?}, which conflicts with the process {other_name:?}; \
-                 rename one of them in vagga.yaml"
+                 rename one of them"
             ));
         }
     }
@@ -268,6 +306,7 @@ mod tests {
             (json!({"once": true, "instances": 2}), "several instances"),
             (json!({"port": 0}), "invalid port"),
             (json!({"secrets": {"A=B": "v2:"}}), "invalid environment variable"),
+            (json!({"secret_variables": {"a}": "v2:"}}), "invalid secret name"),
             (json!({"schedule": "daily"}), "invalid schedule"),
         ] {
             assert!(
@@ -275,5 +314,18 @@ mod tests {
                 "{expected}"
             );
         }
+    }
+
+    #[test]
+    fn shared_variables_and_run_commands_do_not_count_again() {
+        let environ = json!({"A": "x".repeat(MAX_ENVIRONMENT_BYTES / 2)});
+        let mut processes = json!({});
+        for number in 0..MAX_PROCESSES {
+            processes[format!("web{number}")] = json!({"environ": environ});
+            processes[format!("run-web{number}")] = json!({"kind": "command"});
+        }
+        assert_eq!(problem(processes.clone()), None);
+        processes["run-run-web0"] = json!({"kind": "command"});
+        assert!(problem(processes).unwrap().contains("has 101 services"));
     }
 }

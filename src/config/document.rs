@@ -132,6 +132,28 @@ impl YamlDocument {
         entries.iter().map(entry).collect()
     }
 
+    /// Selects the entries of the mapping under the top-level key `name` whose value has `tag`. Returns each key
+    /// with the scalar `field` of its value. Returns `None` if the document is invalid or such a field is missing.
+    #[cfg(feature = "verwalter")]
+    pub fn tagged_entry_fields(&self, name: &str, tag: &str, field: &str) -> Option<Vec<(String, String)>> {
+        let Ast::Map(_, _, map) = self.tree.as_ref().filter(|_| self.problems.list.is_empty())? else {
+            return None;
+        };
+        let mut found = Vec::new();
+        if let Some(Ast::Map(_, _, entries)) = map.get(name) {
+            for (key, value) in entries {
+                if matches!(value.tag(), ast::Tag::LocalTag(other) if other == tag) {
+                    let Ast::Map(_, _, fields) = value else {
+                        return None;
+                    };
+                    let text = self.validated(fields.get(field)?, &ConfigValueSchema::Text)?;
+                    found.push((key.clone(), text.decode().ok()?));
+                }
+            }
+        }
+        Some(found)
+    }
+
     fn validated(&self, ast: &Ast, kind: &ConfigValueSchema) -> Option<ValidatedConfigValue> {
         let mut checker = SchemaValidator::new(&self.problems.sources);
         let value = checker.check(tree::copy(ast), kind);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use crate::application::process::ReleaseProcessKind;
 use crate::cluster::api_client::DaemonApiClient;
 use crate::verwalter::distribution::application_report::ApplicationReport;
 use crate::verwalter::distribution::client::read_key;
@@ -102,6 +103,29 @@ impl ApplicationClusterView {
         !self.reports.is_empty()
             && self.overview.no_leader_reason.is_none()
             && nodes.all(|(name, node)| !node.is_reachable || self.reports.contains_key(name))
+    }
+
+    /// Returns the services `names`, or all services if `names` is empty. Fails if one does not exist.
+    pub fn select_services(&self, application: &str, names: &[String]) -> Result<Vec<String>, String> {
+        let services = self
+            .overview
+            .processes
+            .iter()
+            .filter(|(_, process)| process.kind == ReleaseProcessKind::Service);
+        let mut services = Vec::from_iter(services.map(|(name, _)| name.clone()));
+        if services.is_empty() {
+            return Err(format!(
+                "{application} has no services; deploy a release with `vagga --on {application} _deploy`"
+            ));
+        }
+        if let Some(name) = names.iter().find(|name| !services.contains(name)) {
+            return Err(format!(
+                "{application} has no service {name:?}; choose one of {}",
+                services.join(", ")
+            ));
+        }
+        services.retain(|name| names.is_empty() || names.contains(name));
+        Ok(services)
     }
 
     /// Returns the nodes that have not responded.

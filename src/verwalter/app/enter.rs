@@ -111,7 +111,7 @@ fn authorize(
              lithos directly"
         ));
     }
-    let is_command = matches!(request.action, ApplicationSshAction::Run { .. });
+    let is_command = !matches!(request.action, ApplicationSshAction::Logs(_));
     if is_command && !signer.is_owner() && !SandboxImageConfig::parse(&path, &bytes)?.image_keys.is_empty() {
         return Err(format!(
             "key {} cannot run commands in {application}, because its sandbox has `image-keys`; use an owner's key",
@@ -149,7 +149,14 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
                 &dirs,
                 &format!("key {key} ran the command {command} of {application}"),
             );
-            run_command(application, command, arguments)
+            run_lithos(&["cmd", application, command], arguments)
+        }
+        ApplicationSshAction::Exec { service, arguments } => {
+            record(
+                &dirs,
+                &format!("key {key} ran a program in the service {service} of {application}"),
+            );
+            run_lithos(&["exec", &format!("{application}/{service}")], arguments)
         }
     }
 }
@@ -193,11 +200,11 @@ fn send_log(
     }
 }
 
-fn run_command(application: &str, command: &str, arguments: &[String]) -> Result<i32, String> {
+fn run_lithos(subcommand: &[&str], arguments: &[String]) -> Result<i32, String> {
     let program = executable::sibling("lithos")?;
     let failure = |e: io::Error| format!("cannot run {}: {e}", program.display());
     let mut lithos = Command::new(&program);
-    lithos.args(["cmd", application, command]).args(arguments);
+    lithos.args(subcommand).args(arguments);
     // When the connection is lost, the terminal sends SIGHUP, and `lithos cmd` stops the container.
     if tty::is_terminal(io::stdin().as_fd()) {
         return Err(failure(lithos.exec()));
@@ -284,11 +291,18 @@ mod tests {
             command: "manage".into(),
             arguments: Vec::new(),
         };
+        let exec = ApplicationSshAction::Exec {
+            service: "web".into(),
+            arguments: Vec::new(),
+        };
         for (key, application, action, now, refusal) in [
             (&*ci, "shop", &run, BEFORE_EXPIRY, None),
             (&ci, "signed", &logs, BEFORE_EXPIRY, None),
             (&owner, "signed", &run, AFTER_EXPIRY, None),
             (&ci, "signed", &run, BEFORE_EXPIRY, Some("image-keys")),
+            (&ci, "shop", &exec, BEFORE_EXPIRY, None),
+            (&ci, "signed", &exec, BEFORE_EXPIRY, Some("image-keys")),
+            (&ci, "blog", &exec, BEFORE_EXPIRY, Some("but not blog")),
             (&ci, "blog", &logs, BEFORE_EXPIRY, Some("but not blog")),
             (
                 &ci,

@@ -14,6 +14,7 @@ pub enum VerwalterAppOption {
     Follow,
     Tail,
     Wait,
+    DetachVolume,
 }
 
 const TO: CliOption<VerwalterAppOption> = CliOption::new(
@@ -47,6 +48,17 @@ const WAIT: CliOption<VerwalterAppOption> = CliOption::new(
     "How long to wait for the rollout (default 15m)",
 )
 .takes("DURATION");
+const DETACH_VOLUME: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::DetachVolume,
+    &["--detach-volume"],
+    "Confirm that the release detaches this volume; may be repeated",
+)
+.takes("NAME");
+const JSON_SECRETS: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Json,
+    &["--json"],
+    "Read a JSON object of names and exact values, and print it with encrypted values",
+);
 
 const fn argument(name: &'static str, arity: PositionalArgArity, help: &'static str) -> PositionalArg {
     PositionalArg {
@@ -66,6 +78,7 @@ const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
 }
 
 const APP: PositionalArg = required("APP", "Name of the application");
+const SERVICES: PositionalArg = argument("SERVICE", PositionalArgArity::Rest, "Services (default: all)");
 
 /// The commands, options and manual page of `verwalter app`.
 pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
@@ -106,9 +119,15 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
             ],
         },
         CliSubcommandSpec {
+            name: "exec",
+            about: "Run a program in a running instance of a service",
+            flags: &[TO, KEY],
+            positionals: &[APP, required("SERVICE", "Name of the service"), required("PROGRAM", "Program to run"), argument("ARG", PositionalArgArity::Rest, "Arguments for the program")],
+        },
+        CliSubcommandSpec {
             name: "rollback",
             about: "Deploy an earlier release again, without running its jobs",
-            flags: &[TO, KEY, WAIT],
+            flags: &[TO, KEY, WAIT, DETACH_VOLUME],
             positionals: &[
                 APP,
                 optional("VERSION", "Release to return to (default: the previous release)"),
@@ -121,9 +140,27 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
             positionals: &[APP, optional("SERVICE", "Restart only this service")],
         },
         CliSubcommandSpec {
+            name: "stop",
+            about: "Stop services, and keep their secrets, volumes and addresses",
+            flags: &[TO, KEY, WAIT],
+            positionals: &[APP, SERVICES],
+        },
+        CliSubcommandSpec {
+            name: "start",
+            about: "Start stopped services",
+            flags: &[TO, KEY, WAIT],
+            positionals: &[APP, SERVICES],
+        },
+        CliSubcommandSpec {
+            name: "describe",
+            about: "Print the running release with its processes and volumes as JSON",
+            flags: &[TO, KEY],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
             name: "encrypt",
             about: "Encrypt standard input as a secret of the application",
-            flags: &[TO, KEY],
+            flags: &[TO, KEY, JSON_SECRETS],
             positionals: &[APP],
         },
         CliSubcommandSpec {
@@ -134,7 +171,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         },
         CliSubcommandSpec {
             name: "enter",
-            about: "On a node, serve a logs or run request (called by sshd)",
+            about: "On a node, serve a logs, run or exec request (called by sshd)",
             flags: &[],
             positionals: &[required("KEY", "Fingerprint of the key that logged in")],
         },
@@ -145,7 +182,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         section: 1,
         description: &[
             "Operates a deployed application from a workstation, with only its deploy key. All commands \
-             connect to TCP port 8380 of the nodes. logs and run also connect with ssh, as the user app.",
+             connect to TCP port 8380 of the nodes. logs, run and exec also connect with ssh, as the user app.",
         ],
         lists: &[(
             "EXIT STATUS",
@@ -156,10 +193,10 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                     "No node is reachable, or the request was rejected. logs: the log of a node is missing.",
                 ),
                 ("2", "Invalid usage."),
-                ("10", "rollback, restart: the release failed and was rolled back."),
-                ("11", "rollback, restart: the wait timed out."),
-                ("255", "run: the ssh connection failed."),
-                ("other", "run: the exit code of the command."),
+                ("10", "rollback, restart, start: the release failed and was rolled back."),
+                ("11", "rollback, restart, stop, start: the wait timed out."),
+                ("255", "run, exec: the ssh connection failed."),
+                ("other", "run, exec: the exit code of the command."),
             ],
         )],
         see_also: &["verwalter(8)", "verwalter_ctl(1)"],

@@ -5,6 +5,8 @@
 
 mod cluster;
 mod daemon_dirs;
+mod describe;
+mod encrypt;
 mod enter;
 mod flags;
 pub mod log_reader;
@@ -12,28 +14,23 @@ mod logs;
 pub mod protocol;
 mod run;
 mod ssh;
+mod stop;
 mod tables;
 
-use std::io::{self, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
-
-use zeroize::Zeroizing;
 
 use self::cluster::ApplicationTarget;
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
 use self::protocol::ApplicationLogQuery;
 use super::ctl::{resolve_addresses, rollout_timeout};
-use super::distribution::client::redeploy;
+use super::distribution::client::redeploy::{self, RedeployAction};
+use super::distribution::client::DeployOptions;
 use super::distribution::manifest::is_application_name;
-use super::secrets_key::PUBLIC_KEY_FILE;
 use crate::cli::output::{print, stdout_error};
 use crate::cli::ParsedArgs;
-use crate::secrets::{self, openssh};
 
-/// A release, which holds all secrets of an application, is limited to 64 KiB.
-const MAX_SECRET_BYTES: usize = 32 << 10;
 const DEFAULT_TAIL_LINES: usize = 100;
 
 /// Runs `verwalter app` and returns its exit code.
@@ -77,7 +74,9 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
         "releases" => print_text(&tables::releases_text(application, &target.query()?.overview)),
         "logs" => print_logs(parsed, &target),
         "run" => run::run(&target, parsed.positional(2), parsed.positionals_from(3)),
-        "encrypt" => encrypt(&target),
+        "exec" => run::exec(&target, parsed.positional(2), parsed.positionals_from(3)),
+        "describe" => print_text(&format!("{:#}\n", serde_json::json!(describe::fetch(&target)?))),
+        "encrypt" => print_text(&encrypt::encrypt_stdin(&target, is_json)?),
         _ => repeat_release(parsed, &target),
     }
 }
@@ -111,7 +110,7 @@ fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarge
     logs::print(target, &query)
 }
 
-/// Runs `rollback` or `restart`.
+/// Runs `rollback`, `restart`, `stop` or `start`.
 fn repeat_release(
     parsed: &ParsedArgs<VerwalterAppOption>,
     target: &ApplicationTarget,
@@ -120,49 +119,23 @@ fn repeat_release(
         Ok(wait) => wait,
         Err(reason) => return Ok(TOOL.usage_error(&reason)),
     };
-    let deploy = match parsed.positional(0) {
-        "rollback" => redeploy::rollback,
-        _ => redeploy::restart,
-    };
-    let addresses = Vec::from_iter(target.addresses.iter().map(|(address, _)| *address));
-    let version_or_service = parsed.positionals.get(2).map(String::as_str);
-    deploy(
-        &addresses,
-        &target.key_file,
-        &target.application,
-        version_or_service,
+    let options = DeployOptions {
+        application: target.application.clone(),
+        addresses: target.addresses.iter().map(|(address, _)| *address).collect(),
+        key: target.key_file.clone(),
         wait,
-    )
-}
-
-fn encrypt(target: &ApplicationTarget) -> Result<i32, String> {
-    let view = target.query()?;
-    let key = view
-        .reports
-        .values()
-        .find_map(|report| report.secrets_key.as_ref());
-    let key = key.ok_or_else(|| {
-        format!("no node has the secrets key {PUBLIC_KEY_FILE}; run `verwalter setup` to create it")
-    })?;
-    let key = openssh::parse_public_key(key)
-        .map_err(|e| format!("cannot use {PUBLIC_KEY_FILE} of the nodes: {e}"))?;
-    let mut input = Zeroizing::new(String::new());
-    let read = io::stdin()
-        .take(MAX_SECRET_BYTES as u64 + 1)
-        .read_to_string(&mut input);
-    if read.is_err() || input.len() > MAX_SECRET_BYTES || input.contains('\0') {
-        return Err(
-            "cannot read the secret from standard input: it must be UTF-8 text of at most 32 KiB \
-                    without NUL bytes; encode binary data with base64"
-                .into(),
-        );
+        detached_volumes: parsed
+            .values(VerwalterAppOption::DetachVolume)
+            .into_iter()
+            .collect(),
+        ..DeployOptions::default()
+    };
+    let version_or_service = parsed.positionals.get(2).map(String::as_str);
+    match parsed.positional(0) {
+        "rollback" => redeploy::run(&options, RedeployAction::Rollback(version_or_service)),
+        "restart" => redeploy::run(&options, RedeployAction::Restart(version_or_service)),
+        command => stop::set_stopped(target, options, parsed.positionals_from(2), command == "stop"),
     }
-    let secret = secrets::encrypt(
-        &key,
-        &target.application,
-        input.strip_suffix('\n').unwrap_or(&input),
-    );
-    print_text(&(secret.map_err(|e| format!("cannot encrypt the secret: {e}"))? + "\n"))
 }
 
 fn print_text(text: &str) -> Result<i32, String> {

@@ -1,4 +1,4 @@
-//! The messages between `verwalter app logs` or `run` on a workstation and `verwalter app enter` on a node.
+//! The messages between `verwalter app logs`, `run` or `exec` on a workstation and `verwalter app enter` on a node.
 //!
 //! The ssh command is a request as base64-encoded JSON, so it means nothing to a shell. The response to a logs
 //! request is one JSON message per line. A command uses the ssh session's own streams and exit code.
@@ -24,6 +24,7 @@ pub struct ApplicationSshRequest {
 pub enum ApplicationSshAction {
     Logs(ApplicationLogQuery),
     Run { command: String, arguments: Vec<String> },
+    Exec { service: String, arguments: Vec<String> },
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -83,6 +84,9 @@ impl ApplicationSshRequest {
         match &request.action {
             ApplicationSshAction::Run { command, .. } if !is_process_name(command) => {
                 Err(format!("invalid command name {command:?}"))
+            }
+            ApplicationSshAction::Exec { service, .. } if !is_process_name(service) => {
+                Err(format!("invalid service name {service:?}"))
             }
             _ => Ok(request),
         }

@@ -1,5 +1,6 @@
 //! The output of `verwalter app ps` and `verwalter app releases`.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use serde_json::{json, Map, Value};
@@ -25,7 +26,7 @@ fn current_version(report: &ApplicationReport) -> Option<&str> {
 }
 
 /// Returns the release that is about to replace the current one, and the stage that it has reached.
-fn incoming_version(report: &ApplicationReport) -> Option<(&str, &'static str)> {
+pub fn incoming_version(report: &ApplicationReport) -> Option<(&str, &'static str)> {
     let rollout = report
         .rollout
         .as_ref()
@@ -131,7 +132,7 @@ fn service_nodes(process: &ApplicationReportProcess) -> String {
 }
 
 /// Returns the instances of the service `name` that the nodes report, each with its node.
-fn instances<'a>(
+pub fn instances<'a>(
     name: &'a str,
     view: &'a ApplicationClusterView,
 ) -> impl Iterator<Item = (&'a String, &'a ServiceInstanceStatus)> {
@@ -162,6 +163,7 @@ fn service_state(name: &str, process: &ApplicationReportProcess, view: &Applicat
         };
     }
     let summary = match (ready, process.instances) {
+        _ if process.is_stopped && instances(name, view).next().is_none() => "stopped".into(),
         (1, 1) => "ready".into(),
         (ready, requested) => format!("{ready} of {requested} ready"),
     };
@@ -238,7 +240,7 @@ pub fn releases_text(application: &str, report: &ApplicationReport) -> String {
         let commit = String::from_iter(commit) + if release.dirty { " (dirty)" } else { "" };
         let kind = match (&release.rollback_of, &release.restart_of) {
             (Some(version), _) => format!("rollback to {version}"),
-            (None, Some(_)) => "restart".into(),
+            (None, Some(version)) => restart_kind(release, version, report).into(),
             (None, None) => "deploy".into(),
         };
         let (time, result) = (format_time(release.time), release_result(release, report));
@@ -257,6 +259,24 @@ pub fn releases_text(application: &str, report: &ApplicationReport) -> String {
         );
     }
     table(&rows)
+}
+
+/// `stop` and `start` also repeat the release `original`, but change its stopped services.
+fn restart_kind(
+    release: &ApplicationReportRelease,
+    original: &str,
+    report: &ApplicationReport,
+) -> &'static str {
+    let original = report.releases.iter().find(|other| other.version == original);
+    match release
+        .stopped_services
+        .len()
+        .cmp(&original.map_or(0, |original| original.stopped_services.len()))
+    {
+        Ordering::Greater => "stop",
+        Ordering::Less => "start",
+        Ordering::Equal => "restart",
+    }
 }
 
 fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport) -> String {

@@ -6,5 +6,6 @@ pub mod network_settings;
 pub mod output_log;
 pub mod programs;
 pub mod status;
+pub mod variable_sets;
 pub mod variables;
 pub mod wireguard_key;

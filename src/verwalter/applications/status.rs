@@ -55,6 +55,9 @@ pub struct ApplicationStatus {
     pub results: BTreeMap<String, ApplicationReleaseResult>,
     /// The problems that need the operator, each with its next step.
     pub problems: Vec<ApplicationProblem>,
+    /// Whether the data node was replaced after the release jobs last ran.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_jobs: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

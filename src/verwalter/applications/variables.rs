@@ -16,6 +16,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::variable_sets::VariableSet;
+
 /// The `template` of an application's role, which has the application's name.
 pub const APPLICATION_TEMPLATE: &str = "builtin/application";
 /// The `template` of [`NETWORK_ROLE`].
@@ -31,6 +33,8 @@ pub struct ApplicationRoleVariables {
     pub entries: BTreeMap<String, ScheduledProcessEntry>,
     /// The address of each service, for the hosts file.
     pub hosts: BTreeMap<String, Ipv4Addr>,
+    /// The variables of the entries, by digest.
+    pub variable_sets: BTreeMap<String, VariableSet>,
 }
 
 /// An entry of a lithos processes file.
@@ -42,15 +46,21 @@ pub struct ScheduledProcessEntry {
     /// The process of the release, which selects the container file. It differs from the entry's name for
     /// the runs of a scheduled command.
     pub process: String,
+    pub has_private_config: bool,
     pub instances: u32,
     /// The addresses by instance number, including the spare one of a rolling update.
     pub addresses: Vec<Ipv4Addr>,
     /// Whether a rolling update starts the new instance before it stops the old one.
     pub surge: bool,
+    /// Whether an instance gets time to finish its requests before SIGTERM, which `surge` implies.
+    pub drains: bool,
     pub revision: Option<String>,
     pub memory: Option<u64>,
     pub environ: BTreeMap<String, String>,
     pub secrets: BTreeMap<String, String>,
+    pub secret_variables: BTreeMap<String, String>,
+    /// The keys of the role's `variable_sets` that add to the three maps above.
+    pub variable_sets: Vec<String>,
 }
 
 /// The `kind` of an entry in a lithos processes file.
@@ -99,6 +109,9 @@ pub struct NetworkService {
     /// The port to which Caddy sends requests.
     #[serde(default)]
     pub port: Option<u16>,
+    /// Whether the service has no instance for a while during each rollout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stops_first: bool,
     /// The instances by node.
     #[serde(default)]
     pub nodes: BTreeMap<String, ServiceInstancesOnNode>,

@@ -103,6 +103,9 @@ fn parse_deployment(
         (_, true) if path.is_some() || parsed.has(VerwalterCtlOption::Configuration) => {
             return Err("--release cannot be used with PATH or --configuration".into())
         }
+        (_, false) if parsed.has(VerwalterCtlOption::DetachVolume) => {
+            return Err("--detach-volume requires --release".into())
+        }
         _ => {}
     }
     let image_options = [
@@ -160,6 +163,10 @@ fn parse_deployment(
         release_images: BTreeMap::new(),
         base_images: BTreeMap::new(),
         removed_applications: parsed.values(VerwalterCtlOption::Remove).into_iter().collect(),
+        detached_volumes: parsed
+            .values(VerwalterCtlOption::DetachVolume)
+            .into_iter()
+            .collect(),
         application: application.into(),
         addresses: Vec::new(),
         key: required(VerwalterCtlOption::Key, "--key FILE")?.into(),

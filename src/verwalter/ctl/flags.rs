@@ -51,6 +51,7 @@ pub enum VerwalterCtlOption {
     Release,
     /// `--remove`
     Remove,
+    DetachVolume,
     /// `--owner`
     Owner,
     /// `--zone`
@@ -172,6 +173,12 @@ const RELEASE: CliOption<VerwalterCtlOption> = CliOption::new(
     "Deploy the images and variables that this JSON file lists as one release, instead of PATH",
 )
 .takes("FILE");
+const DETACH_VOLUME: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::DetachVolume,
+    &["--detach-volume"],
+    "With --release, confirm that the release detaches this volume; may be repeated",
+)
+.takes("NAME");
 const REMOVE: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Remove,
     &["--remove"],
@@ -262,7 +269,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, CONFIGURATION, PARTIAL, REMOVE, DRY_RUN],
+            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, CONFIGURATION, PARTIAL, REMOVE, DRY_RUN],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",

@@ -1,21 +1,27 @@
 //! The rules for a release with the variable `processes`, which describes a whole application.
 
-use serde::Deserialize as _;
+use std::collections::BTreeSet;
+
 use serde_json::{Map, Value};
 
 use super::manifest::{is_version_name, ReleaseManifest, SignedReleaseManifest};
 use crate::application::process::{self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
 use crate::verwalter::applications::input::ApplicationSettings;
+use crate::verwalter::applications::variable_sets::{self, VARIABLE_SETS_KEY};
 
 pub const AUTHOR_VARIABLE: &str = "author";
 pub const ROLLBACK_VARIABLE: &str = "rollback_of";
 pub const RESTART_VARIABLE: &str = "restart_of";
+/// Lists the services that get no instances. It applies only together with [`RESTART_VARIABLE`].
+pub const STOPPED_VARIABLE: &str = "stopped_services";
 const DIRTY_VARIABLE: &str = "dirty";
 const MAX_AUTHOR_BYTES: usize = 256;
 
 /// The variables that [`decode_processes`] validates by type. The built-in templates never pass them to a
 /// shell, so they are exempt from the character limits of a deploy key.
-pub const TYPED_VARIABLES: [&str; 5] = [
+pub const TYPED_VARIABLES: [&str; 7] = [
+    VARIABLE_SETS_KEY,
+    STOPPED_VARIABLE,
     PROCESSES_VARIABLE,
     DIRTY_VARIABLE,
     AUTHOR_VARIABLE,
@@ -27,11 +33,10 @@ pub const TYPED_VARIABLES: [&str; 5] = [
 /// `processes` is an ordinary variable.
 pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProcesses>, String> {
     let variables = &manifest.variables;
-    let Some(value) = variables.get(PROCESSES_VARIABLE).filter(|_| manifest.format > 1) else {
+    if manifest.format < 2 || !variables.contains_key(PROCESSES_VARIABLE) {
         return Ok(None);
-    };
-    let processes =
-        ReleaseProcesses::deserialize(value).map_err(|e| format!("invalid variable `processes`: {e}"))?;
+    }
+    let processes = variable_sets::unpack(variables)?;
     process::validate(&processes)?;
     for (name, process) in &processes {
         let mut used = std::iter::once(&process.image).chain(&process.base_image);
@@ -41,12 +46,20 @@ pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProc
             ));
         }
     }
+    let is_service = |name: &Value| {
+        name.as_str()
+            .and_then(|name| processes.get(name))
+            .is_some_and(|process| process.kind == ReleaseProcessKind::Service)
+    };
     for (name, value) in variables {
         let text = value.as_str();
         let expected = match &**name {
             DIRTY_VARIABLE if !value.is_boolean() => "true or false",
             AUTHOR_VARIABLE if text.is_none_or(|text| text.len() > MAX_AUTHOR_BYTES) => "a short string",
             ROLLBACK_VARIABLE | RESTART_VARIABLE if !text.is_some_and(is_version_name) => "a version name",
+            STOPPED_VARIABLE if !value.as_array().is_some_and(|names| names.iter().all(is_service)) => {
+                "a list of services"
+            }
             _ => continue,
         };
         return Err(format!("invalid variable `{name}`: expected {expected}"));
@@ -91,7 +104,7 @@ pub fn check_sandbox(
     }
     let mut all = processes.values();
     // An environment variable such as LD_PRELOAD could change what a signed image runs.
-    if has_image_keys && !by_owner && all.any(|one| !one.environ.is_empty() || !one.secrets.is_empty()) {
+    if has_image_keys && !by_owner && all.any(|one| one.variables().next().is_some()) {
         return Err(format!(
             "sandbox {application} runs only signed images (`image-keys`), so a deploy key cannot set \
              environment variables or secrets; deploy with an owner's key"
@@ -110,6 +123,25 @@ pub fn check_sandbox(
     Ok(())
 }
 
+/// Returns whether `processes` has only the fields that 0.11 supports. Such a release does not list its volumes.
+pub fn has_0_11_format(processes: &ReleaseProcesses) -> bool {
+    processes.values().all(|one| {
+        !one.has_private_config
+            && !one.stops_first
+            && one.volumes.is_empty()
+            && one.secret_variables.is_empty()
+    })
+}
+
+pub fn stopped_services(manifest: &ReleaseManifest) -> BTreeSet<String> {
+    let variables = &manifest.variables;
+    let names = variables
+        .get(STOPPED_VARIABLE)
+        .filter(|_| variables.contains_key(RESTART_VARIABLE));
+    let names = names.and_then(Value::as_array).into_iter().flatten();
+    names.filter_map(Value::as_str).map(String::from).collect()
+}
+
 /// Returns the version that a rollback or restart repeats.
 pub fn repeated_version(manifest: &ReleaseManifest) -> Option<&str> {
     let mut names = [ROLLBACK_VARIABLE, RESTART_VARIABLE].into_iter();
@@ -119,7 +151,12 @@ pub fn repeated_version(manifest: &ReleaseManifest) -> Option<&str> {
 /// Returns the variables that a rollback or restart copies from the release that it repeats.
 pub fn repeatable_variables(manifest: &ReleaseManifest) -> Map<String, Value> {
     let mut variables = manifest.variables.clone();
-    for name in [AUTHOR_VARIABLE, ROLLBACK_VARIABLE, RESTART_VARIABLE] {
+    for name in [
+        AUTHOR_VARIABLE,
+        ROLLBACK_VARIABLE,
+        RESTART_VARIABLE,
+        STOPPED_VARIABLE,
+    ] {
         variables.remove(name);
     }
     let processes = variables
@@ -272,5 +309,30 @@ pub(super) mod tests {
         ] {
             assert!(result.unwrap_err().contains(expected), "{expected}");
         }
+    }
+
+    #[test]
+    fn image_keys_reserve_secret_variables_for_owners() {
+        let settings = ApplicationSettings {
+            max_instances: 3,
+            ..ApplicationSettings::default()
+        };
+        let web = json!({"image": WEB_IMAGE, "secret_variables": {"A": "v2:"}});
+        let mut manifest = application_manifest("v1", json!({"web": web}));
+        let packed = variable_sets::pack(decode_processes(&manifest).unwrap().unwrap());
+        manifest.variables.extend(packed);
+        manifest
+            .variables
+            .insert(process::RULES_VARIABLE.into(), "0.12".into());
+        assert_eq!(repeatable_variables(&manifest), manifest.variables);
+        let release = parse(manifest).unwrap();
+        assert_eq!(
+            (release.check_shell_safe(), violations(&release).count()),
+            (Ok(()), 0)
+        );
+        assert_eq!(check_sandbox(&release, Some(&settings), true, true), Ok(()));
+        assert!(check_sandbox(&release, Some(&settings), true, false)
+            .unwrap_err()
+            .contains("image-keys"));
     }
 }

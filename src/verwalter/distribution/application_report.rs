@@ -1,7 +1,7 @@
 //! The response of `GET /v1/application/APPLICATION`. It is sent unencrypted, so it never contains the values
 //! of environment variables or secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use serde_derive::{Deserialize, Serialize};
@@ -28,6 +28,8 @@ pub struct ApplicationReport {
     pub processes: BTreeMap<String, ApplicationReportProcess>,
     /// The instances on the responding node, by process.
     pub instances: BTreeMap<String, Vec<ServiceInstanceStatus>>,
+    /// Whether `instances` is empty only because lithos is not reporting.
+    pub has_unknown_instances: bool,
     pub status: ApplicationStatus,
     pub rollout: Option<RolloutSummary>,
     /// The reason why the rollout is not advancing.
@@ -59,6 +61,12 @@ pub struct ApplicationReportProcess {
     /// The number of instances that the release requests.
     pub instances: u32,
     pub has_volume: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
+    /// For a `run-` command, the services and jobs whose variables and volumes it has. A node of 0.11 does not send
+    /// this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runs_as: Option<BTreeSet<String>>,
     pub schedule: Option<String>,
     /// The number of scheduled instances by node. For a command, the nodes that can run it.
     pub placement: BTreeMap<String, u32>,
@@ -80,6 +88,8 @@ pub struct ApplicationReportRelease {
     pub reason: Option<String>,
     pub rollback_of: Option<String>,
     pub restart_of: Option<String>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_services: BTreeSet<String>,
 }
 
 impl ApplicationReportRelease {

@@ -126,7 +126,7 @@ fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
         validate_domain(domain)?;
         if !service.is_empty() && !is_process_name(service) {
             return Err(format!(
-                "invalid service name {service:?} for {domain}; use the name of a service in vagga.yaml"
+                "invalid service name {service:?} for {domain}; use the name of one of the project's services"
             ));
         }
     }

@@ -26,7 +26,7 @@ use crate::sys::time::UnixTime;
 /// The newest manifest format that this program supports.
 pub const MANIFEST_FORMAT: u64 = 2;
 const SIGNATURE_PREFIX: &str = "verwalter-version-v1\n";
-/// Maximum size of a signed manifest. Each process has its own copy of its environment variables.
+/// Maximum size of a signed manifest.
 pub const MAX_MANIFEST_BYTES: usize = 512 << 10;
 const MAX_FORMAT_1_BYTES: usize = 64 << 10;
 const MAX_IMAGES: usize = 64;
@@ -74,6 +74,9 @@ pub struct ReleaseManifest {
     /// could activate an old release that has never run.
     #[serde(default)]
     pub supersedes: bool,
+    /// The volumes of the running release that this release may detach. A client of 0.11 does not send this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detached_volumes: Option<BTreeSet<String>>,
 }
 
 impl ReleaseManifest {
@@ -436,6 +439,7 @@ pub(super) mod tests {
             key: "SHA256:x".into(),
             signed_at_secs: 100,
             supersedes: true,
+            detached_volumes: None,
         }
     }
 

@@ -26,6 +26,8 @@ pub struct NodeReleaseAnnouncement {
     pub node: String,
     /// The node's zone. May be empty.
     pub zone: String,
+    /// The node's version of verwalter. Empty before 0.12.0.
+    pub verwalter_version: String,
     /// The node's CPU architecture. Empty if the node runs verwalter 0.10.0.
     pub architecture: String,
     /// Applications whose images the node accepts.
@@ -125,8 +127,23 @@ pub struct DeployPreflightResponse {
     pub outdated_nodes: Option<BTreeSet<String>>,
     /// For a configuration deployment, the data directories of each existing application.
     pub application_data: BTreeMap<String, Vec<PathBuf>>,
-    /// Whether `newest` was rolled back, or its job failed.
+    /// Whether `newest` was rolled back, its job failed, or its jobs must run again on a new data node.
     pub has_newest_failed: bool,
+    /// The nodes that are older than 0.12.0. `None` if the responding node is one of them.
+    pub nodes_before_0_12: Option<BTreeSet<String>>,
+    /// Whether the sandbox has the key `application`.
+    pub is_application: bool,
+    /// The stopped services of the running release.
+    pub stopped_services: BTreeSet<String>,
+}
+
+/// Fails with the upgrade step unless `nodes`, which are older than 0.12.0, is empty.
+pub fn require_upgrade(nodes: impl IntoIterator<Item = String>) -> Result<(), String> {
+    let nodes = Vec::from_iter(nodes);
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    Err(format!("this command needs verwalter 0.12.0 or later on every node; upgrade {} first, with `verwalter setup`", nodes.join(", ")))
 }
 
 /// The releases of an application that a rollback or a restart can repeat.

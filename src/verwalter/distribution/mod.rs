@@ -5,6 +5,7 @@
 //! | `accept`, `sandbox`, `auth` | authorization of deployments, and the directories that receive them |
 //! | `release_variables`, `image_dir` | limits on the variables and the files of a release |
 //! | `application_sandboxes`, `application_release` | validation of an application's sandbox and of its processes |
+//! | `application_secrets`, `application_volumes` | refuse a release with foreign secrets or detached volumes |
 //! | `manifest`, `block_ranges`, `index_delta`, `messages` | wire formats, in addition to `image::description` |
 //! | `reader`, `listing`, `rate_limit` | block reading, directory comparison and rate limiting for client and server |
 //! | `store` | local storage, assembly and retention of images |
@@ -20,6 +21,8 @@ pub mod accept;
 pub mod application_release;
 pub mod application_report;
 pub mod application_sandboxes;
+mod application_secrets;
+mod application_volumes;
 pub mod auth;
 pub mod block_ranges;
 pub mod client;

@@ -208,7 +208,7 @@ fn parse_domains(parsed: &ParsedArgs<NewApplicationOption>) -> Result<BTreeMap<S
         validate_domain(&domain)?;
         if value.contains('=') && !is_process_name(service) {
             return Err(format!(
-                "invalid service name {service:?} for {domain}; use the name of a service in vagga.yaml"
+                "invalid service name {service:?} for {domain}; use the name of one of the project's services"
             ));
         }
         Ok((domain, service.to_string()))

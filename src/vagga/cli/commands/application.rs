@@ -2,7 +2,7 @@
 //! `_secret`, they replace vagga with `verwalter app`.
 
 use super::{
-    deploy, flag, logs, names, run, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
+    deploy, exec, flag, logs, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
@@ -40,7 +40,7 @@ pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(|project, globals, parsed| forward(&ROLLBACK, project, globals, parsed)),
 )
 .examples(&["vagga --on shop _rollback", "vagga --on shop _rollback v11"])
-.flags(&[WAIT])
+.flags(&[WAIT, DETACH_VOLUME])
 .positionals(&[optional(
     "version",
     "Release to restore (default: the previous one)",
@@ -51,6 +51,12 @@ pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
 const WAIT: VaggaCliOptionSpec = flag(&["--wait"], "How long to wait for the rollout")
     .takes("DURATION")
     .once();
+
+const DETACH_VOLUME: VaggaCliOptionSpec = flag(
+    &["--detach-volume"],
+    "Confirm that the release detaches this volume, whose data stays on disk; may be repeated",
+)
+.takes("NAME");
 
 const PS: BuiltinCommand = BuiltinCommand::new(
     "_ps",
@@ -86,11 +92,64 @@ const RESTART: BuiltinCommand = BuiltinCommand::new(
 .positionals(&[optional("service", "Service to restart (default: all)")])
 .overridable();
 
+const SERVICES: PositionalArg = PositionalArg {
+    arity: PositionalArgArity::Rest,
+    ..optional("services", "Services (default: all)")
+};
+
+const STOP: BuiltinCommand = BuiltinCommand::new(
+    "_stop",
+    "Stop services, and keep their secrets, volumes and addresses",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&STOP, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _stop worker"])
+.flags(&[WAIT])
+.positionals(&[SERVICES])
+.overridable();
+
+const START: BuiltinCommand = BuiltinCommand::new(
+    "_start",
+    "Start the stopped services of an application",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&START, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _start worker"])
+.flags(&[WAIT])
+.positionals(&[SERVICES])
+.overridable();
+
+const SERVICE_AND_PROGRAM: &[PositionalArg] = &[
+    PositionalArg {
+        arity: PositionalArgArity::Required,
+        ..optional("service", "Service of the running release")
+    },
+    PositionalArg {
+        arity: PositionalArgArity::Required,
+        ..optional("command", "Program to run")
+    },
+    PositionalArg {
+        arity: PositionalArgArity::Rest,
+        ..optional("args", "Arguments for the program")
+    },
+];
+
+const EXEC: BuiltinCommand = BuiltinCommand::new(
+    "_exec",
+    "Run a program in a running instance of a service",
+    BuiltinCommandHandler::Project(|project, globals, parsed| {
+        let arguments = [&[application(globals, "_exec")?.into()], &parsed.positionals[..]].concat();
+        Err(VerwalterInvocation::new(&project.settings)?.exec_app("exec", &arguments))
+    }),
+)
+.examples(&["vagga --on shop _exec web sh"])
+.flags(&[exec::STREAMS])
+.positionals(SERVICE_AND_PROGRAM)
+.stop_at_positional()
+.overridable();
+
 const RUN: BuiltinCommand = BuiltinCommand::new(
     "_run",
-    "Run a program in a new container of the running release",
+    "Run a program in a new container with the variables and volumes of a service",
     BuiltinCommandHandler::Project(|project, globals, parsed| {
-        names::check_container(&project.config, parsed.positional(0))?;
         let command = plan::run_command_name(parsed.positional(0));
         run_remotely(
             project,
@@ -100,8 +159,8 @@ const RUN: BuiltinCommand = BuiltinCommand::new(
         )
     }),
 )
-.examples(&["vagga --on shop _run app sh"])
-.positionals(run::POSITIONALS)
+.examples(&["vagga --on shop _run web sh"])
+.positionals(SERVICE_AND_PROGRAM)
 .stop_at_positional();
 
 const DEPLOY: BuiltinCommand = BuiltinCommand::new(
@@ -113,7 +172,13 @@ const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     "vagga --on shop _deploy",
     "vagga --on shop _deploy --version v1.4.0",
 ])
-.flags(&[deploy::VERSION, deploy::SIGN_KEY, deploy::WAIT, deploy::RATE]);
+.flags(&[
+    deploy::VERSION,
+    deploy::SIGN_KEY,
+    deploy::WAIT,
+    deploy::RATE,
+    DETACH_VOLUME,
+]);
 
 /// The built-in commands as they work with `--on`.
 pub const WITH_ON: &[BuiltinCommand] = &[
@@ -122,6 +187,9 @@ pub const WITH_ON: &[BuiltinCommand] = &[
     PS,
     LOGS,
     RUN,
+    EXEC,
+    STOP,
+    START,
     RESTART,
     RELEASES,
     ROLLBACK,
@@ -180,8 +248,17 @@ pub(super) fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) ->
 fn given_options(command: &BuiltinCommand, parsed: &ParsedVaggaArgs) -> Vec<String> {
     let mut options = Vec::new();
     for flag in command.flags.iter().filter(|flag| parsed.has(flag.key)) {
-        options.extend(flag.names.last().map(ToString::to_string));
-        options.extend(parsed.last(flag.key).map(String::from));
+        let (name, values) = (
+            flag.names.last().map(ToString::to_string),
+            parsed.values(flag.key),
+        );
+        if parsed.last(flag.key).is_none() {
+            options.extend(name);
+            continue;
+        }
+        for value in values {
+            options.extend(name.clone().into_iter().chain([value]));
+        }
     }
     options
 }

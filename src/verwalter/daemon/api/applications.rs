@@ -11,6 +11,7 @@ use crate::application::process::PROCESSES_VARIABLE;
 use crate::cluster::ClockReading;
 use crate::verwalter::applications::status::{has_application_state, ApplicationStatus};
 use crate::verwalter::daemon::VerwalterDaemon;
+use crate::verwalter::distribution::application_release::{RESTART_VARIABLE, STOPPED_VARIABLE};
 use crate::verwalter::instances::InstancesByRole;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
@@ -67,15 +68,27 @@ fn describe_processes<'a>(
     reports: &InstancesByNode,
 ) -> Map<String, Value> {
     let releases = daemon.distribution.versions().get(application);
-    let processes = versions.filter_map(|version| releases?.get(version)?[PROCESSES_VARIABLE].as_object());
-    let described = processes.flatten().map(|(name, process)| {
+    let processes = versions.filter_map(|version| {
+        let variables = releases?.get(version)?;
+        Some(
+            variables[PROCESSES_VARIABLE]
+                .as_object()?
+                .iter()
+                .map(move |process| (process, variables)),
+        )
+    });
+    let described = processes.flatten().map(|((name, process), variables)| {
+        let stopped = variables[STOPPED_VARIABLE]
+            .as_array()
+            .filter(|_| variables[RESTART_VARIABLE].is_string());
+        let is_stopped = stopped.is_some_and(|names| names.iter().any(|other| other == name));
         let instances = reports
             .values()
             .filter_map(|report| report.get(application)?.get(name))
             .flatten();
         let description = json!({
             "kind": process["kind"].as_str().unwrap_or("service"),
-            "instances": process["instances"].as_u64().unwrap_or(0),
+            "instances": process["instances"].as_u64().filter(|_| !is_stopped).unwrap_or(0),
             "has_volume": process["has_volume"] == true,
             "schedule": process["schedule"],
             "ready": instances.clone().filter(|instance| instance.is_ready()).count(),

@@ -22,7 +22,7 @@ use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::applications::status::ApplicationStatus;
-use crate::verwalter::applications::variables::NETWORK_ROLE;
+use crate::verwalter::applications::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::daemon::health::instances::InstanceHealthTracker;
@@ -408,8 +408,13 @@ fn collect_inputs(
     let local_roles = statuses.iter().map(|status| status.role.clone()).collect();
     for status in statuses {
         if let Some(role) = roles.get_mut(&status.role) {
+            let is_application = applied
+                .get(&status.role)
+                .and_then(|variables| variables.get("template"))
+                .is_some_and(|template| template == APPLICATION_TEMPLATE);
             role.state = role_state(
                 &status.role,
+                is_application,
                 status.state,
                 status.error,
                 instances.local_instances(),
@@ -471,11 +476,15 @@ fn proxy_status(active_schedule: &ActiveScheduleManager, now: MonotonicTime) -> 
 /// from the status of its instances.
 fn role_state(
     role: &str,
+    is_application: bool,
     rendering: RenderState,
     error: Option<String>,
     instances: &InstancesByRole,
 ) -> RoleHealthLevel {
     let problem = instance_problems("", instances).find(|problem| problem.role == role);
+    // If lithos has refused an application's release, the instances still belong to the previous one. A custom
+    // template may instead fail because it waits for its own instances.
+    let problem = problem.filter(|_| !is_application || error.is_none());
     let mut role_instances = instances
         .get(role)
         .into_iter()

@@ -2,7 +2,7 @@
 
 use super::DeployOptions;
 use crate::verwalter::distribution::application_sandboxes::{validate_directory, SANDBOXES_DIR};
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
+use crate::verwalter::distribution::messages::{require_upgrade, DeployPreflightResponse};
 
 /// Fails if an application is invalid, needs newer nodes, or would be removed without `--remove`.
 pub fn check_configuration(
@@ -45,6 +45,15 @@ pub fn check_configuration(
         )),
         None => Ok(()),
     }
+}
+
+pub fn require_0_12(preflight: &DeployPreflightResponse) -> Result<(), String> {
+    require_upgrade(
+        preflight
+            .nodes_before_0_12
+            .clone()
+            .unwrap_or([preflight.node.clone()].into()),
+    )
 }
 
 pub fn outdated_error(nodes: &str) -> String {

@@ -32,11 +32,13 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value};
 
 pub use self::base_image::LocalBaseImage;
-use self::outcome::{RolloutMonitor, EXIT_UNFINISHED};
+use self::outcome::RolloutMonitor;
+pub use self::outcome::EXIT_UNFINISHED;
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
 use self::redeploy::RepeatedRelease;
 use self::upload::{ReleaseUploadError, ReleaseUploader};
 use self::verification::DeployedConfigVerifier;
+use super::application_release::RESTART_VARIABLE;
 use super::listing;
 use super::manifest::{SignedReleaseManifest, CONFIGURATION};
 use super::messages::{DeployPreflightResponse, ReleaseRolloutStatus};
@@ -86,6 +88,8 @@ pub struct DeployOptions {
     pub is_partial: bool,
     /// The applications that the configuration may drop (`--remove`).
     pub removed_applications: BTreeSet<String>,
+    /// The volumes that the release may detach (`--detach-volume`).
+    pub detached_volumes: BTreeSet<String>,
 }
 
 /// The origin of the release that a deployment sends.
@@ -287,6 +291,12 @@ impl DeploySession<'_> {
                     "{application} {} is already uploaded",
                     release.manifest.version
                 ));
+            }
+            if prints_summary && !release.manifest.variables.contains_key(RESTART_VARIABLE) {
+                let is_kept = |name: &&String| release.processes().is_some_and(|all| all.contains_key(*name));
+                for name in preflight.stopped_services.iter().filter(is_kept) {
+                    print_line(&format!("{name} is stopped; this release starts it again"));
+                }
             }
             self.follow_rollout(&mut uploader, &release)
         });

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cli::units;
+use crate::lithos_config::log_markers::PROCESS_MARKER;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::manifest::{ReleaseManifest, CONFIGURATION};
@@ -174,9 +175,8 @@ impl RolloutMonitor {
                     one_time_messages.push(format!("{version} is running on {name}"))
                 }
                 Some(RoleHealthLevel::Failing(reason)) => {
-                    // The output of healthy instances pushes the failing one's lines out of the end of the log.
                     let known = self.failures.entry(name.clone()).or_default();
-                    if reason.len() >= known.len() {
+                    if !is_truncated_copy(reason, known) {
                         known.clone_from(reason);
                     }
                     one_time_messages.push(format!("{version} failed on {name}"));
@@ -415,6 +415,21 @@ impl RolloutMonitor {
         });
         (lines, has_problem || is_failing || is_unused)
     }
+}
+
+/// Returns whether `new` describes the failure `known` with fewer log lines, because the output of healthy instances
+/// has pushed the others out of the end of the log. Any other report replaces `known`, which may stem from an
+/// instance of the previous release.
+fn is_truncated_copy(new: &[String], known: &[String]) -> bool {
+    let (Some((headline, lines)), Some((known_headline, known_lines))) =
+        (new.split_first(), known.split_first())
+    else {
+        return false;
+    };
+    // The number of restarts follows the comma.
+    headline.split(',').next() == known_headline.split(',').next()
+        && lines.len() < known_lines.len()
+        && (known_lines.ends_with(lines) || lines.iter().all(|line| line.starts_with(PROCESS_MARKER)))
 }
 
 /// Returns whether an instance of `version` started too recently to count as stable.

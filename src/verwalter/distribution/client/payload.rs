@@ -24,6 +24,8 @@ use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::{DirWalkEntry, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::variable_sets;
+use crate::verwalter::distribution::application_release::has_0_11_format;
 use crate::verwalter::distribution::manifest::{
     image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
     MANIFEST_FORMAT,
@@ -270,6 +272,14 @@ impl ScannedReleaseFiles {
         }
         if has_processes {
             replace_image_keys(&mut variables, &names);
+            let processes = variable_sets::unpack(&variables)?;
+            if !has_0_11_format(&processes) {
+                super::applications::require_0_12(preflight)?;
+                // A custom scheduler expects the variables in each process.
+                if preflight.is_application {
+                    variables.extend(variable_sets::pack(processes));
+                }
+            }
         }
         let ReleaseImageList {
             references: images,
@@ -308,6 +318,7 @@ impl ScannedReleaseFiles {
             key: openssh::fingerprint(key.public()),
             signed_at_secs,
             supersedes: is_image,
+            detached_volumes: has_processes.then(|| options.detached_volumes.clone()),
         };
         Ok((sign_manifest(manifest, key, &options.key)?, uploads))
     }

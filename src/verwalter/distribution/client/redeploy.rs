@@ -1,8 +1,6 @@
-//! Rolls an application back or restarts it, by signing an earlier release under a new version name.
+//! Rolls an application back, or restarts, stops or starts its services, by signing an earlier release under a new version name.
 
-use std::net::SocketAddr;
-use std::path::Path;
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use super::payload::{generate_version_name, sign_manifest, signing_time_secs};
 use super::upload::{ReleaseUploadError, ReleaseUploader};
@@ -11,69 +9,27 @@ use crate::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESSE
 use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::verwalter::applications::status::ApplicationReleaseOutcome;
 use crate::verwalter::distribution::application_release::{
-    decode_processes, repeatable_variables, RESTART_VARIABLE, ROLLBACK_VARIABLE,
+    decode_processes, repeatable_variables, stopped_services, RESTART_VARIABLE, ROLLBACK_VARIABLE,
+    STOPPED_VARIABLE,
 };
 use crate::verwalter::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
 use crate::verwalter::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
 
-/// Deploys `version` again, or by default the last successful release that differs from the current one.
-/// Returns the exit code of `deploy`.
-pub fn rollback(
-    addresses: &[SocketAddr],
-    key: &Path,
-    application: &str,
-    version: Option<&str>,
-    wait: Duration,
-) -> Result<i32, String> {
-    run(
-        addresses,
-        key,
-        application,
-        RedeployAction::Rollback(version),
-        wait,
-    )
-}
-
-/// Restarts `service`, or all services, as a rolling update. Returns the exit code of `deploy`.
-pub fn restart(
-    addresses: &[SocketAddr],
-    key: &Path,
-    application: &str,
-    service: Option<&str>,
-    wait: Duration,
-) -> Result<i32, String> {
-    run(
-        addresses,
-        key,
-        application,
-        RedeployAction::Restart(service),
-        wait,
-    )
-}
-
-/// A rollback to a version or a restart of a service. `None` selects the previous release or all services.
+/// An operation that repeats a stored release.
 #[derive(Clone, Copy)]
 pub enum RedeployAction<'a> {
+    /// Restores a version, by default the last successful one that differs from the current one.
     Rollback(Option<&'a str>),
+    /// Restarts a service, by default all that are not stopped.
     Restart(Option<&'a str>),
+    Stop(&'a [String]),
+    Start(&'a [String]),
 }
 
-fn run(
-    addresses: &[SocketAddr],
-    key: &Path,
-    application: &str,
-    action: RedeployAction,
-    wait: Duration,
-) -> Result<i32, String> {
-    let options = DeployOptions {
-        application: application.into(),
-        addresses: addresses.into(),
-        key: key.into(),
-        wait,
-        ..DeployOptions::default()
-    };
+/// Performs `action`, and returns the exit code of `deploy`.
+pub fn run(options: &DeployOptions, action: RedeployAction) -> Result<i32, String> {
     let source = DeploySource::Earlier(RepeatedRelease { action, signed: None });
-    options.deploy(&read_key(key)?, source)
+    options.deploy(&read_key(&options.key)?, source)
 }
 
 pub(super) struct RepeatedRelease<'a> {
@@ -98,6 +54,9 @@ impl RepeatedRelease<'_> {
             let error = super::applications::outdated_error(&preflight.node);
             return Err(ReleaseUploadError::RejectedByNode(error));
         }
+        if matches!(self.action, RedeployAction::Stop(_)) {
+            super::applications::require_0_12(preflight).map_err(ReleaseUploadError::Fatal)?;
+        }
         let history = uploader.get(&format!("/v1/history/{application}"))?;
         let signed_at_secs = signing_time_secs(preflight);
         let version = generate_version_name(signed_at_secs);
@@ -108,6 +67,7 @@ impl RepeatedRelease<'_> {
             version,
             key: openssh::fingerprint(key.public()),
             signed_at_secs,
+            detached_volumes: Some(options.detached_volumes.clone()),
             ..manifest
         };
         let signed = sign_manifest(manifest, key, &options.key).map_err(ReleaseUploadError::Fatal)?;
@@ -135,15 +95,19 @@ pub fn repeat(
         })
     };
     let original = match action {
-        RedeployAction::Restart(_) => {
-            let rolling = rollout.filter(|rollout| rollout.from != rollout.to);
-            if let Some(version) = history.status.preparing.as_ref().or(rolling.map(|rollout| &rollout.to)) {
-                return Err(format!(
-                    "cannot restart {application} during the rollout of {version}; wait until it has finished"
-                ));
-            }
-            current()?
+RedeployAction::Restart(_) | RedeployAction::Stop(_) | RedeployAction::Start(_) => {
+    let rolling = rollout.filter(|rollout| rollout.from != rollout.to);
+    match history.status.preparing.as_ref().or(rolling.map(|rollout| &rollout.to)) {
+        None => current()?,
+        Some(version) => {
+            // A service that is starting may wait for a stopped one, so `_start` and `_stop` can amend that rollout.
+            let is_restart = matches!(action, RedeployAction::Restart(_));
+            let amended = find(version).filter(|release| !is_restart && release.variables.contains_key(RESTART_VARIABLE));
+            let verb = if is_restart { "restart" } else { "stop or start" };
+            amended.ok_or_else(|| format!("cannot {verb} {application} during the rollout of {version}; wait until it has finished"))?
         }
+    }
+}
         RedeployAction::Rollback(Some(version)) => {
             find(version).ok_or_else(|| format!("{application} has no release {version:?}; {list_hint}"))?
         }
@@ -163,29 +127,69 @@ pub fn repeat(
     }
     let mut manifest = original.clone();
     manifest.variables = repeatable_variables(original);
+    manifest.detached_volumes = Some(BTreeSet::new());
+    let mut stopped = stopped_services(original);
     let (marker, summary) = match action {
-        RedeployAction::Rollback(_) => (
-            ROLLBACK_VARIABLE,
-            format!("rolling {application} back to {version}"),
-        ),
+        RedeployAction::Rollback(_) => {
+            stopped.clear();
+            (
+                ROLLBACK_VARIABLE,
+                format!("rolling {application} back to {version}"),
+            )
+        }
         RedeployAction::Restart(service) => {
-            let services = services_to_restart(&processes, application, service)?;
+            stopped.retain(|name| Some(&**name) != service);
+            let mut services = services_to_restart(&processes, application, service)?;
+            services.retain(|name| !stopped.contains(*name));
+            if services.is_empty() && !stopped.is_empty() {
+                return Err(format!(
+                    "all services of {application} are stopped; run `vagga --on {application} _start`"
+                ));
+            }
             for name in &services {
                 manifest.variables[PROCESSES_VARIABLE][name]["restart"] = new_version.into();
             }
             (RESTART_VARIABLE, format!("restarting {}", services.join(", ")))
         }
+        RedeployAction::Stop(services) => {
+            stopped.extend(services.iter().cloned());
+            (RESTART_VARIABLE, format!("stopping {}", services.join(", ")))
+        }
+        RedeployAction::Start(services) => {
+            stopped.retain(|name| !services.contains(name));
+            (RESTART_VARIABLE, format!("starting {}", services.join(", ")))
+        }
     };
+    let mut summary = format!("{summary} as release {new_version}");
+    summary.extend(
+        stopped
+            .intersection(&stopped_services(original))
+            .map(|name| format!("; {name} stays stopped")),
+    );
     manifest.variables.insert(marker.into(), version.clone().into());
-    Ok((manifest, format!("{summary} as release {new_version}")))
+    if !stopped.is_empty() {
+        manifest
+            .variables
+            .insert(STOPPED_VARIABLE.into(), stopped.into_iter().collect());
+    }
+    Ok((manifest, summary))
 }
 
 /// Returns the newest successful release before `current` that differs from it. A rollback takes the place of the
 /// release that it has restored, so repeated rollbacks go further back.
+///
+/// While a newer release runs its jobs, the result is the running release, so a rollback cancels the newer one.
 pub fn previous_release<'a>(
     history: &'a ApplicationReleaseHistory,
     current: &ReleaseManifest,
 ) -> Option<&'a ReleaseManifest> {
+    if history.status.preparing.is_some() {
+        let running = &history.rollout.as_ref()?.from;
+        return history
+            .releases
+            .iter()
+            .find(|release| release.version == *running);
+    }
     let content = |release: &ReleaseManifest| repeatable_variables(release).remove(PROCESSES_VARIABLE);
     let mut resume_at = Some(current.version.as_str());
     history.releases.iter().find(|release| {
@@ -287,5 +291,33 @@ mod tests {
         assert_eq!(variables["processes"]["db"]["restart"], "v6");
         assert_eq!(variables["processes"]["web"].get("restart"), None);
         assert!(restart(Some("www")).unwrap_err().contains("db, web"));
+    }
+
+    #[test]
+    fn a_rollback_during_a_migration_keeps_the_running_release() {
+        let mut history = history();
+        history.status.preparing = Some("v5".into());
+        let (manifest, _) = repeat(&history, "shop", RedeployAction::Rollback(None), "v6").unwrap();
+        assert_eq!(manifest.variables[ROLLBACK_VARIABLE], "v4");
+    }
+
+    #[test]
+    fn a_service_stays_stopped_until_it_is_named_or_rolled_back() {
+        let (mut history, db, web) = (history(), ["db".to_string()], ["web".to_string()]);
+        history.releases[1] = repeat(&history, "shop", RedeployAction::Stop(&db), "v6")
+            .unwrap()
+            .0;
+        for (action, expected) in [
+            (RedeployAction::Stop(&web), "db web"),
+            (RedeployAction::Restart(None), "db"),
+            (RedeployAction::Start(&web), "db"),
+            (RedeployAction::Start(&db), ""),
+            (RedeployAction::Restart(Some("db")), ""),
+            (RedeployAction::Rollback(Some("v4")), ""),
+        ] {
+            let (manifest, summary) = repeat(&history, "shop", action, "v7").unwrap();
+            assert_eq!(Vec::from_iter(stopped_services(&manifest)).join(" "), expected);
+            assert_eq!(summary.ends_with("db stays stopped"), !expected.is_empty());
+        }
     }
 }

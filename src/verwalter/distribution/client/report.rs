@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::cluster::api_client::{parse_json_response, DaemonApiClient, DaemonResponseResult};
-use crate::http::{HttpMethod, OutgoingHttpRequest};
+use crate::http::{HttpMethod, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::secrets::Ed25519PrivateKey;
 use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::application_report::ApplicationReport;
@@ -32,11 +32,19 @@ pub fn report_request(
     key: &Ed25519PrivateKey,
     application: &str,
 ) -> OutgoingHttpRequest {
-    let path = format!("/v1/application/{application}");
-    let authorization = auth::sign_request(key, "GET", &path, &[], UnixTime::now());
-    OutgoingHttpRequest::new(HttpMethod::Get, address, &path)
+    signed_get(address, key, &format!("/v1/application/{application}"))
+}
+
+pub fn signed_get(address: SocketAddr, key: &Ed25519PrivateKey, path: &str) -> OutgoingHttpRequest {
+    let authorization = auth::sign_request(key, "GET", path, &[], UnixTime::now());
+    OutgoingHttpRequest::new(HttpMethod::Get, address, path)
         .header("Authorization", &authorization.unwrap_or_default())
         .idle_timeout(REPORT_TIMEOUT)
+}
+
+/// An older node treats an unknown route as a request from a peer, and asks for the cluster key.
+pub fn is_unknown_route(response: &ReceivedHttpResponse) -> bool {
+    response.status == 401 && response.headers.get("www-authenticate") != Some(auth::AUTH_SCHEME.trim_end())
 }
 
 /// Decodes the response to [`report_request`].
@@ -46,9 +54,7 @@ pub fn decode_report(
 ) -> Result<ApplicationReport, String> {
     let response =
         response.map_err(|e| format!("{e}; check that the node is up and that verwalter runs there"))?;
-    // An older node treats an unknown route as a request from a peer, and asks for the cluster key.
-    let scheme = response.headers.get("www-authenticate");
-    if response.status == 401 && scheme != Some(auth::AUTH_SCHEME.trim_end()) {
+    if is_unknown_route(&response) {
         return Err(format!(
             "{address} runs a verwalter that does not support applications; upgrade it with `verwalter setup`"
         ));

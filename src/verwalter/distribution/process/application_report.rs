@@ -1,6 +1,6 @@
 //! Builds the report on one application for `verwalter app`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
@@ -10,17 +10,20 @@ use serde_json::{Map, Value};
 
 use super::routes::DistributionApiRejection;
 use super::{deploy_api, reports, ImageDistributionProcess};
-use crate::application::process::ReleaseProcessKind;
+use crate::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RUN_COMMAND_PREFIX};
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::verwalter::applications::output_log;
 use crate::verwalter::applications::status::ApplicationStatus;
 use crate::verwalter::applications::variables::ApplicationRoleVariables;
+use crate::verwalter::distribution::application_release::stopped_services;
 use crate::verwalter::distribution::application_report::{
     ApplicationReport, ApplicationReportNode, ApplicationReportProcess, ApplicationReportRelease,
 };
+use crate::verwalter::distribution::application_volumes::processes_with_volumes;
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+use crate::verwalter::distribution::store::ImageStore;
 use crate::verwalter::instances::lithos::{LithosInstanceStatusReader, DEFAULT_METRICS_PREFIX};
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 use crate::verwalter::secrets_key;
@@ -72,6 +75,23 @@ impl ScheduledApplicationState {
     }
 }
 
+pub(super) fn require_sandbox(
+    process: &ImageDistributionProcess,
+    application: &str,
+) -> Result<(), DistributionApiRejection> {
+    if SandboxImageSettings::names()
+        .iter()
+        .any(|name| name == application)
+    {
+        return Ok(());
+    }
+    let node = &process.settings.hostname;
+    Err((
+        404,
+        format!("{node} has no application {application}; create it with `verwalter new {application}`"),
+    ))
+}
+
 pub(super) fn handle_request(
     process: &mut ImageDistributionProcess,
     application: &str,
@@ -80,15 +100,7 @@ pub(super) fn handle_request(
 ) -> Result<HttpResponse, DistributionApiRejection> {
     deploy_api::authorize_request(process, application, request, now)?;
     let node = &process.settings.hostname;
-    if !SandboxImageSettings::names()
-        .iter()
-        .any(|name| name == application)
-    {
-        return Err((
-            404,
-            format!("{node} has no application {application}; create it with `verwalter new {application}`"),
-        ));
-    }
+    require_sandbox(process, application)?;
     let mut status = reports::application_status(process, application).unwrap_or_default();
     let scheduled =
         ScheduledApplicationState::read(&process.settings.schedule, application).unwrap_or_else(|error| {
@@ -110,6 +122,7 @@ pub(super) fn handle_request(
             .remove(application)
             .filter(|_| lithos.is_reporting())
             .unwrap_or_default(),
+        has_unknown_instances: !lithos.is_reporting(),
         rollout: process.inputs.rollouts.get(application).cloned(),
         wait_reason: scheduled.wait_reason,
         domains: settings
@@ -131,7 +144,7 @@ pub(super) fn handle_request(
         if let Some(release) = process.store.releases.get(&format!("{application}/{version}")) {
             report
                 .processes
-                .extend(describe_processes(release, &scheduled.roles));
+                .extend(describe_processes(release, &process.store, &scheduled.roles));
         }
     }
     // After a failed first release, no version is current, but its database may be running.
@@ -139,7 +152,7 @@ pub(super) fn handle_request(
         report.processes.is_empty(),
         process.store.releases.for_application(application).first(),
     ) {
-        report.processes = describe_processes(newest, &scheduled.roles);
+        report.processes = describe_processes(newest, &process.store, &scheduled.roles);
     }
     report.job_output = job_output(&report, application);
     Ok(HttpResponse::json(&report))
@@ -178,12 +191,14 @@ pub(super) fn describe_release(
         reason: outcome.and_then(|outcome| outcome.reason.clone()),
         rollback_of: text("rollback_of"),
         restart_of: text("restart_of"),
+        stopped_services: stopped_services(manifest),
     }
 }
 
 /// Returns the processes of `release`, each with its placement according to `roles`, which is indexed by node.
 fn describe_processes(
     release: &SignedReleaseManifest,
+    store: &ImageStore,
     roles: &BTreeMap<String, ApplicationRoleVariables>,
 ) -> BTreeMap<String, ApplicationReportProcess> {
     let placement = |name: &str| {
@@ -192,17 +207,40 @@ fn describe_processes(
             .filter_map(|(node, role)| Some((node.clone(), role.entries.get(name)?.instances)));
         counts.filter(|(_, count)| *count > 0).collect()
     };
+    let stopped = stopped_services(&release.manifest);
+    let with_volumes = processes_with_volumes(release, store).ok();
     let described = release.processes().into_iter().flatten().map(|(name, process)| {
         let description = ApplicationReportProcess {
             kind: process.kind,
             instances: process.instances,
             has_volume: process.has_volume,
+            is_stopped: stopped.contains(name),
+            runs_as: with_volumes.as_ref().and_then(|all| runs_as(name, all)),
             schedule: process.schedule.clone(),
             placement: placement(name),
         };
         (name.clone(), description)
     });
     described.collect()
+}
+
+/// Returns the services and jobs whose settings the command `name` has, or `None` if it is not a `run-` command.
+fn runs_as(name: &str, all: &ReleaseProcesses) -> Option<BTreeSet<String>> {
+    let is_command = |process: &ReleaseProcess| process.kind == ReleaseProcessKind::Command;
+    let suffix = name.strip_prefix(RUN_COMMAND_PREFIX)?;
+    let command = all.get(name).filter(|process| is_command(process))?;
+    let originals = all.iter().filter(|(name, process)| {
+        // 0.11 named the command after a container, and copied the first service of that container.
+        let is_copy = if command.has_private_config {
+            *name == suffix
+        } else {
+            process.image == command.image
+                && process.volumes == command.volumes
+                && process.variables().eq(command.variables())
+        };
+        is_copy && !is_command(process)
+    });
+    Some(originals.map(|(name, _)| name.clone()).collect())
 }
 
 fn job_output(report: &ApplicationReport, application: &str) -> BTreeMap<String, Vec<String>> {

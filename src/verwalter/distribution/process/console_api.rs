@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::application_report::describe_release;
 use super::routes::DistributionApiRejection;
-use super::{deploy_api, ImageDistributionProcess};
+use super::{deploy_api, running_release, ImageDistributionProcess};
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::secrets::Ed25519PrivateKey;
@@ -111,6 +111,7 @@ pub(super) fn redeploy(
     sandbox
         .and_then(|sandbox| deploy_api::check_application(process, &release, &sandbox, true))
         .map_err(|reason| (403, reason))?;
+    running_release::check_volumes(process, &release)?;
     process
         .store
         .releases

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::routes::DistributionApiRejection;
-use super::{configuration, reports, ImageDistributionProcess};
+use super::{configuration, reports, running_release, ImageDistributionProcess};
 use crate::cli::units;
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
@@ -29,7 +29,7 @@ use crate::verwalter::distribution::messages::{
 };
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 use crate::verwalter::distribution::{
-    application_release, auth, block_ranges, index_delta, listing, release_variables,
+    application_release, application_secrets, auth, block_ranges, index_delta, listing, release_variables,
 };
 
 /// Maximum difference between a manifest's signing time and this node's clock.
@@ -123,6 +123,8 @@ pub(super) fn handle_preflight(
         .copied();
     let rollout = process.inputs.rollouts.get(application);
     let failed = rollout.and_then(|rollout| rollout.failed.as_ref());
+    let status = reports::application_status(process, application);
+    let active = running_release::active_releases(process, application).unwrap_or_default();
     let others = process
         .exchange
         .announcements()
@@ -143,7 +145,14 @@ pub(super) fn handle_preflight(
         other_nodes: others.collect(),
         architectures: architectures.collect(),
         newest: newest.map(|release| release.manifest.clone()),
-        has_newest_failed: newest.is_some_and(|newest| failed == Some(&newest.manifest.version)),
+        has_newest_failed: newest.is_some_and(|newest| failed == Some(&newest.manifest.version))
+            || status.as_ref().is_some_and(|status| status.needs_jobs),
+        nodes_before_0_12: Some(reports::nodes_before_0_12(process)),
+        is_application: status.is_some(),
+        stopped_services: active
+            .last()
+            .map(|release| application_release::stopped_services(&release.manifest))
+            .unwrap_or_default(),
         outdated_nodes: Some(outdated.map(|announcement| announcement.node.clone()).collect()),
         application_data: applications
             .filter(|_| application == CONFIGURATION)
@@ -291,6 +300,7 @@ pub(super) fn handle_manifest_upload(
     let is_new = process.store.releases.get(&release.name()).is_none();
     if is_new {
         check_application(process, &release, &sandbox, by_owner).map_err(|reason| (403, reason))?;
+        running_release::check_volumes(process, &release)?;
     }
     process
         .uploads
@@ -388,7 +398,9 @@ pub(super) fn check_application(
         .processes()
         .and(application_release::repeated_version(manifest))
     else {
-        return Ok(());
+        return settings.and(release.processes()).map_or(Ok(()), |processes| {
+            application_secrets::check(application, processes)
+        });
     };
     // The client has signed a copy of a manifest that it received over an unauthenticated connection.
     let original = process.store.releases.get(&format!("{application}/{version}"));

@@ -18,6 +18,7 @@ mod peer_requests;
 mod removal;
 mod reports;
 mod routes;
+mod running_release;
 
 use std::collections::BTreeMap;
 use std::io;

@@ -81,6 +81,7 @@ pub(super) fn build_announcement(
     let mut announcement = NodeReleaseAnnouncement {
         node: process.settings.hostname.clone(),
         zone: process.settings.zone.clone(),
+        verwalter_version: env!("CARGO_PKG_VERSION").into(),
         architecture: HOST_ARCHITECTURE.into(),
         accepted_applications: store.accepted_applications.clone(),
         versions,
@@ -310,6 +311,13 @@ fn add_release(
         .entry(application.clone())
         .or_default();
     releases.insert(version.clone(), info);
+}
+
+pub(super) fn nodes_before_0_12(process: &ImageDistributionProcess) -> BTreeSet<String> {
+    let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
+    let nodes = process.exchange.announcements().chain(unreachable);
+    let old = nodes.filter(|node| !node.node.is_empty() && node.verwalter_version.is_empty());
+    old.map(|node| node.node.clone()).collect()
 }
 
 pub(super) fn is_complete_somewhere(process: &ImageDistributionProcess, image: &str) -> bool {

@@ -10,6 +10,7 @@
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
+//! | `GET /v1/deployed/APPLICATION` | deploy | returns the running release with its volumes |
 //! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a rollback or a restart |
 //! | `GET /v1/releases/APPLICATION` | cluster | returns the releases for the web UI |
 //! | `POST /v1/rollback/APPLICATION`, `POST /v1/restart/APPLICATION` | cluster | repeats a stored release for the web UI |
@@ -70,6 +71,9 @@ pub(super) fn handle_request(
         }
         (HttpMethod::Get, ["v1", "application", application]) => {
             super::application_report::handle_request(process, application, request, now)
+        }
+        (HttpMethod::Get, ["v1", "deployed", application]) => {
+            super::running_release::describe(process, application, request, now)
         }
         (_, parts) => {
             // Reload the cluster keys, because the peer may sign with a key that was just added.

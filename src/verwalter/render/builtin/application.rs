@@ -1,10 +1,11 @@
 //! The template `builtin/application`, which hands an application's scheduled processes to lithos.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
-use serde_json::{json, Map, Value};
+use serde_json::{json, Value};
 
 use super::topology::SavedNetworkState;
 use super::{failed, refused, BuiltinRenderSteps};
@@ -12,6 +13,7 @@ use crate::application::process::is_process_name;
 use crate::daemon::executable;
 use crate::lithos_config::host_resources::SandboxHostPaths;
 use crate::lithos_config::master::LithosDirectories;
+use crate::verwalter::applications::variable_sets::VariableField;
 use crate::verwalter::applications::variables::{
     ApplicationRoleVariables, ScheduledProcessEntry, NETWORK_ROLE,
 };
@@ -65,12 +67,33 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
                     ))
                 })?;
         }
+        // A directory with another name may be shared with other programs of the host.
+        if let Some(dir) = data_dir.filter(|dir| dir.ends_with(application)) {
+            close_to_other_users(dir).map_err(failed)?;
+        }
     }
     steps.write(&paths.hosts_file, &hosts, 0o644).map_err(failed)?;
     let processes = steps.write_input("processes.yaml", &processes).map_err(failed)?;
     steps
         .run(&lithos, &["switch", application, &processes])
         .map_err(failed)
+}
+
+/// The group keeps its permissions, so that an operator can admit a backup program.
+fn close_to_other_users(dir: &Path) -> Result<(), String> {
+    fs::metadata(dir)
+        .and_then(|metadata| {
+            fs::set_permissions(
+                dir,
+                Permissions::from_mode(metadata.permissions().mode() & !0o007),
+            )
+        })
+        .map_err(|e| {
+            format!(
+                "cannot close {} to other users: {e}; check that root owns it and can write to it",
+                dir.display()
+            )
+        })
 }
 
 fn read_host_paths(application: &str) -> Result<SandboxHostPaths, String> {
@@ -104,15 +127,28 @@ pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String,
     Ok(text)
 }
 
-/// Generates the processes file as JSON, which is valid YAML and keeps every string as text.
+/// Generates the processes file. All values are written as JSON, which is valid YAML and keeps every string as
+/// text. A variable set appears once, with an anchor, because the file's size is limited.
 pub(super) fn processes_file(variables: &ApplicationRoleVariables) -> Result<String, String> {
-    let mut entries = Map::new();
+    let (mut entries, mut anchors) = (Vec::new(), BTreeSet::new());
     for (name, entry) in &variables.entries {
         check_name(&entry.process)?;
-        entries.insert(name.clone(), processes_entry(entry));
+        let settings = entry_settings(entry);
+        let settings = settings
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(_, value)| !value.is_null());
+        let mut lines = Vec::from_iter(settings.map(|(key, value)| format!("{key:?}: {value}")));
+        lines.extend(variable_lines(variables, entry, &mut anchors)?);
+        entries.push(format!(
+            "\n  {}: {{\n    {}\n  }}",
+            json!(name),
+            lines.join(",\n    ")
+        ));
     }
     let mut text = String::new();
-    for character in format!("{:#}\n", Value::Object(entries)).chars() {
+    for character in format!("{{{}}}\n", entries.join(",")).chars() {
         // JSON leaves these characters unescaped, but YAML rejects them or reads them as line breaks.
         match character {
             '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
@@ -124,22 +160,75 @@ pub(super) fn processes_file(variables: &ApplicationRoleVariables) -> Result<Str
     Ok(text)
 }
 
-fn processes_entry(entry: &ScheduledProcessEntry) -> Value {
-    let mut keys = json!({
+/// Returns the keys with the variables of `entry`. `anchors` has the positions of the sets that are already written.
+fn variable_lines(
+    variables: &ApplicationRoleVariables,
+    entry: &ScheduledProcessEntry,
+    anchors: &mut BTreeSet<usize>,
+) -> Result<Vec<String>, String> {
+    if let Some(digest) = entry
+        .variable_sets
+        .iter()
+        .find(|digest| !variables.variable_sets.contains_key(*digest))
+    {
+        return Err(format!(
+            "the schedule lacks the variable set {digest:?} of {}; deploy a new release",
+            entry.process
+        ));
+    }
+    let mut lines = Vec::new();
+    for (key, field, own) in [
+        ("environ", VariableField::Environ, &entry.environ),
+        ("secret-environ", VariableField::Secrets, &entry.secrets),
+        (
+            "secret-variables",
+            VariableField::SecretVariables,
+            &entry.secret_variables,
+        ),
+    ] {
+        let mut sets = Vec::new();
+        for (position, (digest, set)) in variables.variable_sets.iter().enumerate() {
+            if set.field == field && entry.variable_sets.contains(digest) {
+                sets.push(if anchors.insert(position) {
+                    format!("&set{position} {}", flow_mapping(&set.values))
+                } else {
+                    format!("*set{position}")
+                });
+            }
+        }
+        if !sets.is_empty() {
+            lines.push(format!(
+                "{key:?}: {{<<: [{}, {}]}}",
+                sets.join(", "),
+                flow_mapping(own)
+            ));
+        } else if !own.is_empty() {
+            lines.push(format!("{key:?}: {}", flow_mapping(own)));
+        }
+    }
+    Ok(lines)
+}
+
+/// Unlike compact JSON, YAML needs a space after each colon.
+fn flow_mapping(values: &BTreeMap<String, String>) -> String {
+    format!("{:#}", json!(values))
+}
+
+fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
+    let config_dir = if entry.has_private_config {
+        "/.lithos/config"
+    } else {
+        "/config"
+    };
+    json!({
         "kind": entry.kind,
         "image": entry.image,
-        "config": format!("/config/{}.yaml", entry.process),
+        "config": format!("{config_dir}/{}.yaml", entry.process),
         "instances": entry.instances,
         "ip-addresses": entry.addresses,
         "max-surge": entry.surge.then_some(1),
-        "drain-timeout": entry.surge.then_some(DRAIN_TIMEOUT_SECS),
+        "drain-timeout": (entry.surge || entry.drains).then_some(DRAIN_TIMEOUT_SECS),
         "revision": entry.revision,
         "memory-limit": entry.memory,
-        "environ": (!entry.environ.is_empty()).then_some(&entry.environ),
-        "secret-environ": (!entry.secrets.is_empty()).then_some(&entry.secrets),
-    });
-    if let Some(keys) = keys.as_object_mut() {
-        keys.retain(|_, value| !value.is_null());
-    }
-    keys
+    })
 }

@@ -25,6 +25,10 @@ const ADMIN_SOCKET: &str = "/var/lib/caddy/admin.sock";
 const PACKAGE_DEFAULT: &str = ":80 { root * /usr/share/caddy file_server }";
 /// Marks an ACME challenge that another node has forwarded.
 const FORWARDED_HEADER: &str = "X-Verwalter-Challenge";
+/// The time for which a request waits for a ready instance.
+const RETRY_SECS: u32 = 5;
+/// Covers the exit of the old instance and the start of the new one.
+const STOP_FIRST_RETRY_SECS: u32 = 60;
 
 /// The author of an existing Caddyfile.
 #[derive(Debug, PartialEq, Eq)]
@@ -135,9 +139,13 @@ pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
     for (_, _, network) in topology.networks() {
         for (domain, service) in &network.domains {
             let service = network.services.get(service);
-            let upstream =
-                service.and_then(|service| Some(SocketAddr::from((service.address, service.port?))));
-            let handler = upstream.map_or("respond \"No release is deployed.\" 503".into(), proxy_to_service);
+            let proxy = service.and_then(|service| {
+                Some(proxy_to_service(
+                    (service.address, service.port?).into(),
+                    service.stops_first,
+                ))
+            });
+            let handler = proxy.unwrap_or("respond \"No release is deployed.\" 503".into());
             body += &format!("\nhttps://{domain} {{\n\t{handler}\n{reload_directives}}}\n");
             plain_sites.push(format!("http://{domain}"));
         }
@@ -154,10 +162,15 @@ pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
 /// The size limit works around a race in Go's HTTP/1.1 proxying. After it has sent a request body, the proxy reads
 /// the body once more. If a fast response has already closed the body, that read fails, and the client gets an empty
 /// response. The reader that enforces the limit remembers the end of the body, so it never reads the closed body.
-fn proxy_to_service(upstream: SocketAddr) -> String {
+fn proxy_to_service(upstream: SocketAddr, stops_first: bool) -> String {
+    let retry_secs = if stops_first {
+        STOP_FIRST_RETRY_SECS
+    } else {
+        RETRY_SECS
+    };
     format!(
         "reverse_proxy {upstream} {{
-\t\tlb_try_duration 5s
+\t\tlb_try_duration {retry_secs}s
 \t\tlb_try_interval 100ms
 \t\tflush_interval 100ms
 \t\ttransport http {{

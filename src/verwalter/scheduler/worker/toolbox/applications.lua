@@ -52,8 +52,14 @@ function Application:warning(process, text)
 end
 
 -- Returns a string that differs between two processes unless they run the same code with the same environment.
-function Application.fingerprint(_, process)
-    return json.encode { image = process.image, environ = func.dict_or_nil(process.environ), secrets = func.dict_or_nil(process.secrets) }
+function Application:fingerprint(process, variable_sets)
+    local parts = { image = process.image }
+    for _, field in ipairs { "environ", "secrets", "secret_variables" } do parts[field] = func.dict_or_nil(process[field]) end
+    for _, digest in ipairs(process.variable_sets or {}) do
+        local set = (variable_sets or self.memory.variable_sets)[digest]
+        parts[set.field] = func.merge_tables(parts[set.field] or {}, set.values)
+    end
+    return json.encode(parts)
 end
 
 function Application:images(version)
@@ -112,6 +118,10 @@ end
 local function confirm_data_node(app)
     local host = (operations.requests(app.state, "data")[app.name] or {}).host
     if host and host == app.settings.data and app:machine_id(host) then
+        -- The new node's volumes may be empty, so the next deployment must run the migrations again.
+        if (app.memory.data or {}).id ~= app:machine_id(host) and next(app.memory.succeeded) then
+            app.memory.succeeded, app.memory.needs_jobs = {}, true
+        end
         app.memory.data = { host = host, id = app:machine_id(host) }
         app.plan:change(app.name, "the operator confirmed " .. host .. " as the data node")
     end
@@ -119,8 +129,15 @@ end
 
 -- Returns the definition of each service that containers may look up by name. The running release takes precedence.
 local function named_services(app, rollout)
-    local memory = app.memory
-    return func.merge_tables(release.services(app, memory.candidate), release.services(app, rollout.to), release.services(app, rollout.from))
+    local result = {}
+    for _, version in ipairs { app.memory.candidate or "", rollout.to or "", rollout.from or "" } do
+        for name, process in pairs(app.memory.releases[version] or {}) do
+            if process.kind == "service" and process.instances > 0 or process.is_stopped then
+                result[name] = { port = process.port, stops_first = process.stops_first or (result[name] or {}).stops_first }
+            end
+        end
+    end
+    return result
 end
 
 local function report_unconnected_nodes(app)
@@ -158,12 +175,12 @@ local function schedule_application(app)
     release.forget_unused(app, rollout, roles)
     local hosts = func.map_pairs(function(name) return addresses.service(app, name) end, services)
     return {
-        variables = { template = "builtin/application", hosts = func.dict_or_nil(hosts) },
+        variables = { template = "builtin/application", hosts = func.dict_or_nil(hosts), variable_sets = release.take_variable_sets(app, roles) },
         roles = roles,
         network = network.variables(app, services, domains, roles),
         status = {
             preparing = release.is_preparing(app) and memory.candidate or nil, jobs = jobs.status(app, rollout.from),
-            results = func.dict_or_nil(memory.results),
+            results = func.dict_or_nil(memory.results), needs_jobs = memory.needs_jobs,
         },
     }
 end
@@ -186,6 +203,7 @@ end
 local function new_application(plan, parent, members, name, previous_memory)
     local memory = func.deepcopy(previous_memory or {})
     for _, key in ipairs(MEMORY_TABLES) do memory[key] = memory[key] or {} end
+    memory.variable_sets = memory.variable_sets or ((parent.roles or {})[name] or {}).variable_sets or {}
     return setmetatable({
         name = name, plan = plan, state = plan.state, now = plan.state.now, members = members, memory = memory,
         settings = (plan.state.applications or {})[name], rollout = (parent.upgrades or {})[name] or {},
@@ -230,10 +248,12 @@ local function restore_records(app)
     if not memory.retained then return end
     local records = memory.retained.records
     memory.data, memory.numbers = memory.data or records.data, records.numbers
-    local deployed = (((app.state.runtime or {})[app.name] or {})[records.candidate] or {}).processes or {}
+    local variables = ((app.state.runtime or {})[app.name] or {})[records.candidate] or {}
+    local deployed = variables.processes or {}
     local is_same = next(deployed) ~= nil
     for name, process in pairs(records.releases[records.candidate] or {}) do
-        is_same = is_same and deployed[name] and app:fingerprint(deployed[name]) == app:fingerprint(process)
+        is_same = is_same and deployed[name]
+            and app:fingerprint(deployed[name], variables.variable_sets) == app:fingerprint(process, records.variable_sets)
     end
     if not is_same then return end
     records.data, memory.retained = memory.data, nil

@@ -81,6 +81,8 @@ local function new_entry(kind, name, process, instances, entry_addresses)
     return {
         kind = kind, process = name, image = process.image, instances = instances, addresses = entry_addresses, memory = process.memory,
         environ = func.dict_or_nil(process.environ), secrets = func.dict_or_nil(process.secrets),
+        secret_variables = func.dict_or_nil(process.secret_variables), variable_sets = process.variable_sets,
+        has_private_config = process.has_private_config,
     }
 end
 
@@ -105,10 +107,15 @@ local function add_services(app, host, role, rollout, domains)
     for name, daemon in pairs(role.daemons or {}) do
         local service = service_definition(app, host, name, role.version, rollout)
         if service then
-            local surge = not service.once and (service.is_web or func.contains(domains, name))
+            local previous = ((app.previous_roles[host] or {}).entries or {})[name] or {}
+            local is_public = not service.once and (service.is_web or func.contains(domains, name))
+            -- A release of 0.11 cannot declare `stops_first`, so it inherits the rule from the instance that it replaces.
+            local stops_first = service.stops_first or not service.has_private_config and service.instances == 1 and previous.stops_first
+            local surge = is_public and not stops_first
             local instance_addresses = addresses.on_node(app, host, name, daemon.instances + (surge and 1 or 0))
             role.entries[name] = new_entry("Daemon", name, service, daemon.instances, instance_addresses)
             role.entries[name].surge, role.entries[name].revision, daemon.image = surge or nil, service.restart, service.image
+            role.entries[name].stops_first, role.entries[name].drains = stops_first or nil, is_public and stops_first or nil
         elseif app.memory.early[name] then
             role.entries[name] = ((app.previous_roles[host] or {}).entries or {})[name]
         end

@@ -134,7 +134,11 @@ end
 function network.variables(app, services, domains, roles)
     local draining = {}
     local variables = func.map_pairs(function(name, service)
-        return { address = addresses.service(app, name), port = service.port, nodes = service_nodes(app, name, roles, draining) }
+        local stops_first = service.stops_first
+        for _, role in pairs(roles) do stops_first = stops_first or ((role.entries or {})[name] or {}).stops_first end
+        return {
+            address = addresses.service(app, name), port = service.port, nodes = service_nodes(app, name, roles, draining), stops_first = stops_first,
+        }
     end, services)
     app.memory.draining = draining
     return {

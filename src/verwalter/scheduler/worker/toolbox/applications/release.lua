@@ -44,10 +44,15 @@ local function accept(app, name)
         process.kind, process.instances = process.kind or "service", process.instances or 0
         -- The token in a copy of an earlier release is outdated, and would restart an unchanged service.
         process.restart = not variables.rollback_of and process.restart or (current[process_name] or {}).restart
+        if variables.restart_of and func.contains(variables.stopped_services or {}, process_name) then
+            process.instances, process.is_stopped = 0, true
+        end
     end
     if app.rollout.failed == memory.released then memory.released = app.rollout.from end
     memory.releases[name], memory.candidate, memory.candidate_since = processes, name, app.now
     memory.skips_jobs = (variables.rollback_of or variables.restart_of) and true or nil
+    memory.needs_jobs = memory.skips_jobs and memory.needs_jobs
+    memory.variable_sets = func.merge_tables(memory.variable_sets, variables.variable_sets or {})
     memory.failure, memory.unhealthy_since = nil, nil
 end
 
@@ -236,6 +241,20 @@ function release.forget_unused(app, rollout, roles)
     for _, role in pairs(roles) do keep(role.version) end
     for _, run in pairs(memory.runs) do keep(jobs.is_active(run) and run.version or nil) end
     memory.releases = used
+end
+
+-- Returns the variable sets in use and removes them from the memory. The next run reads them from the role, so the schedule has one copy.
+function release.take_variable_sets(app, roles)
+    local used = {}
+    local function keep(processes)
+        for _, process in pairs(processes or {}) do
+            for _, digest in ipairs(process.variable_sets or {}) do used[digest] = app.memory.variable_sets[digest] end
+        end
+    end
+    for _, processes in pairs(app.memory.releases) do keep(processes) end
+    for _, role in pairs(roles) do keep(role.entries) end
+    app.memory.variable_sets = nil
+    return func.dict_or_nil(used)
 end
 
 return release

@@ -1,0 +1,55 @@
+//! `verwalter app describe`, which fetches the running release of an application.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::cluster::ApplicationTarget;
+use crate::application::process::DeployedApplication;
+use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
+use crate::sys::time::MonotonicTime;
+use crate::verwalter::distribution::client::read_key;
+use crate::verwalter::distribution::client::report::{is_unknown_route, signed_get};
+use crate::verwalter::distribution::messages::require_upgrade;
+
+/// Covers a busy node, an election and the first schedule of a new application.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Asks all given nodes at once and returns the first description, so an unreachable node causes no delay.
+pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> {
+    let key = read_key(&target.key_file)?;
+    let mut client = DaemonApiClient::new(None, TIMEOUT)?;
+    let path = format!("/v1/deployed/{}", target.application);
+    let request = |address| signed_get(address, &key, &path).idle_timeout(TIMEOUT);
+    let deadline = MonotonicTime::now() + TIMEOUT;
+    let mut pending = BTreeMap::from_iter(
+        target
+            .addresses
+            .iter()
+            .map(|node| (client.send(request(node.0)), node)),
+    );
+    let mut errors = BTreeSet::new();
+    while !pending.is_empty() {
+        let (id, response) = client.receive()?;
+        let Some(node @ (address, host)) = pending.remove(&id) else {
+            continue;
+        };
+        match response {
+            Err(e) => drop(errors.insert(format!(
+                "{e}; check that the node is up and that verwalter runs there"
+            ))),
+            Ok(response) if is_unknown_route(&response) => require_upgrade([host.clone()])?,
+            Ok(response) if response.status == 503 && MonotonicTime::now() < deadline => {
+                std::thread::sleep(RETRY_INTERVAL);
+                pending.insert(client.send(request(*address)), node);
+            }
+            Ok(response) if matches!(response.status, 200 | 409) => {
+                return serde_json::from_value(parse_json_response(response)?).map_err(|e| {
+                    format!("{host}: unexpected response: {e}; use the same verwalter version as the nodes")
+                });
+            }
+            Ok(response) => errors.extend(parse_json_response(response).err()),
+        }
+    }
+    Err(Vec::from_iter(errors).join("\n"))
+}

@@ -1,0 +1,96 @@
+//! `verwalter app encrypt`, which encrypts secrets for an application.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+
+use zeroize::Zeroizing;
+
+use super::cluster::ApplicationTarget;
+use crate::secrets::{self, openssh, Ed25519PublicKey};
+use crate::verwalter::secrets_key::PUBLIC_KEY_FILE;
+
+/// All variables and secrets of a release together are limited to 128 KiB.
+const MAX_SECRET_BYTES: usize = 32 << 10;
+const MAX_INPUT_BYTES: usize = 1 << 20;
+const VALUE_RULE: &str =
+    "it must be UTF-8 text of at most 32 KiB without NUL bytes; encode binary data with base64";
+
+/// Returns the output of the command.
+pub fn encrypt_stdin(target: &ApplicationTarget, is_json: bool) -> Result<String, String> {
+    let view = target.query()?;
+    let key = view
+        .reports
+        .values()
+        .find_map(|report| report.secrets_key.as_ref());
+    let key = key.ok_or_else(|| {
+        format!("no node has the secrets key {PUBLIC_KEY_FILE}; run `verwalter setup` to create it")
+    })?;
+    let key = openssh::parse_public_key(key)
+        .map_err(|e| format!("cannot use {PUBLIC_KEY_FILE} of the nodes: {e}"))?;
+    let mut input = Zeroizing::new(String::new());
+    let read = io::stdin()
+        .take(MAX_INPUT_BYTES as u64 + 1)
+        .read_to_string(&mut input);
+    if read.is_err() || input.len() > MAX_INPUT_BYTES {
+        return Err(format!(
+            "cannot read the secret from standard input: {VALUE_RULE}"
+        ));
+    }
+    Ok(encrypt_input(&key, &target.application, &input, is_json)? + "\n")
+}
+
+fn encrypt_input(
+    key: &Ed25519PublicKey,
+    application: &str,
+    input: &str,
+    is_json: bool,
+) -> Result<String, String> {
+    let encrypt = |subject: &str, value: &str| {
+        if value.len() > MAX_SECRET_BYTES || value.contains('\0') {
+            return Err(format!("cannot encrypt {subject}: {VALUE_RULE}"));
+        }
+        secrets::encrypt(key, application, value).map_err(|e| format!("cannot encrypt {subject}: {e}"))
+    };
+    if !is_json {
+        let line = input.strip_suffix("\r\n").or(input.strip_suffix('\n'));
+        return encrypt("the secret", line.unwrap_or(input));
+    }
+    // The parser's message could quote a secret.
+    let mut values: BTreeMap<String, String> = serde_json::from_str(input).map_err(|e| {
+        format!(
+            "standard input, line {}: expected a JSON object whose values are strings",
+            e.line()
+        )
+    })?;
+    for (name, value) in &mut values {
+        *value = encrypt(name, &Zeroizing::new(std::mem::take(value)))?;
+    }
+    Ok(serde_json::json!(values).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::secrets::samples::PRIVATE_KEY;
+
+    #[test]
+    fn only_plain_input_loses_its_line_ending() {
+        let keys = openssh::parse_private_keys(PRIVATE_KEY).unwrap();
+        let encrypt = |input, is_json| encrypt_input(keys[0].public(), "shop", input, is_json);
+        let decrypt = |value: &str| {
+            secrets::decrypt_value(&keys, value, &["shop"])
+                .unwrap()
+                .to_string()
+        };
+        for (input, expected) in [("a\r\n", "a"), ("a\n\n", "a\n"), ("a\r", "a\r")] {
+            assert_eq!(decrypt(&encrypt(input, false).unwrap()), expected);
+        }
+        let output = encrypt(r#"{"A": "a\r\n", "B": ""}"#, true).unwrap();
+        let values: BTreeMap<String, String> = serde_json::from_str(&output).unwrap();
+        assert_eq!([decrypt(&values["A"]), decrypt(&values["B"])], ["a\r\n", ""]);
+        assert!(encrypt(r#"{"A": "\u0000"}"#, true)
+            .unwrap_err()
+            .starts_with("cannot encrypt A"));
+        assert!(!encrypt(r#"{"A": 4711}"#, true).unwrap_err().contains("4711"));
+    }
+}

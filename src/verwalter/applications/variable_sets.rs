@@ -1,0 +1,157 @@
+//! Stores each environment variable and secret of a release once, however many processes have it.
+//!
+//! The variables that belong to exactly the same processes form a set. The release variable `variable_sets` has
+//! the sets by their digest, and a process lists its digests under the same key.
+
+use std::collections::BTreeMap;
+
+use rustc_serialize::hex::ToHex;
+use serde::Deserialize as _;
+use serde_derive::{Deserialize, Serialize};
+use serde_json::{json, Map, Value};
+
+use crate::application::process::{ReleaseProcess, ReleaseProcesses, PROCESSES_VARIABLE};
+use crate::image::layout::block_digest;
+
+pub const VARIABLE_SETS_KEY: &str = "variable_sets";
+const DIGEST_BYTES: usize = 12;
+/// Bounds the memory that a node needs for one release.
+const MAX_EXPANDED_BYTES: usize = 8 << 20;
+
+/// The field of a process to which a variable belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VariableField {
+    Environ,
+    Secrets,
+    SecretVariables,
+}
+
+impl VariableField {
+    const ALL: [Self; 3] = [Self::Environ, Self::Secrets, Self::SecretVariables];
+
+    fn of(self, process: &mut ReleaseProcess) -> &mut BTreeMap<String, String> {
+        match self {
+            Self::Environ => &mut process.environ,
+            Self::Secrets => &mut process.secrets,
+            Self::SecretVariables => &mut process.secret_variables,
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct VariableSet {
+    pub field: VariableField,
+    pub values: BTreeMap<String, String>,
+}
+
+impl VariableSet {
+    fn digest(&self) -> String {
+        block_digest(json!(self).to_string().as_bytes())[..DIGEST_BYTES].to_hex()
+    }
+}
+
+/// Returns the release variables `processes` and `variable_sets`.
+pub fn pack(mut processes: ReleaseProcesses) -> Map<String, Value> {
+    let mut users: BTreeMap<_, Vec<String>> = BTreeMap::new();
+    for (name, process) in &mut processes {
+        for field in VariableField::ALL {
+            for variable in std::mem::take(field.of(process)) {
+                users.entry((field, variable)).or_default().push(name.clone());
+            }
+        }
+    }
+    let mut groups: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for ((field, (variable, value)), names) in users {
+        groups.entry((field, names)).or_default().insert(variable, value);
+    }
+    let (mut packed, mut sets) = (json!(processes), Map::new());
+    for ((field, names), values) in groups {
+        let set = VariableSet { field, values };
+        let digest = set.digest();
+        for name in names {
+            match &mut packed[name][VARIABLE_SETS_KEY] {
+                Value::Array(digests) => digests.push(json!(digest)),
+                missing => *missing = json!([digest]),
+            }
+        }
+        sets.insert(digest, json!(set));
+    }
+    Map::from_iter([
+        (PROCESSES_VARIABLE.into(), packed),
+        (VARIABLE_SETS_KEY.into(), sets.into()),
+    ])
+}
+
+/// Decodes the processes in the variables of a release, and gives each the variables of its sets.
+pub fn unpack(variables: &Map<String, Value>) -> Result<ReleaseProcesses, String> {
+    let invalid = |e: serde_json::Error| format!("invalid variable `processes`: {e}");
+    let sets = variables
+        .get(VARIABLE_SETS_KEY)
+        .map(BTreeMap::<String, VariableSet>::deserialize);
+    let sets = sets.transpose().map_err(invalid)?.unwrap_or_default();
+    // The scheduler merges the sets of all releases, so a false digest could change a running one.
+    if let Some((digest, _)) = sets
+        .iter()
+        .find(|(digest, set)| set.values.is_empty() || set.digest() != **digest)
+    {
+        return Err(format!(
+            "invalid variable set {digest:?}; deploy with `vagga --on APP _deploy`"
+        ));
+    }
+    let packed = variables.get(PROCESSES_VARIABLE).unwrap_or(&Value::Null);
+    let (mut processes, mut expanded_bytes) = (ReleaseProcesses::new(), 0);
+    for (name, mut fields) in BTreeMap::<String, Map<String, Value>>::deserialize(packed).map_err(invalid)? {
+        let digests = fields.remove(VARIABLE_SETS_KEY).map(Vec::<String>::deserialize);
+        let mut process = ReleaseProcess::deserialize(Value::Object(fields)).map_err(invalid)?;
+        for digest in digests.transpose().map_err(invalid)?.unwrap_or_default() {
+            let set = sets
+                .get(&digest)
+                .ok_or_else(|| format!("process {name:?}: unknown variable set {digest:?}"))?;
+            for (variable, value) in &set.values {
+                expanded_bytes += variable.len() + value.len() + size_of::<(String, String)>();
+                if expanded_bytes > MAX_EXPANDED_BYTES {
+                    return Err(format!(
+                        "the variables of all processes expand to more than {} MiB; set large values only for the \
+                         services that need them",
+                        MAX_EXPANDED_BYTES >> 20
+                    ));
+                }
+                if set
+                    .field
+                    .of(&mut process)
+                    .insert(variable.clone(), value.clone())
+                    .is_some()
+                {
+                    return Err(format!(
+                        "process {name:?}: {variable:?} is set twice; remove one value"
+                    ));
+                }
+            }
+        }
+        processes.insert(name, process);
+    }
+    Ok(processes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_value_is_stored_once_and_reaches_only_its_processes() {
+        let processes = ReleaseProcesses::deserialize(json!({
+            "web": {"environ": {"A": "common", "B": "first"}, "secrets": {"C": "v2:c"}},
+            "worker": {"environ": {"A": "common", "B": "second"}, "secret_variables": {"D": "v2:d"}},
+            "db": {},
+        }))
+        .unwrap();
+        let packed = pack(processes.clone());
+        let text = json!(packed).to_string();
+        assert_eq!(text.matches("common").count(), 1);
+        assert_eq!(unpack(&packed), Ok(processes));
+        let edited = serde_json::from_str(&text.replace("common", "other")).unwrap();
+        assert!(unpack(&edited).unwrap_err().contains("invalid variable set"));
+    }
+}

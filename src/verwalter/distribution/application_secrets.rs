@@ -1,0 +1,97 @@
+//! Refuses a release with secrets that lithos would not decrypt in its sandbox.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use crate::application::process::ReleaseProcesses;
+use crate::config::document::read_limited;
+use crate::config::{ConfigValueSchema, YamlDocument};
+use crate::lithos_config::master::LithosDirectories;
+use crate::secrets::{file, sealed, Ed25519PrivateKey, EncryptedSecret};
+
+/// The keys and namespaces with which a sandbox decrypts secrets.
+struct SandboxSecretKeys {
+    keys: Vec<Ed25519PrivateKey>,
+    namespaces: Vec<String>,
+}
+
+/// Checks the secrets of `processes`. If the sandbox has no usable key, lithos reports that during the rollout.
+pub fn check(application: &str, processes: &ReleaseProcesses) -> Result<(), String> {
+    let sandbox = SandboxSecretKeys::read(&LithosDirectories::of_this_host().sandbox_file(application));
+    sandbox.map_or(Ok(()), |sandbox| sandbox.check(application, processes))
+}
+
+impl SandboxSecretKeys {
+    fn read(path: &Path) -> Option<SandboxSecretKeys> {
+        let document = YamlDocument::parse_bytes(&path.display().to_string(), &read_limited(path).ok()?);
+        let key_file = PathBuf::from(document.scalar("secrets_private_key")?.0);
+        let list = ConfigValueSchema::List(&ConfigValueSchema::Text);
+        let namespaces = document.try_top_level_value("secrets_namespaces", &list).ok()?;
+        let namespaces = namespaces.and_then(|value| value.decode::<Vec<String>>().ok());
+        Some(SandboxSecretKeys {
+            keys: file::load(&key_file).ok()?,
+            namespaces: namespaces
+                .filter(|names| !names.is_empty())
+                .unwrap_or(vec![String::new()]),
+        })
+    }
+
+    fn check(&self, application: &str, processes: &ReleaseProcesses) -> Result<(), String> {
+        let secrets = processes
+            .values()
+            .flat_map(|process| process.secrets.iter().chain(&process.secret_variables));
+        let problems = BTreeSet::from_iter(secrets)
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!("secret {name} {}", self.problem(value)?)));
+        let problems = Vec::from_iter(problems);
+        if problems.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "{}; encrypt each value for {application} with `vagga --on {application} _secret`",
+            problems.join(", ")
+        ))
+    }
+
+    /// Compares only the hashes in `value`, so that no plaintext enters this process.
+    fn problem(&self, value: &str) -> Option<&'static str> {
+        let is_allowed =
+            |namespace: &String| value.split(':').nth(2) == Some(&sealed::hash(namespace.as_bytes()));
+        match EncryptedSecret::parse(value) {
+            Err(_) => Some("is not a complete encrypted value"),
+            Ok(secret) if !self.keys.iter().any(|key| secret.matches_key(key.public())) => {
+                Some("was encrypted for another cluster")
+            }
+            Ok(_) if !self.namespaces.iter().any(is_allowed) => Some("was encrypted for another application"),
+            Ok(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::secrets::encrypt;
+    use crate::verwalter::distribution::manifest::tests::keys;
+
+    #[test]
+    fn all_foreign_secrets_are_named() {
+        let secret = |key: usize, namespace| encrypt(keys()[key].public(), namespace, "x").unwrap();
+        let sandbox = SandboxSecretKeys {
+            keys: keys().split_off(1),
+            namespaces: vec!["shop".into(), "shared".into()],
+        };
+        let processes = json!({"web": {
+            "secrets": {"A": secret(1, "shop"), "B": secret(1, "shared"), "C": secret(1, "blog")},
+            "secret_variables": {"D": secret(0, "shop")},
+        }});
+        let error = sandbox
+            .check("shop", &serde_json::from_value(processes).unwrap())
+            .unwrap_err();
+        assert!(error.starts_with(
+            "secret C was encrypted for another application, secret D was encrypted for another cluster;"
+        ));
+    }
+}
