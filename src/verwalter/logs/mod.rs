@@ -111,13 +111,21 @@ impl DeploymentLogFile {
     }
 
     /// Returns the last complete lines written after the byte offset `start`, up to 1000 bytes.
+    ///
+    /// The warnings of `lithos check` are omitted. They explain no failure, and may concern other applications.
     pub fn tail(&self, start: u64) -> String {
-        let from = self.size().saturating_sub(1000).max(start);
-        let mut bytes = [0; 1000];
+        const SEARCH_BYTES: usize = 64 << 10;
+        const MAX_BYTES: usize = 1000;
+        let from = self.size().saturating_sub(SEARCH_BYTES as u64).max(start);
+        let mut bytes = vec![0; SEARCH_BYTES];
         let read = self.file.read_at(&mut bytes, from).unwrap_or(0);
-        let text = String::from_utf8_lossy(bytes.get(..read).unwrap_or_default()).into_owned();
+        let text = String::from_utf8_lossy(bytes.get(..read).unwrap_or_default());
+        let is_warning = |line: &str| line.starts_with(" WARN ") && line.contains(": lithos_check: ");
+        let kept = String::from_iter(text.split_inclusive('\n').filter(|line| !is_warning(line)));
+        let cut = kept.len().saturating_sub(MAX_BYTES);
+        let text = String::from_utf8_lossy(&kept.as_bytes()[cut..]);
         let whole = match text.split_once('\n') {
-            Some((_, whole)) if from > start => whole,
+            Some((_, whole)) if from > start || cut > 0 => whole,
             _ => &text,
         };
         whole.trim().to_string()

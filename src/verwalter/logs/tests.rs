@@ -77,6 +77,9 @@ fn tail_returns_complete_lines_after_start_offset() {
     assert_eq!(text.tail(start), "one\ntwo");
     text.write(&format!("{}\nlast\n", "x".repeat(2000))).unwrap();
     assert_eq!(text.tail(start), "last");
+    text.write(&" WARN 2031-04-05T00:00:00Z: lithos_check: sandbox blog has no image\n".repeat(50))
+        .unwrap();
+    assert_eq!(text.tail(start), "last");
 }
 
 #[test]

@@ -18,6 +18,7 @@ use super::activation::{ConfigActivationTracker, RoleFailureTimes};
 use super::active_schedule::ActiveScheduleManager;
 use crate::daemon::journal::JOURNAL_STREAM_VARIABLE;
 use crate::lithos_config::master::LithosDirectories;
+use crate::metrics::instance::InstanceExitCause;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::sys::time::{MonotonicTime, UnixTime};
@@ -35,6 +36,7 @@ use crate::verwalter::distribution::ipc::{
 };
 use crate::verwalter::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
 use crate::verwalter::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
+use crate::verwalter::instances::state::ReportedInstanceExitCause;
 use crate::verwalter::instances::{self, instance_problems, InstancesByRole, ServiceInstanceStatus};
 use crate::verwalter::render::builtin::served_domains;
 use crate::verwalter::schedule::disk;
@@ -492,7 +494,19 @@ fn role_state(
         .flatten();
     match (rendering, problem, error) {
         (RenderState::Applied, Some(problem), _) | (_, Some(problem), Some(_)) => {
-            let reason = format!("{role}/{} {}", problem.daemon, problem.text);
+            let mut reason = format!("{role}/{} {}", problem.daemon, problem.text);
+            let success = Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Code(0)));
+            let failing = instances
+                .get(role)
+                .and_then(|services| services.get(&problem.daemon));
+            if is_application
+                && failing
+                    .into_iter()
+                    .flatten()
+                    .any(|instance| instance.crashes && instance.cause == success)
+            {
+                reason += "; if it should run only once per release, list it under `jobs` in the deploy file";
+            }
             RoleHealthLevel::Failing(
                 [
                     vec![reason],
@@ -562,4 +576,33 @@ fn config_fingerprint(config: &Path) -> u64 {
         )
     };
     all.filter_map(time).fold(1, u64::wrapping_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_application_reports_the_error_of_its_own_release() {
+        let headline = |cause: &str, error: Option<&str>| {
+            let instances =
+                json!({"shop": {"web": [{"state": "restarting", "crashes": true, "cause": cause}]}});
+            let instances = serde_json::from_value(instances).unwrap();
+            match role_state(
+                "shop",
+                true,
+                RenderState::Applied,
+                error.map(String::from),
+                &instances,
+            ) {
+                RoleHealthLevel::Failing(lines) => lines[0].clone(),
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!(headline("exit code 1", Some("no mount point")), "no mount point");
+        assert!(!headline("exit code 1", None).contains("`jobs`"));
+        assert!(headline("exit code 0", None).contains("`jobs`"));
+    }
 }

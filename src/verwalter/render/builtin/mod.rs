@@ -86,12 +86,10 @@ impl BuiltinRenderSteps<'_, '_> {
         argv.extend(arguments.iter().map(ToString::to_string));
         self.session.failure_output.clear();
         let result = self.session.run_step(&PreparedRenderCommand::Run(argv));
-        result.map_err(
-            |reason| match without_warnings(&self.session.failure_output).as_str() {
-                "" => reason,
-                output => format!("{reason}: {output}"),
-            },
-        )
+        result.map_err(|reason| match self.session.failure_output.as_str() {
+            "" => reason,
+            output => format!("{reason}: {output}"),
+        })
     }
 
     /// Replaces a file atomically, without logging its content.
@@ -119,17 +117,6 @@ impl BuiltinRenderSteps<'_, '_> {
         self.write(&path, text, 0o600)?;
         Ok(path.display().to_string())
     }
-}
-
-/// Removes the warnings from a program's output. They do not explain its failure, and those of `lithos check` may
-/// concern other applications. The role's log keeps them.
-fn without_warnings(output: &str) -> String {
-    let is_warning = |line: &&str| {
-        line.split(": ")
-            .take(2)
-            .any(|part| part.eq_ignore_ascii_case("warning"))
-    };
-    Vec::from_iter(output.lines().filter(|line| !is_warning(line))).join("\n")
 }
 
 /// Returns the error for a problem that was found before anything changed.

@@ -150,19 +150,22 @@ fn environment_variables_stay_text_in_the_processes_file() {
         .chain(&yaml_texts)
         .map(|text| (format!("A{text}"), text.to_string()))
         .collect();
-    let variables = json!({"entries": {"web": {"process": "web", "environ": environ}}});
-    let text = application::processes_file(&from_value(variables).unwrap()).unwrap();
-    // lithos's schema is not available here, so the test reads the entry's `environ` as a top-level key.
-    let entry = text
-        .trim()
-        .strip_prefix("{\n  \"web\": ")
-        .unwrap()
-        .strip_suffix('}')
-        .unwrap();
-    let document = YamlDocument::parse_bytes("processes.yaml", entry.as_bytes());
-    let schema = <BTreeMap<String, String>>::KIND;
-    let parsed = document.try_top_level_value("environ", &schema).unwrap().unwrap();
-    assert_eq!(parsed.decode::<BTreeMap<String, String>>().unwrap(), environ);
+    let own = json!({"entries": {"web": {"process": "web", "environ": environ}}});
+    let entry = json!({"process": "web", "variable_sets": ["a"]});
+    let shared = json!({"entries": {"run-web": entry, "web": entry}, "variable_sets": {"a": {"field": "environ", "values": environ}}});
+    for variables in [own, shared] {
+        let text = application::processes_file(&from_value(variables).unwrap()).unwrap();
+        assert_eq!(text.matches("A010").count(), 1);
+        let document = YamlDocument::parse_bytes("processes.yaml", text.as_bytes());
+        assert!(document.is_parsed(), "{text}");
+        // lithos's schema is not available here, so the test validates only the entry's `environ`.
+        let keys = document.top_level_entries("web", &<BTreeMap<String, String>>::KIND);
+        let parsed = keys
+            .into_iter()
+            .find_map(|(key, value)| value.filter(|_| key == "environ"))
+            .unwrap();
+        assert_eq!(parsed.decode::<BTreeMap<String, String>>().unwrap(), environ);
+    }
 }
 
 #[test]

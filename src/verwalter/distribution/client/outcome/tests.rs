@@ -309,3 +309,15 @@ fn only_the_severity_decides_whether_a_problem_fails_the_deployment() {
         (vec![line.into()], Some(0))
     );
 }
+
+#[test]
+fn a_shorter_error_replaces_the_crash_of_the_previous_release() {
+    let known = ["web crashes: exit code 1, 5 restarts", "old", "trace"].map(String::from);
+    for (new, is_copy) in [
+        (["web crashes: exit code 1, 6 restarts", "trace"], true),
+        (["web crashes: exit code 1, 3 restarts", "new"], false),
+        (["web crashes: cannot start, 3 restarts", "trace"], false),
+    ] {
+        assert_eq!(is_truncated_copy(&new.map(String::from), &known), is_copy);
+    }
+}

@@ -475,4 +475,58 @@ function tests.a_schedule_has_the_changes_of_the_preceding_schedules()
     same(world.schedule.application_state.recent_changes, { table.unpack(all, #all - 19) })
 end
 
+function tests.a_service_also_stops_first_in_a_rollback_to_a_release_without_that_field()
+    local old = { web = { instances = 1, has_volume = true } }
+    local world = running(old)
+    local function rules()
+        world:run(15)
+        local entry = role(world, "b").entries.web
+        return { surge = entry.surge, drains = entry.drains, waits = network(world).networks.shop.services.web.stops_first }
+    end
+    same(rules(), { surge = true })
+    world:deploy("shop", "v2", shop("shop.2", { web = func.merge_tables(old.web, { stops_first = true, has_private_config = true }) }))
+    same(rules(), { drains = true, waits = true })
+    world:deploy("shop", "v3", shop(nil, old), { rollback_of = "v1" })
+    same(rules(), { drains = true, waits = true })
+    world:deploy("shop", "v4", shop("shop.2", { web = func.merge_tables(old.web, { has_private_config = true }) }))
+    same(rules(), { surge = true })
+end
+
+function tests.a_variable_set_is_stored_once_and_only_its_values_decide_whether_a_job_runs()
+    local world = running { migrate = { environ = { A = "one" } } }
+    same(world.schedule.application_state.applications.shop.succeeded.migrate, '{"environ":{"A":"one"},"image":"shop.1"}')
+    local sets = { a = { field = "environ", values = { A = "one" } }, b = { field = "secret_variables", values = { B = "v2:shared" } } }
+    world:deploy("shop", "v2", shop(nil, { migrate = { variable_sets = { "a" } }, web = { variable_sets = { "b" } } }), { variable_sets = sets })
+    same(select(2, json.encode(world:run(20)):gsub("v2:shared", "")), 1)
+    same(status(world).jobs.migrate.state, "skipped")
+    world:deploy("shop", "v3", shop(nil, { migrate = { variable_sets = { "a", "b" } } }), { variable_sets = sets })
+    world:run(20)
+    same(status(world).jobs.migrate.state, "done")
+    world.runtime = {}
+    same(world:run(2).roles.shop.variable_sets, sets)
+end
+
+function tests.a_stopped_service_keeps_its_address_and_starts_before_the_next_migration()
+    local world = running()
+    local hosts = world.schedule.roles.shop.hosts
+    world:deploy("shop", "v2", shop(), { restart_of = "v1", stopped_services = { "db" } })
+    same(world:run(20).roles.shop.hosts, hosts)
+    same(func.keys(role(world, "b").entries), { "dump", "report", "web" })
+    same(world:take_starts(), "")
+    world:deploy("shop", "v3", shop "shop.2")
+    world:run(20)
+    contains(world:take_starts(), "shop/db on b, shop/migrate on a")
+end
+
+function tests.the_next_deployment_migrates_the_database_on_a_new_data_node()
+    local world = running()
+    world.applications.shop.data = "c"
+    world:step { role = "shop", action = "data", host = "c" }
+    same(status(world).needs_jobs, true)
+    world:deploy("shop", "v2", shop())
+    world:run(20)
+    same(world:take_starts(), "shop/db on c, shop/migrate on a")
+    same(status(world).needs_jobs, nil)
+end
+
 return tests

@@ -1,0 +1,80 @@
+#!/usr/bin/env bats
+# The commands that take service names, and the checks that protect the running release.
+# bats file_tags=root,young,system
+load shop
+
+setup_file() { shop_create alpha; }
+teardown_file() { cluster_destroy; }
+setup() { shop_reset; }
+teardown() { shop_report; }
+
+# verwalter_app COMMAND APPLICATION
+verwalter_app() { workstation verwalter app "$1" --to alpha --key "$CLUSTER/home/.config/verwalter/owner" "$2"; }
+describe() { verwalter_app describe shop; }
+
+@test "_run and _exec act as the named service" {
+    [ "$(shop _run web printenv GREETING)" = hello ]
+    run -1 shop _run worker printenv GREETING
+    run -7 --separate-stderr shop _exec -T cache sh -c 'cat >/data/note; exit 7' <<<'in memory'
+    [ "$(shop _exec cache cat /data/note)" = 'in memory' ]
+    run -1 shop _run cache cat /data/note
+    prints '^terminal' workstation script -qec "vagga --on shop _exec db sh -c 'test -t 0 && echo terminal'" /dev/null
+    for command in _run _exec _stop _start; do
+        run -1 shop "$command" www true
+        contains "$output" 'choose one of cache, db, web, worker'
+    done
+}
+
+@test "_stop waits for the exit, and a stopped service keeps its volume and address" {
+    hosts=$(on alpha cat /var/lib/verwalter/hosts/shop)
+    shop _stop
+    has_instances 0 'db|cache|web|worker'
+    prints '^db .* stopped$' shop _ps
+    releases=$(shop _releases)
+    prints ' stop +current' echo "$releases"
+    shop _stop db
+    [ "$(shop _releases)" = "$releases" ]
+    [ "$(on alpha cat /var/lib/verwalter/hosts/shop)" = "$hosts" ]
+    run -1 shop _exec db true
+    shop _run db sh -c 'cat >/data/backup' <<<restored
+
+    run -0 shop _start db cache web
+    contains "$output" 'worker stays stopped'
+    serves one
+    has_instances 0 worker
+    [ "$(shop query backup)" = restored ]
+    shop _start db
+
+    run -0 shop _deploy
+    contains "$output" 'worker is stopped; this release starts it again'
+    has_instances 1 worker
+}
+
+@test "another application's secret is refused before the upload" {
+    workstation verwalter new blog
+    cp "$SITE_FILES/tiny/shop.deploy.yaml" .
+    echo "secrets: {SECRET_KEY: \"$(echo x | verwalter_app encrypt blog)\"}" >>shop.deploy.yaml
+    releases=$(shop _releases)
+    run ! release foreign
+    contains "$output" 'SECRET_KEY was encrypted for another application'
+    contains "$output" 'vagga --on shop _secret'
+    [ "$(shop _releases)" = "$releases" ]
+}
+
+@test "detaching a volume needs a confirmation, and its data stays private on disk" {
+    chmod 755 "$CLUSTER/alpha/lib/lithos-data/shop"
+    before=$(describe)
+    contains "$before" '"/data": "db"'
+    sed -i 's/{name: db}/{name: other}/' vagga.yaml
+    run ! shop _deploy --detach-volume other
+    contains "$output" 'its data stays in /var/lib/lithos-data/shop/db on alpha'
+    contains "$output" '_deploy --detach-volume db'
+    [ "$(describe)" = "$before" ]
+
+    shop _deploy --detach-volume db --detach-volume stale
+    run -1 shop _rollback
+    contains "$output" '--detach-volume other'
+    shop _rollback --detach-volume other
+    prints '^one$' shop query migrations
+    [ "$(stat -c %a "$CLUSTER/alpha/lib/lithos-data/shop")" = 750 ]
+}
