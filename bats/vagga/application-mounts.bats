@@ -159,3 +159,29 @@ YAML
     deploy
     released '[p[name]["volumes"]["/data"] for name in p]' '["up.web.data.0123abcd", "up.web.data.0123abcd"]'
 }
+
+@test "s6-overlay runs as PID 1 in development and in production" {
+    compose_project 'RUN mkdir -p /package/admin/s6-overlay' 'COPY init /' 'ENTRYPOINT ["/init"]' 'HEALTHCHECK --interval=1s CMD grep -x 1 /pid' \
+        <<< 'services: {web: {build: ., network_mode: host}}'
+    printf '%s\n' '#!/bin/sh' 'trap exit TERM' 'echo $$ > /pid' 'sleep 60 & wait' | install /dev/stdin init
+    printf '%s\n' 'ignore: [network_mode]' 'ports: {web: 80}' > shop.deploy.yaml
+    commit
+    run sh -c 'vagga up --wait && vagga _exec web cat /pid' 3>&-
+    vagga _stop
+    [ "${lines[-1]}" = 1 ]
+    deploy
+    has "$(container_file web)" 'pid1: true'
+}
+
+@test "an empty volume is seeded in development even if another service has created it" {
+    compose_project 'RUN mkdir /static; echo red > /static/style' <<'YAML'
+services:
+  proxy: { build: ., network_mode: host, volumes: ["static:/served:ro"] }
+  web: { build: ., network_mode: host, volumes: ["static:/static"] }
+volumes: { static: }
+YAML
+    [ -z "$(vagga _run --service proxy ls /served)" ]
+    vagga _run --service web mv /static/style /static/renamed
+    [ "$(vagga _run --service web ls /static)" = renamed ]
+    [ "$(vagga _run --service proxy cat /served/renamed)" = red ]
+}

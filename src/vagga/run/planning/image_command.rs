@@ -6,7 +6,7 @@ use std::path::Path;
 use super::volumes::PROJECT_MOUNT_POINT;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::account::ImageUserAccount;
-use crate::vagga::config::command::ImageEntrypointOptions;
+use crate::vagga::config::command::{ImageEntrypointOptions, Pid1Mode};
 use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
@@ -44,7 +44,10 @@ pub fn resolve(
         );
         return Err(VaggaError::new(text).with_exit(exit::SETUP).with_hint(hint));
     }
+    let needs_pid1 =
+        info.pid1mode == Pid1Mode::wait && info.health.is_none() && starts_s6_overlay(&argv, image);
     let mut resolved = ContainerCommandConfig {
+        pid1mode: if needs_pid1 { Pid1Mode::exec } else { info.pid1mode },
         run: CommandScriptOrArgv::Command(argv),
         ..info.clone()
     };
@@ -64,6 +67,12 @@ pub fn resolve(
         set_user(&mut resolved, account, maps);
     }
     Ok((resolved, Vec::new()))
+}
+
+/// Returns whether `argv` starts s6-overlay, an init system that exits unless it is PID 1.
+fn starts_s6_overlay(argv: &[String], image: &ContainerImage) -> bool {
+    argv.first().is_some_and(|program| program == "/init")
+        && ConfinedRootDir::open(image.root()).is_ok_and(|root| root.exists("/package/admin/s6-overlay"))
 }
 
 /// Returns whether the image's user `uid` should be mapped to the caller, because the command `info` mounts a
