@@ -161,13 +161,12 @@ SH
     has_state() { lithos_ps | grep -E "app/$1\.0 +$2"; }
     start_tree
     eventually grep -q 'readiness timeout: the service does not listen' "$L/log/stderr/app.log"
-    lithos_ps
-    touch "/proc/$(knot_of app/web.0)/root/tmp/go"
+    lithos exec --master "$L/master.yaml" app/web touch /tmp/go < /dev/null
     eventually has_state web ready
     kill -KILL "$TREE"
     wait "$TREE" || true
     start_tree
     run -1 has_state db ready
-    touch "/proc/$(knot_of app/db.0)/root/tmp/go"
+    lithos exec --master "$L/master.yaml" app/db touch /tmp/go < /dev/null
     eventually has_state db ready
 }

@@ -40,7 +40,10 @@ pub(super) fn check(container: &LithosContainerConfig) -> Option<SandboxPolicyVi
     if is_in_private_volume(container, file) {
         return None;
     }
-    let text = format!("{} must be in a !Statedir or !Tmpfs volume", file.display());
+    let text = format!(
+        "{} must be in a !Statedir, !Tmpfs or !Scratch volume",
+        file.display()
+    );
     Some(SandboxPolicyViolation::new("health.file", text))
 }
 

@@ -226,7 +226,9 @@ mod tests {
 
     #[test]
     fn subdirs_are_limited_in_count_length_and_depth() {
-        let accepts = |path: &str, count| check_subdir(Path::new("/run"), Path::new(path), count).is_none();
+        let accepts = |path: &str, count| {
+            check_tmpfs_entry("subdirs", Path::new("/run"), Path::new(path), count).is_none()
+        };
         assert!(accepts("a", 256) && !accepts("a", 257));
         assert!(accepts(&"a".repeat(4091), 1) && !accepts(&"a".repeat(4092), 1));
         assert!(accepts(&"a/".repeat(16), 1) && !accepts(&"a/".repeat(17), 1));

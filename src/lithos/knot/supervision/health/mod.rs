@@ -289,7 +289,11 @@ mod tests {
         let mut monitor = ServiceHealthMonitor::new(&supervision_spec(None, false), "a/b.0").unwrap();
         let now = Instant::now();
         assert!(monitor.start(now));
-        assert!(monitor.deadline().is_none() && monitor.fd().is_none() && monitor.poll_condition().is_none());
+        assert!(
+            monitor.deadline().is_none()
+                && monitor.fd().is_none()
+                && monitor.poll_conditions().next().is_none()
+        );
         assert_eq!(monitor.poll(now), []);
     }
 
