@@ -50,12 +50,12 @@ both() {
 @test "volumes" {
     local volume
     for volume in '/mnt: !Persistent /data' '/mnt: !Persistent {path: /data/new, mkdir: true}' '/mnt: !Statedir {path: /a/b}' \
-        '/tmp: !Tmpfs {}' '/mnt: !Readonly /tools' '/app/plain: !Readonly /tools/true'; do
+        '/tmp: !Tmpfs {}' '/mnt: !Readonly /tools' '/app/plain: !Readonly /tools/true' \
+        '/tmp: !Tmpfs {}, /tmp/deep: !Readonly /tools'; do
         both starts 'executable: /bin/true' "volumes: {$volume}"
     done
     for volume in '/mnt: !Persistent /data/none' '/mnt: !Readonly /host' '/none: !Tmpfs {}' '/app/plain: !Readonly /tools' \
-        '/mnt: !Readonly /tools/true' '/tmp: !Tmpfs {}, /tmp/deep: !Readonly /tools'; do
-        '/mnt: !Readonly /tools/true' '/tmp: !Readonly /tools, /tmp/deep: !Readonly /tools'; do
+        '/mnt: !Readonly /tools/true' '/tmp: !Readonly /tools, /tmp/deep: !Readonly /tools' '/mnt: !File {content: x}'; do
         both refused 'executable: /bin/true' "volumes: {$volume}"
     done
     [ "$wrong" = 0 ]
