@@ -9,6 +9,7 @@
 # server_create NAME…             creates and boots servers; for an existing server, this is a reinstallation
 # server_boot NAME…               boots servers after machine_kill
 # workstation COMMAND…            runs a command on the workstation, in the current directory; its home is $CLUSTER/home
+# workstation_drop_root           makes the workstation's user an ordinary one with subordinate IDs, who owns the files in that home
 # tiny_project DIR                copies the project in ./tiny to DIR and commits it
 # https NODE URL [CURL_OPTION…]   requests the URL from one node, and verifies the certificate
 # load_start DOMAIN NODE…         starts 100 requests per second; see load.py
@@ -58,15 +59,34 @@ workstation_create() {
     # ssh looks for its files in the home directory that /etc/passwd names.
     awk -F: -v OFS=: -v home="$home" '$3 == 0 { $6 = home } 1' /etc/passwd >"$CLUSTER/workstation/passwd"
     echo '127.0.0.1 localhost' | cat - "$CLUSTER/domains" >"$CLUSTER/workstation/hosts"
-    # The script form can be started in the background, or by another program such as `script` or `timeout`.
+    workstation_write_scripts root 'passwd hosts'
+}
+
+# workstation_write_scripts USER ETC_FILES [COMMAND_PREFIX]. A script can be started in the background, or by another program such as
+# `script` or `timeout`. The script `enter` stays in the caller's network.
+workstation_write_scripts() {
+    cat >"$CLUSTER/workstation/enter" <<SH
+#!/bin/sh
+exec unshare --mount --propagation private sh -ec '
+    for file in $2; do mount -n --bind "$CLUSTER/workstation/\$file" "/etc/\$file"; done
+    exec env -i HOME="$CLUSTER/home" USER=$1 TERM="\${TERM:-dumb}" PATH="$CLUSTER/bin:/usr/bin:/bin:/usr/sbin:/sbin" \\
+        TMPDIR="\${TMPDIR:-/tmp}" CURL_CA_BUNDLE="$CLUSTER/ca/root.pem" ${3:-} "\$@"' _ "\$@"
+SH
     cat >"$CLUSTER/workstation/run" <<SH
 #!/bin/sh
-exec nsenter --target $(<"$CLUSTER/network") --net unshare --mount --propagation private sh -ec '
-    for file in passwd hosts; do mount -n --bind "$CLUSTER/workstation/\$file" "/etc/\$file"; done
-    exec env -i HOME="$home" USER=root TERM="\${TERM:-dumb}" PATH="$CLUSTER/bin:/usr/bin:/bin:/usr/sbin:/sbin" TMPDIR="\${TMPDIR:-/tmp}" \\
-        CURL_CA_BUNDLE="$CLUSTER/ca/root.pem" "\$@"' _ "\$@"
+exec nsenter --target $(<"$CLUSTER/network") --net "$CLUSTER/workstation/enter" "\$@"
 SH
-    chmod 755 "$CLUSTER/workstation/run"
+    chmod 755 "$CLUSTER"/workstation/{enter,run}
+}
+
+workstation_drop_root() {
+    local id=23457 files=$CLUSTER/workstation
+    echo "ada:x:$id:$id::$CLUSTER/home:/bin/sh" >>"$files/passwd"
+    echo ada:400000:65536 >"$files/subuid"
+    echo ada:500000:65536 >"$files/subgid"
+    mkdir "$files/tmp"
+    chown -R "$id:$id" "$CLUSTER/home" "$files/tmp"
+    workstation_write_scripts ada 'passwd hosts subuid subgid' "TMPDIR=\"$files/tmp\" setpriv --reuid $id --regid $id --clear-groups"
 }
 
 workstation() { "$CLUSTER/workstation/run" "$@"; }
@@ -156,6 +176,12 @@ server_boot() {
     local name
     machine_start "$@"
     for name; do took 90 on "$name" test -e /run/booted >/dev/null || { cat "$CLUSTER/$name/console"; return 1; }; done
+}
+
+# By default a node keeps a tenth of its disk free, which the test host may not have.
+server_use_whole_disk() {
+    local file=$CLUSTER/$1/etc/verwalter/accept.yaml
+    grep -q '^free:' "$file" || echo 'free: 0%' >>"$file"
 }
 
 tiny_project() {

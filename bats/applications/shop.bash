@@ -1,4 +1,4 @@
-# The steps that the application tests share. A comment such as "Scenario 5" numbers the acceptance scenario that a test covers.
+# The steps that the application tests share.
 #
 # The tests of a file usually share one cluster. Each of them also passes alone, and starts with the committed files of the project.
 
@@ -27,10 +27,7 @@ cluster_set_up() {
     local node nodes=("$@")
     [ $# -gt 0 ] || read -ra nodes <<<"$NODES"
     workstation verwalter setup --yes "${nodes[@]/#/root@}" >/dev/null
-    # By default a node keeps a tenth of its disk free, which the test host may not have.
-    for node in "${nodes[@]}"; do
-        grep -q '^free:' "$CLUSTER/$node/etc/verwalter/accept.yaml" || echo 'free: 0%' >>"$CLUSTER/$node/etc/verwalter/accept.yaml"
-    done
+    for node in "${nodes[@]}"; do server_use_whole_disk "$node"; done
 }
 
 # Repeats `verwalter setup`, and checks that it rewrites no file and restarts no daemon or container.
@@ -123,6 +120,15 @@ has_instances() { [ "$(instances "${@:2}" | wc -l)" -eq "$1" ]; }
 
 # node_of PROCESS [APPLICATION]
 node_of() { instances "$@" | cut -d: -f1 | grep .; }
+
+# move_off_data_node PROCESS: for a cluster whose data node is gamma.
+move_off_data_node() {
+    if [ "$(node_of "$1")" = gamma ]; then
+        run on alpha verwalter drain gamma
+        on alpha verwalter drain --undo gamma
+    fi
+    [ "$(node_of "$1")" != gamma ]
+}
 
 # shares_no_line A B
 shares_no_line() { [ -n "$1" ] && [ -n "$2" ] && ! grep -Fx "$1" <<<"$2"; }

@@ -1,13 +1,8 @@
 #!/usr/bin/env bats
-# Runs the same projects and steps under Docker Compose and under vagga. Only Docker's daemon and the test network need root.
-# `play` defines the commands of a scenario.
+# Runs the same projects and steps under Docker Compose, under `vagga up` and through `_deploy`. Only Docker's daemon, the server and
+# the test network need root.
 # bats file_tags=only:root,system
-
-compare() {
-    local fixtures=$VAGGA_FIXTURES/compose here=$BATS_TEST_DIRNAME
-    [ -e "$fixtures/images/version" ] || skip "needs Docker's packages from a Debian mirror"
-    "$here/with-docker" "$fixtures/docker" "$here/compare" "$fixtures" "$here/scenario-$1.bash" 3>&-
-}
+load compare
 
 @test "a web application with databases behaves as under Docker Compose" {
     compare web

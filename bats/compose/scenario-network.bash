@@ -4,6 +4,7 @@ services:
   site:
     image: nginx
     container_name: shop-site
+    hostname: front
     ports: ["8080:80", "127.0.0.1:8081:80"]
     networks: {default: {aliases: [www.shop.test]}}
   client:
@@ -11,16 +12,22 @@ services:
     command: sh -c 'wget -qO /tmp/downloaded http://internet.test; exec sleep 900'
     init: true
     user: nobody
+    links: ["site:linked"]
     extra_hosts: ["host.docker.internal:host-gateway", "pinned.test:198.51.100.1"]
 END
 
 step compose import
 step compose up -d
 await nginx get 8080
-expect nginx get 8081
+in_development 'Published ports' expect nginx get 8081
 await internet inside client 'cat /tmp/downloaded'
-fetch='for host in site shop-site www.shop.test internet.test pinned.test host.docker.internal:7000; do wget -qO- http://$host || exit; done'
-observe 'from a service' inside client "$fetch"
-observe 'from a one-off command' compose run -T client sh -c "$fetch"
+fetch='for host in site shop-site www.shop.test front linked internet.test pinned.test; do echo $host $(wget -qO- http://$host); done'
+responses=$(printf '%s nginx\n' site shop-site www.shop.test front linked; printf '%s internet\n' internet.test pinned.test)
+expect "$responses" inside client "$fetch"
+expect "$responses" compose run -T client sh -c "$fetch"
+fetch='wget -T 5 -qO- http://host.docker.internal:7000 || echo unreachable'
+differs production '`host-gateway`' s/host/unreachable/ expect host inside client "$fetch"
+differs production '`host-gateway`' s/host/unreachable/ expect host compose run -T client sh -c "$fetch"
+observe 'a service reaches itself' inside site 'for host in localhost site $(hostname) www.shop.test; do wget -qO- http://$host || exit; done'
 expect no succeeds inside client 'wget -qO- http://127.0.0.1:7000'
 expect no succeeds inside client 'wget -qO- http://unknown.test'

@@ -24,7 +24,7 @@ services:
     command: sleep 900
     init: true
 END
-echo 'services: {tool: {image: busybox, command: "echo ${TOOL:-default}"}}' >tools/compose.yaml
+echo 'services: {tool: {image: busybox, command: "echo ${TOOL:-default}", restart: "no"}}' >tools/compose.yaml
 echo TOOL=included >tools/.env
 echo APP_FIRST=1 >first.env
 echo APP_SECOND=2 >second.env
@@ -62,6 +62,8 @@ for service in first second base derived; do observe "$service" state "$service"
 observe 'image' inside app 'for file in $(find /result -type f | sort); do echo $(stat -c "%n %u:%g %a" $file) $(cat $file); done'
 observe 'merged settings' inside app 'pwd; env | grep ^APP_ | sort'
 observe 'extends' inside derived 'echo $APP_BASE'
-observe 'include' compose run -T tool
+in_development 'One-off commands' observe 'include' compose run -T tool
+step compose up -d tool
+await 1 count_logged tool ' included$'
 observe 'mounts' inside app 'for file in /data/x /missing/x /etc/hosts /x; do touch $file 2>&1; echo $file $?; done'
 expect no succeeds inside first 'test -e /work/first.env'

@@ -13,6 +13,13 @@ services:
       APP_LITERAL: $$PASSWORD
       APP_PASSED:
     secrets: [token]
+  db:
+    image: busybox
+    command: sleep 900
+    init: true
+    user: nobody
+    environment: {DB_PASSWORD: "${PASSWORD}"}
+    secrets: [{source: token, target: renamed}]
 secrets: {token: {file: token.txt}}
 END
 cat >Dockerfile <<'END'
@@ -25,32 +32,44 @@ printf '%s\n' PASSWORD=private-one GREETING=hello PORT=8080 >.env
 printf '%s\n' 'APP_FIRST="two words" # comment' 'APP_KEY=private-key-${PASSWORD}' >first.env
 printf '%s\n' 'APP_SECOND=${APP_FIRST}!' "APP_QUOTED='\${APP_FIRST}'" APP_LEVEL=overridden >second.env
 echo private-token >token.txt
+printf '%s\n' .env first.env token.txt >.gitignore
 report='env | grep ^APP_ | sort; cat /built /run/secrets/token'
 
+store_secrets() { shop _secret --env-file .env && shop _secret --env-file first.env && shop _secret --file token.txt <token.txt; }
+observe_values() {
+    observe "$1" inside app "$report"
+    observe "$1 in the other service" inside db 'echo $DB_PASSWORD; env | grep ^APP_; ls /run/secrets; cat /run/secrets/renamed'
+}
+
 step compose import
+prepare_production store_secrets
+prepare_production not grep private- shop.deploy.yaml
 [ "$tool" = docker ] || expect 0 grep -c private- vagga.yaml
 step compose up -d
 await hello get 8080
-observe 'first values' inside app "$report"
+observe_values 'first values'
 
 # A new secret does not cause a rebuild.
 printf '%s\n' PASSWORD=private-two GREETING=goodbye PORT=8081 >.env
 echo private-renewed >token.txt
+prepare_production store_secrets
 step compose up -d
 await goodbye get 8081
-observe 'changed .env' inside app "$report"
+observe_values 'changed .env'
 
 echo FLAVOR=spicy >>.env
+prepare_production store_secrets
 step compose rebuild app
 observe 'changed build argument' inside app "$report"
-# Unlike Compose, vagga reads only the shell variables that the user has allowed.
-[ "$tool" = docker ] || LEVEL=debug expect info compose run -T app sh -c 'echo $APP_LEVEL'
-echo 'allow-environ: [LEVEL, APP_PASSED]' >~/.vagga.yaml
-LEVEL=debug APP_PASSED=yes APP_UNRELATED=no observe 'shell variables' compose run -T app sh -c "$report"
+LEVEL=debug differs vagga,production 'Shell variables' s/debug/info/ expect debug compose run -T app sh -c 'echo $APP_LEVEL'
+echo 'allow-environ: [LEVEL, APP_PASSED]' >>~/.vagga.yaml
+LEVEL=debug APP_PASSED=yes APP_UNRELATED=no differs production 'Shell variables' 's/=debug/=info/; /^APP_PASSED=/d' \
+    observe 'shell variables' compose run -T app sh -c "$report"
 
 # The developer adds a command to vagga.yaml, and a colleague edits the Compose file.
 echo 'commands: {own: !Command {container: app, run: echo kept}}' >>vagga.yaml
 sed -i 's/APP_PASSED:/APP_ADDED: by a colleague/' compose.yaml
 step compose up -d
 observe 'changed Compose file' inside app "$report"
-[ "$tool" = docker ] || expect kept vagga own
+[ "$tool" != vagga ] || expect kept vagga own
+[ "$tool" != production ] || expect kept shop own

@@ -54,56 +54,64 @@ process.on("SIGTERM", () => process.exit(0));
 END
 echo 'CREATE TABLE starts (id serial);' >schema.sql
 echo 'server { listen 80; location / { proxy_pass http://web:3000; } }' >proxy.conf
+echo 'mounts: {./app: code}' >shop.deploy.yaml
+await_healthy() { differs production 'Status of a healthy service' s/healthy/running/ await healthy state "$1"; }
 count_starts() { compose exec -T db psql -U shop -Atc 'SELECT count(*) FROM starts'; }
 published_port() { ps_row proxy | grep -o '[0-9]*->[0-9]*' | sort -u; }
 
 # One service starts with its dependencies, and the others join it.
 step compose import
+prepare_production shop _secret POSTGRES_PASSWORD PGPASSWORD MYSQL_PASSWORD <<<secret
 step compose up -d migrate
 await 'exited 0' state migrate
-expect healthy state db
-expect 'not started' state proxy
+differs production 'Status of a healthy service' s/healthy/running/ expect healthy state db
+differs production 'Starting services' 's/not started/running/' expect 'not started' state proxy
 expect 1 count_starts
 step compose up -d
 await 'library one' get 8080/first
-observe 'a second up repeats the job' count_starts
-observe 'published port' published_port
+differs production 'One-shot service' s/2/1/ observe 'a second up repeats the job' count_starts
+in_development 'Published ports' observe 'published port' published_port
 await 1 count_logged proxy 'GET /first HTTP/1.1" 200'
 await 1 count_logged worker 'worker is waiting'
 expect running state worker
-await healthy state legacy
+await_healthy legacy
 expect 17 compose exec -T legacy mysql -hlegacy -ushop -psecret -Ne 'SELECT @@max_connections'
 
 # Users
 identity='echo $(id -u):$(id -g) $HOME $PWD $COLOR'
 observe 'exec after gosu' inside db "$identity"
 observe 'exec with USER' inside web "$identity"
-observe 'exec -u postgres' compose exec -T -u postgres db sh -c "$identity"
-observe 'exec -u root' compose exec -T -u root -w /tmp -e COLOR=red web sh -c "$identity; touch /etc/by-root"
+in_development 'Options of `exec`' observe 'exec -u postgres' compose exec -T -u postgres db sh -c "$identity"
+in_development 'Options of `exec`' observe 'exec -u root' compose exec -T -u root -w /tmp -e COLOR=red web sh -c "$identity; touch /etc/by-root"
 observe 'database files' inside db 'stat -c "%U %a" $PGDATA $PGDATA/PG_VERSION'
 # The owners of other files are not compared, because vagga swaps root and the user in a service that mounts the project.
 observe 'files of the image user' inside web 'touch generated ~/file node_modules/new && stat -c "%n %U" generated ~/file node_modules/new'
-expect "$(id -u):$(id -g)" stat -c %u:%g app/generated
-expect no succeeds compose exec -T -u postgres db touch /etc/by-postgres
+in_development 'Project mount as code' expect "$(id -u):$(id -g)" stat -c %u:%g app/generated
+in_development 'Options of `exec`' expect no succeeds compose exec -T -u postgres db touch /etc/by-postgres
 expect 7 exit_code inside web 'exit 7'
 expect OK compose exec -T cache redis-cli <<<'SET kept yes'
-export -f compose
-expect 5 exit_code env tool="$tool" SHELL=/bin/bash script -qec 'compose exec -it web sh -c "test -t 0 -a -t 1 && exit 5"' /dev/null
+export -f compose limited
+[ "$tool" != production ] || export -f shop
+expect 5 exit_code env SHELL=/bin/bash script -qec 'compose exec -it web sh -c "test -t 0 -a -t 1 && exit 5"' /dev/null
 
 # One-off commands
-observe 'run' compose run -T --no-deps web sh -c "$identity; ls generated"
+differs production 'Project mount as code' /generated/d observe 'run' compose run -T --no-deps web sh -c "$identity; ls"
 observe 'run reaches the database' compose run -T migrate psql -Atc 'SELECT current_user'
-expect 3 exit_code compose run -T --no-deps web -e 'process.exit(3)'
+expect 3 exit_code compose run -T --no-deps web node -e 'process.exit(3)'
+in_development 'One-off commands' expect 3 exit_code compose run -T --no-deps web -e 'process.exit(3)'
 
 # A syntax error stops one service. The repaired service restarts with a new image.
-cp app/server.js server.saved
-echo 'syntax error' >>app/server.js
-compose restart web &>/dev/null
-await 'exited 1' state web
-await 1 count_logged web SyntaxError
-expect healthy state db
-expect running state proxy
-cp server.saved app/server.js
+break_and_repair_the_code() {
+    cp app/server.js server.saved
+    echo 'syntax error' >>app/server.js
+    compose restart web &>/dev/null
+    await 'exited 1' state web
+    await 1 count_logged web SyntaxError
+    expect healthy state db
+    expect running state proxy
+    cp server.saved app/server.js
+}
+in_development 'Project mount as code' break_and_repair_the_code
 sed -i s/RELEASE=one/RELEASE=two/ app/Dockerfile
 step compose rebuild web
 await 'library two' inside proxy 'wget -qO- http://web:3000'
@@ -113,12 +121,19 @@ step compose stop db
 # The first request stopped the temporary server.
 await 2 count_logged db 'fast shutdown request'
 step compose stop
-step compose up --wait db
-observe 'rows after stop' count_starts
-step compose down
-expect no succeeds get 8080
-step compose up -d cache
+in_development 'Starting services' step compose up --wait db
+step compose start db cache
+await_healthy db
+differs production 'One-shot service' s/2/1/ observe 'rows after stop' count_starts
 await yes compose exec -T cache redis-cli GET kept
-step compose down -v
-step compose up -d cache
-await 0 compose exec -T cache redis-cli EXISTS kept
+
+remove_volumes() {
+    step compose down
+    expect no succeeds get 8080
+    step compose up -d cache
+    await yes compose exec -T cache redis-cli GET kept
+    step compose down -v
+    step compose up -d cache
+    await 0 compose exec -T cache redis-cli EXISTS kept
+}
+in_development 'Removing volumes' remove_volumes

@@ -1,0 +1,11 @@
+# The commands of a scenario under `vagga up`.
+
+compose() {
+    case $1 in
+        up) limited vagga "$@" ;;
+        start) limited vagga up -d "${@:2}" ;;
+        rebuild) limited vagga _restart "${@:2}" ;;
+        run) limited vagga _run --service "${@:2}" ;;
+        *) limited vagga "_$1" "${@:2}" ;;
+    esac
+}
