@@ -1,0 +1,12 @@
+<?php
+foreach (['DB_HOST', 'DB_NAME', 'DB_USER', 'DB_PASSWORD'] as $name) {
+    define($name, getenv("WORDPRESS_$name"));
+}
+// The test network has no route to the update servers.
+define('WP_HTTP_BLOCK_EXTERNAL', true);
+define('DISABLE_WP_CRON', true);
+if (($_SERVER['HTTP_X_FORWARDED_PROTO'] ?? '') === 'https') {
+    $_SERVER['HTTPS'] = 'on';
+}
+$table_prefix = 'wp_';
+require_once __DIR__ . '/wp-settings.php';
