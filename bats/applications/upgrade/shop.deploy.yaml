@@ -1,0 +1,3 @@
+ports: {web: 8000, store: 7000}
+instances: {proxy: 2}
+memory: {proxy: 96Mi}
