@@ -8,7 +8,6 @@ teardown() {
     cluster_destroy
 }
 
-# Part of scenario 30.
 @test "an operator's scheduler runs its own role beside the applications" {
     shop_create alpha beta gamma
     before=$(instances '[a-z]+')

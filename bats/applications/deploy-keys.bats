@@ -16,7 +16,7 @@ setup() { shop_reset; }
 teardown() { shop_report; }
 
 # image_of APPLICATION: the name of the image that has the web service.
-image_of() { compgen -G "$CLUSTER/alpha/lib/lithos/images/$1/*/config/web.yaml" | awk -F/ '{ print $(NF - 2) }' | grep -m 1 .; }
+image_of() { compgen -G "$CLUSTER/alpha/lib/lithos/images/$1/*/.lithos/config/web.yaml" | awk -F/ '{ print $(NF - 3) }' | grep -m 1 .; }
 
 # deploy_variables JSON: deploys a copy of staging's image, whose key is `app`.
 deploy_variables() {
@@ -30,7 +30,6 @@ is_refused() {
     contains "$output" "$1"
 }
 
-# Scenario 28.
 @test "a deploy key cannot get another application's image or a path into a processes file" {
     foreign=$(image_of shop)
     state() { cat "$CLUSTER"/alpha/etc/lithos/processes/*; app staging _releases | wc -l; }
@@ -43,7 +42,7 @@ is_refused() {
     is_refused 'unknown field `config`' '{"processes": {"web": {"image": "app", "config": "/etc/shadow"}}}'
 
     # The client accepts the following releases, so the node must refuse them.
-    web='"processes": {"web": {"image": "app", "instances": 1}}'
+    web='"processes": {"web": {"image": "app", "has_private_config": true, "instances": 1}}'
     is_refused "$foreign" '{"processes": {"web": {"image": "app", "environ": {"IMAGE": "'"$foreign"'"}}}}'
     is_refused "$foreign" "{$web, \"entries\": {\"web\": {\"image\": \"$foreign\"}}}"
     is_refused daemons "{$web, \"daemons\": {\"web\": {\"config\": \"../../shop/web.yaml\"}}}"
@@ -53,7 +52,7 @@ is_refused() {
     # The node accepts unknown variables, but the built-in scheduler must not pass them to its template.
     # Without a port for the domain, the release is rolled out but not available.
     run -11 deploy_variables "{$web, \"entries\": {\"extra\": {\"image\": \"elsewhere\", \"config\": \"/etc/shadow\"}}}"
-    grep -q '/config/web.yaml' "$CLUSTER/alpha/etc/lithos/processes/staging.yaml"
+    grep -q '/.lithos/config/web.yaml' "$CLUSTER/alpha/etc/lithos/processes/staging.yaml"
     not grep -E 'extra|elsewhere|shadow' "$CLUSTER/alpha/etc/lithos/processes/staging.yaml"
     serves one
 }

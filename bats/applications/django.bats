@@ -30,7 +30,6 @@ teardown() { shop_report; }
 # Only the host's network reaches the package mirrors.
 build() { for container; do HOME=$CLUSTER/home vagga _build "$container"; done; }
 
-# Scenario 1.
 @test "the Django shop takes an order in production, and with the same vagga.yaml on the workstation" {
     [ "$(wc -l <shop.deploy.yaml)" -le 15 ]
     https alpha https://shop.example.com/orders --data teapot
@@ -42,7 +41,6 @@ build() { for container; do HOME=$CLUSTER/home vagga _build "$container"; done; 
     within 30 prints 'kettle: shipped' workstation curl -fs http://127.0.0.1:8000/orders
 }
 
-# Scenario 5.
 @test "a Django release with a migration loses no request" {
     cat >shop/migrations/0002_price.py <<'PY'
 from django.db import migrations, models
@@ -64,7 +62,6 @@ PY
     [ "$(instances db)" = "$database" ]
 }
 
-# Scenario 20.
 @test "a dump of 1 GB restores into staging" {
     app staging _deploy
     shop psql -c "create table big as select n, repeat(md5(n::text), 32768) as text from generate_series(1, 1000) n"

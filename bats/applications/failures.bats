@@ -12,16 +12,6 @@ teardown() {
 
 has_no_other_data() { [ -z "$(find "$CLUSTER"/{alpha,beta}/lib/lithos-data -path '*/shop/db' 2>/dev/null)" ]; }
 
-# move_off_data_node PROCESS
-move_off_data_node() {
-    if [ "$(node_of "$1")" = gamma ]; then
-        run on alpha verwalter drain gamma
-        on alpha verwalter drain --undo gamma
-    fi
-    [ "$(node_of "$1")" != gamma ]
-}
-
-# Scenario 22.
 @test "the cache is reachable by its name within 10 seconds after its node dies, and web is not restarted" {
     move_off_data_node cache
     node=$(node_of cache)
@@ -43,7 +33,6 @@ move_off_data_node() {
     load_stop
 }
 
-# Scenario 23, with a minute of silence.
 @test "a drain, a balance and an outage never start the database on another node" {
     database=$(instances db)
     run -10 on alpha verwalter drain gamma
@@ -61,7 +50,6 @@ move_off_data_node() {
     within 90 prints '^one$' shop query migrations
 }
 
-# Scenario 24.
 @test "the database waits for the operator after its node is reinstalled" {
     server_create gamma
     cluster_set_up
@@ -71,7 +59,6 @@ move_off_data_node() {
     within 60 has_instances 1 db
 }
 
-# Scenario 24.
 @test "the database waits for the operator after the data node is changed" {
     sed -i 's/data: "\?gamma"\?/data: beta/' cluster/sandboxes/shop.yaml
     apply_configuration
@@ -83,7 +70,6 @@ move_off_data_node() {
     [ "$(rows migrations)" = one ]
 }
 
-# Scenario 26.
 @test "a partition leaves one database and one singleton, and no duplicate remains afterwards" {
     echo 'once: [worker]' >>shop.deploy.yaml
     shop _deploy
@@ -99,7 +85,6 @@ move_off_data_node() {
     within 60 serves one
 }
 
-# Scenario 27.
 @test "after a power failure of all nodes, the data node alone starts the database" {
     machine_kill $NODES
     server_boot gamma

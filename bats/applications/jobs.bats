@@ -12,7 +12,6 @@ teardown() {
     for node in $NODES; do [ -e "$CLUSTER/$node/first" ] || server_boot "$node"; done
 }
 
-# Scenario 7.
 @test "a migration of five minutes succeeds while the leader changes" {
     echo 'sleep 300' >>migrate.sh
     echo slow >www/version
@@ -24,7 +23,6 @@ teardown() {
     has_rows 1 slow migrations
 }
 
-# Scenario 8.
 @test "a migration whose node loses power is interrupted and does not run again" {
     release before
     echo 'sleep 300' >>migrate.sh
@@ -40,7 +38,6 @@ teardown() {
     holds_for 15 has_rows 1 interrupted migrations
 }
 
-# Scenario 21.
 @test "a scheduled command runs once at its time, also with a new leader, and reports its failure" {
     due=$(((EPOCHSECONDS + 150) / 60 * 60))
     echo "schedule: {report: \"$(date -ud "@$due" +%H:%M)\"}" >>shop.deploy.yaml
@@ -55,7 +52,6 @@ teardown() {
     prints 'report.*exit code 4' on alpha verwalter status
 }
 
-# Scenario 18.
 @test "_logs -f shows every instance, follows a release, and names an unreachable node" {
     background vagga --on shop _logs -f
     release followed
@@ -66,18 +62,6 @@ teardown() {
     within 60 grep -E '(cannot|unreachable|lost).*beta|beta.*(cannot|unreachable|lost)' "$CLUSTER/output"
 }
 
-# Scenario 19.
-@test "a console has a terminal, and receives Ctrl-C" {
-    cat >"$BATS_TEST_TMPDIR/console.py" <<'PY'
-start("vagga", "--on", "shop", "_run", "app", "sh", "-c", "trap 'exit 7' INT; test -t 0 && echo has a terminal; while :; do sleep 1; done")
-expect("has a terminal", 30)
-send("\x03")
-assert end(30) == 7
-PY
-    workstation python3 "$VAGGA_BATS/fixtures/terminal.py" "$BATS_TEST_TMPDIR/console.py"
-}
-
-# Scenario 19.
 @test "two consoles reach the database at once, and a lost connection leaves no container" {
     has_console() { for node in $NODES; do ! on "$node" pgrep -f 'sleep 0.[7]7' || return 0; done; false; }
     background vagga --on shop _run app sh -c 'while wget -qO /dev/null "$DB_URL/cgi-bin/table?x"; do echo connected; sleep 0.77; done'

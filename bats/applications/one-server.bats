@@ -3,13 +3,12 @@
 # bats file_tags=root,young,system
 load shop
 
-setup_file() { shop_create alpha; }
+setup_file() { CA=pebble shop_create alpha; }
 teardown_file() { cluster_destroy; }
 setup() { shop_reset; }
 teardown() { shop_report; }
 
-# Scenarios 1, 3 and the first half of 31.
-@test "setup, new and _deploy give HTTPS on one server, without WireGuard" {
+@test "setup, new and _deploy give HTTPS with an ACME certificate on one server, without WireGuard" {
     serves one
     [ "$(rows migrations)" = one ]
     has_instances 3 web
@@ -21,7 +20,6 @@ teardown() { shop_report; }
     prints '^web .*3 of 3' echo "$output"
 }
 
-# Scenario 12.
 @test "a misspelt variable and a development secret are refused before the build" {
     sed -i 's/^    - !Tar .*/&\n    - !Sh "exit 1"/' vagga.yaml
     sed -i 's/DB_URL/DB_ULR/' shop.deploy.yaml
@@ -34,13 +32,22 @@ teardown() { shop_report; }
     contains "$output" '_secret SECRET_KEY'
 }
 
-# Part of scenarios 18 and 19.
 @test "a command reaches the database and returns its exit code, and _logs shows the services" {
     run -0 --separate-stderr shop query migrations
     [ "${lines[0]}" = one ]
     run -7 --separate-stderr shop _run app sh -c 'cat; exit 7' <<<'from the workstation'
     [ "$output" = 'from the workstation' ]
     prints 'worker.*alpha.*worker one started|alpha.*worker.*worker one started' shop _logs worker
+}
+
+@test "a console has a terminal, and receives Ctrl-C" {
+    cat >"$BATS_TEST_TMPDIR/console.py" <<'PY'
+start("vagga", "--on", "shop", "_run", "app", "sh", "-c", "trap 'exit 7' INT; test -t 0 && echo has a terminal; while :; do sleep 1; done")
+expect("has a terminal", 30)
+send("\x03")
+assert end(30) == 7
+PY
+    workstation python3 "$VAGGA_BATS/fixtures/terminal.py" "$BATS_TEST_TMPDIR/console.py"
 }
 
 @test "_logs names an invalid accept.yaml" {
@@ -51,12 +58,10 @@ teardown() { shop_report; }
     prints 'alpha may refuse logs.*accept.yaml.*colour' echo "$output"
 }
 
-# The second half of scenario 32.
 @test "setup changes nothing on a finished server" {
     setup_changes_nothing
 }
 
-# Scenarios 6, 14 and 34.
 @test "a failed migration stops its release, the next release works, and _rollback restores the first" {
     database=$(instances db)
     echo 'echo "no such column"; exit 3' >>migrate.sh
@@ -90,4 +95,11 @@ teardown() { shop_report; }
     contains "$output" 'forum.example.com does not resolve'
     contains "$output" 'DNS records'
     serves one
+}
+
+@test "a scheduled command runs and reaches the database" {
+    has_rows 0 . reports
+    echo 'schedule: {report: every 1m}' >>shop.deploy.yaml
+    shop _deploy
+    within 120 prints . rows reports
 }

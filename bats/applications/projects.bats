@@ -55,7 +55,6 @@ PY
     REGISTRY=127.0.0.1:$(<port)
 }
 
-# Scenario 2.
 @test "a Django project of vagga _init deploys without a change to its database" {
     enter_project shop
     printf '%s\n' 'Django>=5.2,<5.3' dj-database-url 'psycopg[binary]' >requirements.txt
@@ -107,7 +106,6 @@ PY
     git diff --exit-code vagga.yaml
 }
 
-# Scenario 33.
 @test "a Compose project with web, worker and PostgreSQL deploys with only a deploy file added" {
     start_registry
     enter_project blog
@@ -116,6 +114,7 @@ PY
     on_host _import
     commit_project 'Add the project'
     for container in $(on_host _list --containers); do on_host _build "$container"; done
+    echo 'mounts: {./app: code}' >blog.deploy.yaml
     echo production | app blog _secret POSTGRES_PASSWORD
     echo postgresql://notes:production@db/notes | app blog _secret DATABASE_URL
 

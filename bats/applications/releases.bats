@@ -10,17 +10,6 @@ teardown() { shop_report; }
 
 variable() { https "${2:-alpha}" "https://shop.example.com/cgi-bin/variable?$1"; }
 
-# Scenario 5.
-@test "a release with a migration loses no request, and the database keeps its process" {
-    stores=$(instances 'db|cache')
-    load_start shop.example.com $NODES
-    release migrated
-    load_stop
-    serves migrated
-    has_rows 1 migrated migrations
-    [ "$(instances 'db|cache')" = "$stores" ]
-}
-
 @test "a one-line change and its rollback each take less than 30 seconds" {
     release before
     SECONDS=0
@@ -34,25 +23,6 @@ variable() { https "${2:-alpha}" "https://shop.example.com/cgi-bin/variable?$1";
     serves before
 }
 
-# Scenarios 9 and 34.
-@test "a release whose readiness check gets a 500 is rolled back, in an image without /bin/sh" {
-    release healthy
-    sed -i '0,/^    - !Tar .*/s||&\n    - !Sh "rm /bin/sh"|; s/\[sh, /[ash, /' vagga.yaml
-    # A command in string form needs /bin/sh, so lithos would refuse the release before any readiness check.
-    sed -i 's/run: wget .*/run: [wget]/' vagga.yaml
-    printf '%s\n' '#!/bin/ash' "printf 'Status: 500 Broken\r\n\r\n'" >www/cgi-bin/health
-    load_start shop.example.com $NODES
-    run -10 release unhealthy
-    contains "$output" 'rolled back'
-    prints 'web.*(ready|readiness)' echo "$output"
-    prints '(HTTP|status).* 500' echo "$output"
-    load_stop
-    not grep unhealthy "$CLUSTER/load.log"
-    serves healthy
-    prints 'rolled back' shop _releases
-}
-
-# Scenario 10.
 @test "a worker finishes a task of 40 seconds during a release" {
     cat >worker.sh <<'SH'
 trap 'sleep 40; wget -qO /dev/null --post-data finished "$DB_URL/cgi-bin/table?tasks"; exit' TERM
@@ -65,7 +35,6 @@ SH
     within 60 has_rows 1 finished tasks
 }
 
-# Scenario 11.
 @test "a changed secret restarts only the services that have it, and is stored nowhere in clear text" {
     release secret
     others=$(instances 'db|cache|worker') web=$(instances web)
@@ -79,7 +48,6 @@ SH
     not grep -rlsF -D skip correct-horse-battery "$CLUSTER"/{alpha,beta,gamma}/{etc,lib,log} "$CLUSTER/home"
 }
 
-# Scenario 13.
 @test "scaling from 3 to 5 to 2 instances loses no request, restarts nothing else and runs no job" {
     release scaled
     others=$(instances 'db|cache|worker') web=$(instances web)
@@ -96,7 +64,6 @@ SH
     has_rows 1 scaled migrations
 }
 
-# Scenario 14.
 @test "a rollback restores code and variables, runs no job, and survives a new leader and configuration" {
     release good
     sed -i 's/^environ:/&\n  GREETING: wrong/' shop.deploy.yaml
@@ -113,7 +80,6 @@ SH
     [ "$(rows migrations)" = "$migrations" ]
 }
 
-# The first half of scenario 35.
 @test "_restart replaces every instance of one service and loses no request" {
     others=$(instances 'db|cache|worker') web=$(instances web)
     load_start shop.example.com $NODES
@@ -124,7 +90,6 @@ SH
     [ "$(instances 'db|cache|worker')" = "$others" ]
 }
 
-# The second half of scenario 35.
 @test "streamed responses and WebSocket connections pass every proxy, and a WebSocket outlasts the restart of another service" {
     for node in $NODES; do
         run -28 https "$node" https://shop.example.com/cgi-bin/stream --no-buffer --max-time 5
@@ -149,7 +114,6 @@ SH
     apply_configuration
 }
 
-# Scenario 25.
 @test "web instances with a volume all run on the data node and serve the same upload" {
     sed -i 's|^        environ: {GREETING.*|&\n        volumes: {/data: !Persistent {name: uploads}}|' vagga.yaml
     sed -i '0,/^    - !Tar .*/s//&\n    - !EnsureDir \/data/' vagga.yaml

@@ -13,7 +13,6 @@ serial() {
         openssl x509 -noout -serial
 }
 
-# Scenario 4.
 @test "every node gets and renews a certificate although the CA validates at only one" {
     CA=pebble CERTIFICATE_SECONDS=90 cluster_create alpha beta gamma
     for node in $NODES; do echo 'renew_interval 5s' >"$CLUSTER/$node/etc/caddy/global.d/renew.caddy"; done
@@ -28,7 +27,6 @@ serial() {
     serves one
 }
 
-# Scenario 31.
 @test "two nodes join a single server, and the database stays" {
     shop_create alpha
     database=$(instances db)
@@ -42,7 +40,6 @@ serial() {
     for node in $NODES; do https "$node" https://shop.example.com/cgi-bin/cache; done
 }
 
-# Scenario 32.
 @test "an interrupted setup can be repeated, and an unreachable server is named" {
     cluster_create alpha beta gamma
     background verwalter setup --yes root@alpha root@beta root@gamma
@@ -85,7 +82,6 @@ serial() {
     prints 'rolled back: ' shop _releases
 }
 
-# Part of scenario 30. bats/cluster/guide.bats runs the guide of release 0.10.0.
 @test "a missing wg is named with its package" {
     cluster_create alpha beta
     on beta rm /usr/bin/wg

@@ -22,25 +22,6 @@ teardown() {
 
 use_deploy_key() { sed -i "s|^deploy-key:.*|deploy-key: $CLUSTER/home/ci|" "$CLUSTER/home/.vagga.yaml"; }
 
-# connects APPLICATION HOST PORT
-connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo connected || echo refused' "$2" "$3"; }
-
-# Scenario 15.
-@test "staging has its own data, and reaches neither production nor the nodes" {
-    [ "$(rows migrations staging | head -n 1)" = staged ]
-    has_rows 0 staged migrations
-    database=$(awk '$2 == "db" { print $1 }' "$CLUSTER/alpha/lib/verwalter/hosts/shop")
-    prints '^connected' connects shop "$database" 5432
-    prints '^connected' connects staging db 5432
-    prints '^refused' connects staging "$database" 5432
-    for node in $NODES; do
-        prints '^refused' connects staging "$(machine_address "$node")" 8379
-        prints '^refused' connects staging "$(machine_address "$node")" 22
-        prints '^connected' connects staging "$(machine_address "$node")" 443
-    done
-}
-
-# Scenario 15.
 @test "staging cannot decrypt a secret of production" {
     secret=$(https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY')
     cp shop.deploy.yaml staging.deploy.yaml
@@ -50,7 +31,6 @@ connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo conne
     [ "$(https alpha 'https://staging.example.com/cgi-bin/variable?SECRET_KEY')" != "$secret" ]
 }
 
-# Scenario 16.
 @test "a release of production completes while staging is in a crash loop" {
     echo 'while ! wget -qO- "$DB_URL/cgi-bin/table?crash" | grep -q .; do sleep 1; done; exit 1' >worker.sh
     release staged staging
@@ -61,7 +41,6 @@ connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo conne
     release staged staging
 }
 
-# Scenarios 17 and 29.
 @test "an application is added and removed under load, and its data stays" {
     load_start shop.example.com $NODES
     run ! workstation verwalter new blog --domain shop.example.com
@@ -98,7 +77,6 @@ connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo conne
     release staged staging
 }
 
-# Scenario 36.
 @test "quotes, braces, newlines and dollar signs stay text" {
     cat >value <<'YAML'
   GREETING: "a\"b' {$HOME} {{ x }} $(touch /tmp/injected) `id` \\ #\n}\nflush ruleset"
@@ -119,7 +97,6 @@ YAML
     contains "$output" 'w{$x}'
 }
 
-# Scenario 28.
 @test "a deploy key is limited to its application, and cannot log in after its removal" {
     use_deploy_key
     prints '^staged$' app staging query migrations

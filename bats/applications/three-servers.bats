@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# The main path on three servers. The other tests with several servers need an idle host, and have the tag `long`.
+# The main path and the promises of the README on three servers. Tests that measure time need an idle host, and have the tag `long`.
 # bats file_tags=root,young,system
 load shop
 load console
@@ -12,7 +12,9 @@ teardown() {
     shop_report
 }
 
-# Scenarios 1 and 3.
+# connects APPLICATION HOST PORT
+connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo connected || echo refused' "$2" "$3"; }
+
 @test "three servers serve HTTPS, and services reach each other by name" {
     [ "$(node_of db)" = gamma ]
     [ "$(rows migrations)" = one ]
@@ -23,13 +25,14 @@ teardown() {
     done
 }
 
-# Scenario 5, without the load.
-@test "a release on three servers migrates once and leaves the database running, and the web UI rolls it back" {
-    database=$(instances db)
+@test "a release on three servers loses no request, migrates once and leaves the database running, and the web UI rolls it back" {
+    stores=$(instances 'db|cache')
+    load_start shop.example.com $NODES
     release two
-    within 30 serves two
+    load_stop
+    serves two
     has_rows 1 two migrations
-    [ "$(instances db)" = "$database" ]
+    [ "$(instances 'db|cache')" = "$stores" ]
     console <<'PY'
 page.click(".application", "shop")
 confirm("button.primary", "Roll back")
@@ -53,4 +56,48 @@ PY
     cluster_set_up
     on beta cantal test-alert
     rm "$CLUSTER"/*/etc/cantal/webhook
+}
+
+@test "a release whose readiness check gets a 500 is rolled back, in an image without /bin/sh" {
+    sed -i '0,/^    - !Tar .*/s||&\n    - !Sh "rm /bin/sh"|; s/\[sh, /[ash, /' vagga.yaml
+    # A command in string form needs /bin/sh, so lithos would refuse the release before any readiness check.
+    sed -i 's/run: wget .*/run: [wget]/' vagga.yaml
+    printf '%s\n' '#!/bin/ash' "printf 'Status: 500 Broken\r\n\r\n'" >www/cgi-bin/health
+    load_start shop.example.com $NODES
+    run -10 release unhealthy
+    contains "$output" 'rolled back'
+    prints 'web.*(ready|readiness)' echo "$output"
+    prints '(HTTP|status).* 500' echo "$output"
+    load_stop
+    not grep unhealthy "$CLUSTER/load.log"
+    serves one
+    prints 'rolled back' shop _releases
+}
+
+@test "staging has its own data, and reaches neither production nor the nodes" {
+    application_create staging --data beta
+    release staged staging
+    [ "$(rows migrations staging | head -n 1)" = staged ]
+    has_rows 0 staged migrations
+    database=$(awk '$2 == "db" { print $1 }' "$CLUSTER/alpha/lib/verwalter/hosts/shop")
+    prints '^connected' connects shop "$database" 5432
+    prints '^connected' connects staging db 5432
+    prints '^refused' connects staging "$database" 5432
+    for node in $NODES; do
+        prints '^refused' connects staging "$(machine_address "$node")" 8379
+        prints '^refused' connects staging "$(machine_address "$node")" 22
+        prints '^connected' connects staging "$(machine_address "$node")" 443
+    done
+}
+
+# This test is the last one, because its node stays down.
+@test "the services of a dead node move to the others, which keep serving" {
+    move_off_data_node cache
+    node=$(node_of cache)
+    survivors=$(instances 'db|web' | grep -v "^$node:")
+    machine_kill "$node"
+    within 90 has_instances 3 web
+    for node in $(running_nodes); do within 90 https "$node" https://shop.example.com/cgi-bin/cache --max-time 2; done
+    within 60 serves one
+    [ "$(instances 'db|web' | grep -Fx "$survivors")" = "$survivors" ]
 }
