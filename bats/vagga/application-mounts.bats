@@ -185,3 +185,34 @@ YAML
     [ "$(vagga _run --service web ls /static)" = renamed ]
     [ "$(vagga _run --service proxy cat /served/renamed)" = red ]
 }
+
+@test "a named volume that is stored in a project directory has that directory's files" {
+    compose_project <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], volumes: ["config:/etc/web"] }
+volumes:
+  config: { driver_opts: { type: none, o: bind, device: "${PWD}/config" } }
+YAML
+    install -D /dev/null config/users
+    commit
+    has "$(vagga _import --stdout)" '/etc/web: !BindRW /work/config'
+    mkdir -p .vagga/.volumes/config
+    has "$(vagga _import --stdout)" '/etc/web: !Persistent config'
+    run -126 vagga --on shop _deploy
+    has "$output" '"./config": CHOICE'
+    echo '{"version": "v1", "processes": {"web": {"volumes": {"/etc/web": "config"}}}}' > "$RECORD/deployed.json"
+    deploy
+    released 'p["web"]["volumes"]' '{"/etc/web": "config"}'
+    has "$(recorded web/files)" /config/users
+}
+
+@test "a service with the caller's ID writes to a host directory, and _deploy asks about its files" {
+    host=$BATS_TEST_TMPDIR/host
+    mkdir "$host"
+    compose_project <<< "services: {web: {build: ., network_mode: host, user: '$(id -u)', volumes: ['$host:/data']}}"
+    commit
+    VAGGA_SETTINGS="external-volumes: {host: $host}" vagga _run --service web touch /data/settings
+    [ -O "$host/settings" ]
+    run -126 vagga --on shop _deploy
+    has "$output" "\"$host\": CHOICE"
+}

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::questions::{answer, MountQuestions};
@@ -88,6 +87,22 @@ pub fn join(base: &Path, relative: &Path) -> PathBuf {
 }
 
 type BindUse<'a> = (&'a MountedService<'a>, &'a BindMount);
+
+/// Returns the name of the volume for `source`. A named volume that is stored in the project keeps its name.
+fn own_volume_name(source: &BindSource, uses: &[BindUse]) -> String {
+    let named = |(service, bind): &BindUse| {
+        service
+            .process
+            .declared?
+            .mounts
+            .get(&bind.point)?
+            .device_volume
+            .clone()
+    };
+    uses.iter()
+        .find_map(named)
+        .unwrap_or_else(|| source.volume_name())
+}
 
 /// The state of a bind mount's source in the checkout.
 #[derive(Default)]
@@ -205,7 +220,6 @@ impl<'a> BindPlanner<'a> {
             BindSource::Host(path) if path.starts_with(".") || path.starts_with("..") => {
                 ask("from outside the project", MountPurpose::code)
             }
-            BindSource::Host(_) => Ok(MountPurpose::data),
             _ if facts.is_file && (is_database || facts.has_deployed_files && !facts.has_local_content) => {
                 ask("and the file is empty or a database", MountPurpose::code)
             }
@@ -213,7 +227,7 @@ impl<'a> BindPlanner<'a> {
             _ if facts.has_deployed_files => ask("and git tracks files there", MountPurpose::code),
             _ if facts.path.file_name().is_none() => Ok(MountPurpose::code),
             _ if facts.has_local_content && !uses.iter().any(is_image_volume) => ask(
-                "and its files are not uploaded, because git does not track them",
+                "and its local files are not uploaded, because git does not track them",
                 MountPurpose::data,
             ),
             _ => Ok(MountPurpose::data),
@@ -230,7 +244,7 @@ impl<'a> BindPlanner<'a> {
         let BindSource::Project(path) = source else {
             return Some((
                 "but the cluster does not have that path",
-                format!("Move the files into the project, or {alternatives}"),
+                format!("Move the files into the project, and mount them from there, for example in compose.override.yaml.\nTo deploy without them, {alternatives}"),
             ));
         };
         let has_secret = file
@@ -254,7 +268,10 @@ impl<'a> BindPlanner<'a> {
 
     /// Returns the volume in which the running release stores `source`.
     fn deployed_volume(&self, source: &BindSource, uses: &[BindUse]) -> Option<String> {
-        let names = [Some(source.volume_name()), self.path_in_enclosing_volume(source)];
+        let names = [
+            Some(own_volume_name(source, uses)),
+            self.path_in_enclosing_volume(source),
+        ];
         let mut deployed = self
             .context
             .deployed
@@ -296,7 +313,7 @@ impl<'a> BindPlanner<'a> {
         let volume = self
             .deployed_volume(source, uses)
             .or_else(|| self.path_in_enclosing_volume(source))
-            .unwrap_or_else(|| source.volume_name());
+            .unwrap_or_else(|| own_volume_name(source, uses));
         for (other, (_, decision)) in self
             .decisions
             .iter()
@@ -387,23 +404,26 @@ fn inspect(
         is_file: uses.iter().any(expects_file),
         ..SourceFacts::default()
     };
-    let BindSource::Project(path) = source else {
-        return facts;
+    let local_path = match source {
+        BindSource::Host(path) => match path.strip_prefix("~") {
+            Ok(rest) => std::env::var_os("HOME").map(|home| Path::new(&home).join(rest)),
+            Err(_) => Some(project.root.join(path)),
+        },
+        BindSource::Project(path) => {
+            let [root, resolved] =
+                [Path::new(""), path].map(|path| project.resolve_path(&Path::new(".").join(path)).ok());
+            let relative = root.and_then(|root| resolved.as_ref()?.strip_prefix(root).ok());
+            facts.path = relative.unwrap_or(path).into();
+            facts.has_deployed_files = resolved.is_some() && context.files.has_sources_at(&facts.path);
+            resolved
+        }
     };
-    facts.path.clone_from(path);
-    if let (Ok(resolved), Ok(root)) = (
-        project.resolve_path(&Path::new(".").join(path)),
-        project.resolve_path(Path::new(".")),
-    ) {
-        facts.path = resolved.strip_prefix(root).unwrap_or(path).into();
-        facts.is_file = resolved.is_file();
-        facts.has_deployed_files = context.files.has_sources_at(&facts.path);
-        facts.has_local_content = match resolved.read_dir() {
-            Ok(entries) => entries.flatten().any(|entry| !is_placeholder(&entry.path())),
-            // A container has made the directory private, so it is not a part of the developer's sources.
-            Err(e) if e.kind() == ErrorKind::PermissionDenied => false,
-            Err(_) => resolved.metadata().is_ok_and(|metadata| metadata.len() > 0),
-        };
+    if let Some((metadata, path)) = local_path.and_then(|path| Some((path.metadata().ok()?, path))) {
+        facts.is_file = !metadata.is_dir();
+        // A container has made an unreadable directory private, so it does not hold the developer's sources.
+        let mut entries = path.read_dir().into_iter().flatten().flatten();
+        facts.has_local_content =
+            facts.is_file && metadata.len() > 0 || entries.any(|entry| !is_placeholder(&entry.path()));
     }
     facts
 }

@@ -55,6 +55,8 @@ pub struct DeclaredMount {
     pub location: String,
     /// The source of a bind mount from outside the project.
     pub host_path: Option<PathBuf>,
+    /// The name of a volume whose `driver_opts` store it in the project.
+    pub device_volume: Option<String>,
     pub is_read_only: bool,
     /// Whether `nocopy` keeps the image's files out of a new volume.
     pub starts_empty: bool,
@@ -203,13 +205,16 @@ impl DeclaredService {
                 continue;
             };
             let definition = definitions.and_then(|all| all.get(&mount.source));
+            let device = definition.and_then(volumes::project_device);
             self.add_unsupported(
                 "external",
                 definition.filter(|volume| volumes::is_external(volume)),
             );
             self.add_unsupported(
                 "driver_opts",
-                definition.and_then(|volume| volume.get("driver_opts")),
+                definition
+                    .and_then(|volume| volume.get("driver_opts"))
+                    .filter(|_| device.is_none()),
             );
             self.add_unsupported("subpath", nested(entry, "volume.subpath"));
             let options = entry
@@ -221,6 +226,7 @@ impl DeclaredService {
                 host_path: mount
                     .is_host_path()
                     .then(|| PathBuf::from(&mount.source).components().collect()),
+                device_volume: device.map(|_| mount.source.clone()),
                 is_read_only: mount.read_only,
                 starts_empty: options.contains("nocopy")
                     || nested(entry, "volume.nocopy").is_some_and(ComposeYamlNode::is_true),

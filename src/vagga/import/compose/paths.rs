@@ -9,9 +9,10 @@ use super::volumes::project_relative;
 pub const DEFAULT_CONTEXT_KEY: &str = "x-default-context";
 
 /// Keys whose values start with a host path.
-const PATH_KEYS: [&str; 9] = [
+const PATH_KEYS: [&str; 10] = [
     "build",
     "context",
+    "device",
     "dockerfile",
     "env_file",
     "file",
@@ -67,6 +68,13 @@ pub fn rebase(document: &mut ComposeYamlNode, dir: &str) {
         .flat_map(ComposeYamlNode::values_mut)
     {
         rebase_service(service, dir);
+    }
+    let volumes = document
+        .get_mut("volumes")
+        .into_iter()
+        .flat_map(ComposeYamlNode::values_mut);
+    for options in volumes.filter_map(|volume| volume.get_mut("driver_opts")) {
+        rebase_path_or_key(options, "device", dir);
     }
     for kind in ["secrets", "configs"] {
         for definition in document

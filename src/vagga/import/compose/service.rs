@@ -298,6 +298,7 @@ impl ComposeServiceTranslator<'_> {
     ) -> Vec<GeneratedYamlMappingEntry> {
         let mut all = match item.get("volumes") {
             Some(list) => volumes::translate(
+                self.project,
                 list,
                 name,
                 self.document.get("volumes"),

@@ -4,6 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::tree::ComposeYamlNode;
 use super::UP_COMMAND;
+use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::variables::ComposeHostInputs;
 use crate::vagga::import::ConfigImportWarning;
 use crate::vagga::storage::AnonymousVolumeOwner;
@@ -45,6 +46,7 @@ const IGNORED_HOST_FILES: [&str; 3] = ["/etc/localtime", "/etc/timezone", "/etc/
 /// Translates a service's `volumes` list into entries keyed by mount point. `top_level` is the file's
 /// top-level `volumes` section.
 pub fn translate(
+    project: &ConfinedRootDir,
     list: &ComposeYamlNode,
     service: &str,
     top_level: Option<&ComposeYamlNode>,
@@ -59,13 +61,17 @@ pub fn translate(
                 format!("volumes: {text}"),
             ))
         };
-        let Some(mount) = parse(item) else {
+        let Some(mut mount) = parse(item) else {
             note("cannot parse this entry; it was skipped, so write it as SOURCE:/TARGET".into());
             continue;
         };
         if mount.target == "/" {
             note("cannot mount a volume at /; choose a directory".into());
             continue;
+        }
+        let device = top_level.and_then(|top| project_device(top.get(&mount.source)?));
+        if let Some(dir) = device.filter(|dir| mounts_device(project, dir, &mount.source, host)) {
+            (mount.kind, mount.source) = ("bind", dir.to_string_lossy().into());
         }
         let value = match mount.kind {
             "tmpfs" => GeneratedYamlValue::tagged("Tmpfs", GeneratedYamlValue::Map(Vec::new())),
@@ -126,6 +132,24 @@ pub fn translate(
         entries.push(GeneratedYamlMappingEntry::new(mount.target, value));
     }
     entries
+}
+
+/// Returns the project directory in which the `driver_opts` of a named volume store its files.
+pub fn project_device(volume: &ComposeYamlNode) -> Option<PathBuf> {
+    let options = volume.get("driver_opts")?;
+    let is_bind = options.get_text("o")?.split(',').any(|option| option == "bind");
+    project_relative(options.get_text("device")?).filter(|_| is_bind)
+}
+
+/// Returns whether the project directory `device` is mounted for the volume `name`. An empty directory needs the
+/// image's files, which only a volume gets. An existing local volume may have data, so it stays in use.
+fn mounts_device(project: &ConfinedRootDir, device: &Path, name: &str, host: &ComposeHostInputs) -> bool {
+    let is_local_volume = |dir: &&str| project.path().join(dir).join(name).exists();
+    project.read_dir(device).is_ok_and(|entries| !entries.is_empty())
+        && (host.is_deployment
+            || ![".vagga/.volumes", ".vagga/.lnk/.volumes"]
+                .iter()
+                .any(is_local_volume))
 }
 
 /// Returns the path for `!BindRW` if `source` is in the project or in one of the user's external volumes.

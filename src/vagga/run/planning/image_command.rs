@@ -76,7 +76,7 @@ fn starts_s6_overlay(argv: &[String], image: &ContainerImage) -> bool {
 }
 
 /// Returns whether the image's user `uid` should be mapped to the caller, because the command `info` mounts a
-/// project directory writable.
+/// project directory writable. An external volume counts too if `uid` is the caller's own ID.
 ///
 /// The service account of an image with a `VOLUME` keeps its own ID. Such an image is usually a database, which
 /// refuses a data directory that appears to belong to another user.
@@ -86,7 +86,9 @@ pub fn user_needs_project_access(
     image: &ContainerImage,
     uid: u32,
 ) -> bool {
+    let is_caller = uid == nix::unistd::geteuid().as_raw();
     let is_project_dir = |volume: &VaggaVolumeConfig| match volume {
+        VaggaVolumeConfig::BindRW(source) if source.starts_with("/volumes") => is_caller,
         VaggaVolumeConfig::BindRW(source) => source
             .strip_prefix(PROJECT_MOUNT_POINT)
             .is_ok_and(|path| !project.resolve_path(path).is_ok_and(|path| path.is_file())),
@@ -97,7 +99,7 @@ pub fn user_needs_project_access(
         .iter()
         .flat_map(|c| c.volumes.values())
         .chain(info.volumes.values());
-    let is_developer = uid == FIRST_REGULAR_UID || uid == nix::unistd::geteuid().as_raw();
+    let is_developer = uid == FIRST_REGULAR_UID || is_caller;
     volumes.any(is_project_dir)
         && (is_developer
             || ImageStartupConfig::read(&image.dir).is_ok_and(|startup| startup.volumes.is_empty()))
