@@ -1,108 +1,139 @@
-//! Keeps the developer's variables out of the release of a Compose project.
-//!
-//! The Compose file is translated without the shell and untracked files. Each variable that then lacks a value
-//! leaves a marker, which must not reach the release.
+//! Checks and reports which Compose files and profiles are deployed.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::deploy_file::ApplicationDeployFile;
-use super::plan::PlannedReleaseProcess;
-use super::project_files::DeployedProjectFiles;
-use crate::sys::path::ConfinedRootDir;
+use super::problems::DeploymentProblems;
+use super::production_values::ProductionValues;
 use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::import::variables::UNSET_MARKER;
-use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
+use crate::vagga::failure::VaggaError;
 
-/// Returns `project` with the variables of the deploy file and of the deployed files.
-pub fn with_production_variables(
-    project: &VaggaProject,
-    file: &ApplicationDeployFile,
-    files: &DeployedProjectFiles,
-) -> Result<VaggaProject, VaggaError> {
-    let mut production = project.clone();
-    if project.config.compose.is_some() {
-        let paths = files.selection.files.iter().chain(&files.selection.trees);
-        production.variable_source.deployed_paths = Some(paths.cloned().collect());
-        production.variable_source.values = file.config.environ.clone();
-        production = production.reload()?;
-        production.settings = project.settings.clone();
+/// Returns the Compose files to deploy, or `None` if the project has none. An empty list selects the default files.
+pub fn selected_files<'a>(
+    project: &'a VaggaProject,
+    file: &'a ApplicationDeployFile,
+) -> Result<Option<&'a [String]>, VaggaError> {
+    let selected = file
+        .config
+        .compose
+        .as_ref()
+        .map(|selection| selection.files.as_slice());
+    for (index, path) in selected.unwrap_or_default().iter().enumerate() {
+        if let Err(failure) = project.resolve_path(Path::new(path)) {
+            let error = file.error(&["compose", "files", &index.to_string()], &failure.message);
+            return Err(error.with_hint("write the path relative to the project directory"));
+        }
     }
-    production.log_compose_warnings();
-    Ok(production)
+    let development = project
+        .config
+        .compose
+        .as_ref()
+        .map(|source| source.files.as_slice());
+    Ok(selected
+        .filter(|files| !files.is_empty())
+        .or(development)
+        .or(selected))
 }
 
-/// Refuses processes and containers that need a variable without a production value.
-pub fn check(
-    project: &VaggaProject,
-    file: &ApplicationDeployFile,
-    processes: &[PlannedReleaseProcess],
+/// Refuses unknown profiles, and a selection that only the developer's `.env` makes.
+pub fn check_selection(
+    values: &ProductionValues,
+    problems: &mut DeploymentProblems,
 ) -> Result<(), VaggaError> {
-    let refuse_marker = |text: &str, owner: &str, alternative: &str| match text.split(UNSET_MARKER).nth(1) {
-        None | Some("") => Ok(()),
-        Some(variable) => Err(VaggaError::new(format!(
-            "{owner} uses ${{{variable}}}, which has no production value"
-        ))
-        .with_exit(exit::CONFIG)
-        .with_hint(format!(
-            "if {variable} is not secret, set it under `environ` in {}; otherwise, {alternative}",
-            file.name
-        ))),
-    };
-    let mut pending = Vec::new();
-    for process in processes {
-        let mut info = process.info.clone();
-        for (name, value) in std::mem::take(&mut info.environ) {
-            if !file.config.environ.contains_key(&name) && !file.config.secrets.contains_key(&name) {
-                let alternative = format!("run `vagga --on {} _secret {name}`", file.application);
-                refuse_marker(&value, &format!("{name} of {}", process.name), &alternative)?;
-            }
-        }
-        // The debug format includes every key, also those that are added later.
-        refuse_marker(&format!("{info:?}"), &process.name, "pass it in `environment`")?;
-        pending.push(process.info.container.as_str());
-    }
-    let mut visited = BTreeSet::new();
-    while let Some(name) = pending.pop() {
-        if let Some(container) = project
-            .config
-            .containers
-            .get(name)
-            .filter(|_| visited.insert(name))
-        {
-            refuse_marker(
-                &format!("{container:?}"),
-                &format!("container {name:?}"),
-                "use a build secret",
+    let file = values.file;
+    if let Some(selection) = &file.config.compose {
+        let profiles = values
+            .production
+            .services
+            .values()
+            .flat_map(|service| &service.profiles);
+        let mut known: Vec<&str> = profiles.map(String::as_str).chain(["*"]).collect();
+        known.sort_unstable();
+        known.dedup();
+        for (index, profile) in selection.profiles.iter().enumerate() {
+            file.check_name(
+                &["compose", "profiles", &index.to_string()],
+                "profile",
+                profile,
+                &known,
             )?;
-            pending.extend(container.setup.iter().filter_map(|step| step.container()));
         }
-    }
-    Ok(())
-}
-
-/// Refuses an image whose working directory has a copy of the developer's `.env`, as `COPY . .` leaves it.
-pub fn check_image(
-    project: &VaggaProject,
-    image: &ContainerImage,
-    files: &DeployedProjectFiles,
-) -> Result<(), VaggaError> {
-    let name = Path::new(".env");
-    let private = project.read(name).unwrap_or_default();
-    if project.config.compose.is_none() || private.is_empty() || files.selection.contains(name) {
         return Ok(());
     }
-    let startup = ImageStartupConfig::read(&image.dir).with_path("read", &image.dir)?;
-    let path = Path::new("/").join(startup.work_dir).join(name);
-    let copy = ConfinedRootDir::open(image.root())
-        .and_then(|root| root.open_read(&path))
-        .and_then(std::io::read_to_string);
-    if copy.is_ok_and(|copy| copy.as_bytes() == private) {
-        let text = format!("a Dockerfile copies your untracked .env to {path:?}");
-        let hint =
-            "add .env to .dockerignore; to deploy the file, list it under `include` in the deploy file";
-        return Err(VaggaError::new(text).with_exit(exit::CONFIG).with_hint(hint));
+    let (mut names, mut keys) = (Vec::new(), Vec::new());
+    for (name, key, separator) in [
+        ("COMPOSE_FILE", "files", ':'),
+        ("COMPOSE_PROFILES", "profiles", ','),
+    ] {
+        let is_set =
+            values.production.dotenv_values.contains_key(name) || values.host.variables.contains_key(name);
+        if let Some(value) = values
+            .development
+            .dotenv_values
+            .get(name)
+            .filter(|value| !is_set && !value.is_empty())
+        {
+            names.push(name);
+            keys.push(format!(
+                "{key}: {:?}",
+                Vec::from_iter(value.split(separator).map(str::trim))
+            ));
+        }
+    }
+    if values.has_current_rules() && !names.is_empty() {
+        problems.add(
+            format!(
+                "{} sets {}, but only for development",
+                values.development.dotenv_path,
+                names.join(" and ")
+            ),
+            format!(
+                "Add this line to {}, or `compose: {{}}` to deploy the defaults:\n  compose: {{{}}}",
+                file.name,
+                keys.join(", ")
+            ),
+        );
     }
     Ok(())
+}
+
+/// Prints the deployed Compose files if the user might expect other ones.
+pub fn report_files(values: &ProductionValues) {
+    let deployed = &values.production.compose_files;
+    let Some(first) = deployed.first() else { return };
+    let dir = Path::new(first).parent().unwrap_or(Path::new(""));
+    let entries = values.root.read_dir(Path::new(".").join(dir)).unwrap_or_default();
+    let is_alternative = |name: &str| {
+        let is_yaml = name.ends_with(".yml") || name.ends_with(".yaml");
+        is_yaml
+            && (name.starts_with("production.")
+                || name.contains("compose") && (name.contains("prod") || name.contains("override")))
+    };
+    let names = entries
+        .iter()
+        .filter_map(|entry| entry.name.to_str())
+        .filter(|name| is_alternative(name));
+    let mut others: Vec<String> = names.map(|name| dir.join(name).display().to_string()).collect();
+    others.retain(|path| !deployed.iter().any(|file| Path::new(file).ends_with(path)));
+    others.sort();
+    if deployed.len() == 1 && others.is_empty() {
+        return;
+    }
+    let mut message = format!("deploying {}", deployed.join(" and "));
+    if !others.is_empty() {
+        message += &format!(", but not {}", others.join(" or "));
+    }
+    if values
+        .file
+        .config
+        .compose
+        .as_ref()
+        .is_none_or(|selection| selection.files.is_empty())
+    {
+        message += &format!(
+            "; to choose the files, set `compose: {{files: [FILE, ...]}}` in {}",
+            values.file.name
+        );
+    }
+    crate::report!("{message}");
 }

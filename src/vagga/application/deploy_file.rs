@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Deserializer};
+
 use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::number;
 use crate::config::problem::ConfigErrorStage;
 use crate::config::schema::RELATIVE;
 use crate::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
@@ -15,6 +18,8 @@ use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 /// The part of a deploy file's name that follows the application's name.
 pub const SUFFIX: &str = ".deploy.yaml";
 const RELATIVE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&RELATIVE);
+const SIZES: ConfigValueSchema = BTreeMap::<String, String>::KIND;
+const PLAUSIBLE_MEMORY_BYTES: std::ops::RangeInclusive<u64> = 1_000_000..=16 << 40;
 
 keys! {
     /// The differences between an application in production and its service group in `vagga.yaml`.
@@ -23,12 +28,16 @@ keys! {
         /// The `!Supervise` group or the `!Command` to deploy, together with the services of its `prerequisites`.
         /// Defaults to the project's only group.
         group: Option<String>,
+        /// The Compose `files` and `profiles` to deploy. Defaults to those of development.
+        compose: Option<DeployedComposeSelection>,
         /// Number of instances by service. Defaults to Compose's `deploy.replicas`, or 1. 0 leaves the service out.
         instances: BTreeMap<String, u32>,
-        /// Production values of environment variables. Each value reaches only the processes that define the variable.
+        /// Production values of variables. Each value fills `${NAME}` in Compose files, and reaches the processes that define the variable.
         environ: BTreeMap<String, String>,
         /// Like `environ`, with values that `vagga --on APP _secret` has encrypted.
         secrets: BTreeMap<String, String>,
+        /// Values that replace environment files such as `.env`, by path, from `vagga --on APP _secret --env-file`.
+        env_files: BTreeMap<String, BTreeMap<String, String>>,
         /// Production command lines by service, job or command, such as a replacement for a development server.
         run: BTreeMap<String, CommandScriptOrArgv>,
         /// Commands or services to run once before each rollout, in this order. Arguments may follow a command's name.
@@ -43,8 +52,9 @@ keys! {
         once: Vec<String>,
         /// Public services whose new instance starts before the old one stops, although both write to one volume.
         start_first: Vec<String>,
-        /// Memory limit of one instance by service, job or command, such as `512Mi`.
-        memory: BTreeMap<String, u64>,
+        /// Memory limit of one instance by service, job or command, such as `512Mi` or `1.5G`.
+        #[serde(deserialize_with = "deserialize_sizes")]
+        memory: BTreeMap<String, u64> as SIZES,
         /// Project files and directories to copy into the images although git does not track them.
         include: Vec<PathBuf> as RELATIVE_PATHS,
         /// Project directories that are writable. Each instance gets an empty tmpfs there.
@@ -63,6 +73,62 @@ keys! {
 keys! {
     /// Each release replaces `code`, whereas `data` is kept in a volume.
     pub enum MountPurpose = code | data | omit;
+}
+
+keys! {
+    /// The part of a Compose project that runs in production.
+    #[derive(Default)]
+    pub struct DeployedComposeSelection {
+        /// Paths relative to the project directory. Later files override earlier ones.
+        files: Vec<String>,
+        /// Profiles whose services are deployed too, as with `COMPOSE_PROFILES`.
+        profiles: Vec<String>,
+    }
+}
+
+/// Parses a size in bytes that may have a decimal fraction.
+fn parse_size(text: &str) -> Option<u64> {
+    let with_fraction = || {
+        let (amount, unit) = text.split_at(text.find(char::is_alphabetic)?);
+        let factor = number::parse(&format!("1{unit}")).ok()?;
+        Some(number::parse_thousandths(amount).ok()?.checked_mul(factor)? / 1000)
+    };
+    number::parse(text).ok().or_else(with_fraction)?.try_into().ok()
+}
+
+/// An invalid size becomes 0, which [`ApplicationDeployFile::load`] refuses with its line.
+fn deserialize_sizes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, u64>, D::Error> {
+    let texts = BTreeMap::<String, String>::deserialize(deserializer)?.into_iter();
+    Ok(texts
+        .map(|(name, text)| (name, parse_size(&text).unwrap_or(0)))
+        .collect())
+}
+
+/// Returns the name of a file that the user has probably meant as the deploy file of `application`.
+fn find_misnamed(project: &VaggaProject, application: &str) -> Option<String> {
+    let is_near_miss = |name: &String| {
+        let name = name.to_lowercase();
+        let suffix = name.strip_prefix(application).unwrap_or_default();
+        [".deploy.yaml", ".deploy.yml", ".deploy"].contains(&suffix)
+            || ["-deploy.yaml", "_deploy.yaml"].contains(&suffix.replace(".yml", ".yaml").as_str())
+                && has_only_deploy_keys(project, &name)
+    };
+    let entries = fs::read_dir(&project.root).ok()?.flatten();
+    entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .filter(|name| *name != format!("{application}{SUFFIX}"))
+        .find(is_near_miss)
+}
+
+/// Distinguishes a deploy file from a file of another tool, such as a Kubernetes manifest.
+fn has_only_deploy_keys(project: &VaggaProject, name: &str) -> bool {
+    let decode = |bytes: Vec<u8>| {
+        YamlDocument::parse_bytes(name, &bytes)
+            .decode::<ApplicationDeployConfig>(&ApplicationDeployConfig::KIND)
+    };
+    project
+        .read(Path::new(name))
+        .is_ok_and(|bytes| decode(bytes).is_ok())
 }
 
 /// An application's deploy file. A missing file has the default settings.
@@ -92,7 +158,34 @@ impl ApplicationDeployFile {
             file.config = file.parse(&bytes)?;
             file.text = Some(String::from_utf8_lossy(&bytes).into());
         }
+        if let Some(other) = find_misnamed(project, application) {
+            let hint = match file.text {
+                None => format!("run `mv {other} {}`", file.name),
+                Some(_) => format!("move its settings to {}, and delete it", file.name),
+            };
+            let message = format!(
+                "{other} would be ignored, because the deploy file must be named {}",
+                file.name
+            );
+            return Err(VaggaError::new(message).with_exit(exit::CONFIG).with_hint(hint));
+        }
+        if let Some((name, _)) = file
+            .config
+            .memory
+            .iter()
+            .find(|(_, bytes)| !PLAUSIBLE_MEMORY_BYTES.contains(bytes))
+        {
+            let error = file.error(&["memory", name], &format!("invalid memory limit for {name}"));
+            return Err(error.with_hint(
+                "write a size from 1M to 16Ti with the unit M, Mi, G or Gi, such as 512Mi or 1.5G",
+            ));
+        }
         Ok(file)
+    }
+
+    /// Returns the command `_secret` with `arguments`, for a hint.
+    pub fn secret_command(&self, arguments: &str) -> String {
+        format!("vagga --on {} _secret {arguments}", self.application)
     }
 
     /// Validates `bytes` as the contents of this file.
@@ -154,7 +247,7 @@ impl ApplicationDeployFile {
         if self.text.is_none() {
             let application = &self.application;
             let draft = format!(
-                "# The differences between production and vagga.yaml. Deploy with: vagga --on {application} _deploy\n\n\
+                "# The differences between production and development. Deploy with: vagga --on {application} _deploy\n\n\
                  {decision}\n{DRAFT_EXAMPLES}"
             );
             if let Err(failure) = self.write(&draft) {
@@ -170,7 +263,7 @@ const DRAFT_EXAMPLES: &str = "\
 # Examples of other keys:
 # ports: {web: 3000}
 # instances: {web: 3}
-# environ: {DEBUG: 0}                       # replaces variables that vagga.yaml defines
+# environ: {DEBUG: 0}                       # replaces variables that the project defines
 # run: {web: [gunicorn, shop.wsgi]}         # replaces a development server
 # jobs: [manage migrate]                    # commands to run before each rollout
 # schedule: {report: \"03:30\"}               # in UTC

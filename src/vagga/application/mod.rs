@@ -4,7 +4,9 @@
 //! |---|---|
 //! | Read `APP.deploy.yaml` | [`deploy_file`] |
 //! | Choose the services, jobs and commands | `plan` |
-//! | Apply the production environment variables | `variables` |
+//! | Apply the production values | `production_values`, `variables` |
+//! | Refuse missing or inconsistent values | `missing_values`, `development_secrets`, `passwords` |
+//! | Refuse images with untracked environment files | `copied_env_files` |
 //! | Replace loopback addresses | `ports`, `loopback` and `servers` |
 //! | Choose the public service and the readiness checks | `public_service`, `readiness` |
 //! | Apply the limits and host names of Compose services | `declarations` |
@@ -12,23 +14,34 @@
 //! | Choose the project files for each image | `project_files` |
 //! | Export the images and start the deployment | `export` |
 
+mod ciphertext;
 mod command_words;
 mod compose;
+mod copied_env_files;
+mod credential_names;
 mod declarations;
 pub mod deploy_file;
+mod deploy_file_edit;
+mod development_secrets;
+pub mod env_file_import;
 mod export;
 mod loopback;
+mod missing_values;
 mod mounts;
+mod passwords;
 pub mod plan;
 mod ports;
+mod private_files;
 mod problems;
 mod production;
+mod production_values;
 mod project_files;
 mod public_service;
 mod readiness;
 pub mod release;
 mod rules;
 pub mod secret;
+mod secret_input;
 mod servers;
 mod variables;
 pub mod verwalter;

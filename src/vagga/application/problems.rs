@@ -22,6 +22,15 @@ impl DeploymentProblems {
         }
     }
 
+    /// Adds the message and the hint of `error`.
+    pub fn add_failure(&mut self, error: VaggaError) {
+        self.add(error.message, error.hint.unwrap_or_default());
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.descriptions.is_empty()
+    }
+
     /// Fails if there is a problem. Also writes a draft of the deploy file if that file does not exist.
     pub fn into_result(self, file: &ApplicationDeployFile) -> Result<(), VaggaError> {
         let mut message = match self.descriptions.len() {
@@ -32,10 +41,15 @@ impl DeploymentProblems {
         for (number, description) in (1..).zip(&self.descriptions) {
             message += &format!("\n{number}. {}\n", description.replace('\n', "\n   "));
         }
+        let lines = self
+            .descriptions
+            .iter()
+            .flat_map(|description| description.lines());
+        let commands = lines.filter(|line| line.starts_with("  vagga "));
         Err(file.undecided(
             &message,
             "nothing was uploaded; make these changes and deploy again",
-            "",
+            &String::from_iter(commands.map(|command| format!("#{command}\n"))),
         ))
     }
 }

@@ -1,26 +1,83 @@
-//! Checks the deploy file's environment variables, and moves them from the images to the release.
+//! Computes the environment variables of each process, and moves their production values into the release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::ciphertext;
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
-use super::project_files::DeployedProjectFiles;
+use super::problems::DeploymentProblems;
+use super::production_values::{has_secret, project_path, ProductionValues, ValuesByName};
 use crate::config::suggest;
 use crate::vagga::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::import::compose::usage::{VariableNeed, VariableUse};
 use crate::vagga::import::variables::UNSET_MARKER;
+use crate::vagga::secret_reference;
 use crate::vagga::storage::ContainerImage;
 use crate::vagga::to_lithos::{self, persistent_volumes};
 
-const SECRET_WORDS: [&str; 3] = ["SECRET", "PASSWORD", "TOKEN"];
+/// The source of a production value.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ValueOrigin {
+    /// The project's files or the image.
+    #[default]
+    Project,
+    /// An entry of `environ` or `secrets` that replaces the whole variable.
+    Replacement,
+    /// A `${NAME}` that the deploy file fills, or an entry of `env-files`.
+    DeployFile,
+}
+
+/// An environment variable of a process, or a `${NAME}` that puts a credential into a longer text or a file.
+#[derive(Debug, Clone, Default)]
+pub struct DeployedVariable {
+    /// The index of the process.
+    pub process: usize,
+    pub name: String,
+    /// For a `${NAME}`, the environment variable or Compose key that contains it.
+    pub part_of: Option<String>,
+    /// The name under which the deploy file can set the value.
+    pub setting: String,
+    /// The file of the definition, with its line if that is known.
+    pub location: String,
+    pub development: Option<String>,
+    /// The development value without untracked files.
+    pub committed: Option<String>,
+    /// The production value, which may contain markers.
+    pub production: Option<String>,
+    pub origin: ValueOrigin,
+}
+
+impl DeployedVariable {
+    fn literal(name: &str, value: &str, location: &str) -> DeployedVariable {
+        DeployedVariable {
+            name: name.into(),
+            setting: name.into(),
+            location: location.into(),
+            development: known(value),
+            committed: known(value),
+            production: (value != UNSET_MARKER).then(|| value.into()),
+            ..DeployedVariable::default()
+        }
+    }
+
+    /// Returns whether the value needs a variable that production does not set.
+    pub fn is_incomplete(&self) -> bool {
+        self.production
+            .as_ref()
+            .is_some_and(|value| value.contains(UNSET_MARKER))
+    }
+}
+
+fn known(value: &str) -> Option<String> {
+    (!value.is_empty() && !value.contains(UNSET_MARKER)).then(|| value.into())
+}
 
 /// The environment variables that a container gives to all of its processes.
 #[derive(Default)]
 pub struct DeployedContainerEnviron {
-    values: BTreeMap<String, String>,
-    /// The variables of an `environ-file` that git does not track. Their values are never deployed.
-    private_names: BTreeSet<String>,
+    variables: BTreeMap<String, DeployedVariable>,
     /// Whether the container's `environ-file` is missing from this checkout, as `.env` is in CI.
     lacks_file: bool,
     /// Whether the container's image, which is not built yet, may define more variables.
@@ -31,46 +88,63 @@ pub type DeployedEnvironByContainer = BTreeMap<String, DeployedContainerEnviron>
 
 impl DeployedContainerEnviron {
     pub fn read(
-        project: &VaggaProject,
+        values: &ProductionValues,
         container: &VaggaContainerConfig,
         image: Option<&ContainerImage>,
-        files: &DeployedProjectFiles,
     ) -> Result<DeployedContainerEnviron, VaggaError> {
         let mut environ = DeployedContainerEnviron::default();
         let file = container.environ_file.as_deref();
-        let project_file = file.and_then(|path| path.strip_prefix("/work").ok());
+        let project_file = file.and_then(project_path);
         let image_file = file.filter(|_| project_file.is_none());
         match image {
-            Some(image) => {
-                super::compose::check_image(project, image, files)?;
-                environ.values = to_lithos::base_environ(image, image_file)?;
-            }
+            Some(image) => environ.add(&to_lithos::base_environ(image, image_file)?, "the image"),
             None => {
-                environ.values.insert("PATH".into(), String::new());
+                environ.add(&[("PATH".into(), String::new())].into(), "the image");
                 environ.awaits_image =
                     image_file.is_some() || container.setup.iter().any(may_define_variables);
             }
         }
         if let Some(path) = project_file {
-            environ.read_project_file(project, path, files)?;
+            environ.read_project_file(values, &path)?;
         }
-        environ.values.extend(container.environ.clone());
+        environ.add(&container.environ, "vagga.yaml");
         Ok(environ)
     }
 
-    fn read_project_file(
-        &mut self,
-        project: &VaggaProject,
-        path: &Path,
-        files: &DeployedProjectFiles,
-    ) -> Result<(), VaggaError> {
-        if files.selection.contains(path) {
-            self.values
-                .extend(to_lithos::parse_environ_file(path, &project.read(path)?)?);
-        } else if let Ok(text) = project.read(path) {
-            self.private_names = to_lithos::parse_environ_file(path, &text)?.into_keys().collect();
+    fn add(&mut self, values: &ValuesByName, location: &str) {
+        for (name, value) in values {
+            self.variables
+                .insert(name.clone(), DeployedVariable::literal(name, value, location));
+        }
+    }
+
+    fn read_project_file(&mut self, values: &ProductionValues, file: &str) -> Result<(), VaggaError> {
+        let path = Path::new(file);
+        let is_tracked = values.files.selection.contains(path);
+        let text = match values.project.read(path) {
+            Err(failure) if is_tracked => return Err(failure),
+            text => text.ok(),
+        };
+        let local = to_lithos::parse_environ_file(path, text.as_deref().unwrap_or_default())?;
+        if let Some(entries) = values.host.env_files.get(file) {
+            for (name, value) in entries {
+                let development = local.get(name).and_then(|value| known(value));
+                let variable = DeployedVariable {
+                    committed: development.clone().filter(|_| is_tracked),
+                    development,
+                    origin: ValueOrigin::DeployFile,
+                    ..DeployedVariable::literal(name, value, file)
+                };
+                self.variables.insert(name.clone(), variable);
+            }
+        } else if is_tracked {
+            self.add(&local, file);
         } else {
-            self.lacks_file = true;
+            self.lacks_file = text.is_none();
+            for (name, value) in local {
+                let unset = DeployedVariable::literal(&name, UNSET_MARKER, file);
+                self.variables.entry(name).or_insert(unset).development = known(&value);
+            }
         }
         Ok(())
     }
@@ -119,18 +193,13 @@ fn defined_names<'a>(
 ) -> BTreeSet<&'a str> {
     let shared = containers
         .values()
-        .flat_map(|c| c.values.keys().chain(&c.private_names));
+        .flat_map(|container| container.variables.keys());
     let own = processes.iter().flat_map(|process| process.info.environ.keys());
     shared.chain(own).map(String::as_str).collect()
 }
 
-/// Refuses variables that nothing defines, unencrypted entries of `secrets`, and development secrets.
-pub fn check(
-    file: &ApplicationDeployFile,
-    processes: &[PlannedReleaseProcess],
-    containers: &DeployedEnvironByContainer,
-    compose_variables: &[String],
-) -> Result<(), VaggaError> {
+/// Refuses entries of `secrets` that are not encrypted or that `environ` also has.
+pub fn check_secrets(file: &ApplicationDeployFile) -> Result<(), VaggaError> {
     let (config, application) = (&file.config, &file.application);
     for (name, value) in &config.secrets {
         if config.environ.contains_key(name) {
@@ -140,7 +209,7 @@ pub fn check(
             );
             return Err(error.with_hint("remove one of the two entries"));
         }
-        if !value.starts_with("v2:") {
+        if !ciphertext::is_encrypted(value) {
             // An excerpt of the line would print the secret.
             let error = VaggaError::new(format!("{}: the secret {name} is not encrypted", file.name));
             return Err(error
@@ -148,102 +217,267 @@ pub fn check(
                 .with_hint(format!("set it with `vagga --on {application} _secret {name}`")));
         }
     }
-    let defined = defined_names(processes, containers);
-    let is_complete = containers.values().all(|c| !c.lacks_file && !c.awaits_image);
-    let environ = config
-        .environ
-        .keys()
-        .filter(|name| !compose_variables.contains(name))
-        .map(|name| ("environ", name));
-    let mut listed = environ.chain(config.secrets.keys().map(|name| ("secrets", name)));
-    if let Some((key, name)) = listed.find(|(_, name)| is_complete && !defined.contains(name.as_str())) {
-        let hint = match suggest::closest(name, defined.iter().copied()) {
-            Some(suggestion) => format!("Did you mean {suggestion:?}?"),
-            None => format!(
-                "add {name} with a development value to `environ` of a container or service in vagga.yaml"
-            ),
-        };
-        let message = format!("no deployed service or command defines the environment variable {name:?}");
-        return Err(file.error(&[key, name], &message).with_hint(hint));
-    }
-    let is_development_secret = |name: &&str| {
-        SECRET_WORDS.iter().any(|word| name.to_uppercase().contains(word))
-            && !name.ends_with("_FILE")
-            && !config.environ.contains_key(*name)
-            && !config.secrets.contains_key(*name)
-    };
-    let secrets: Vec<&str> = defined.into_iter().filter(is_development_secret).collect();
-    let Some(first) = secrets.first() else {
-        return Ok(());
-    };
-    let line = |name: &&str| format!("#   vagga --on {application} _secret {}\n", name.escape_debug());
-    Err(file.undecided(
-        &format!("{} would keep a development value", secrets.join(", ")),
-        &format!(
-            "set each secret with a command such as `vagga --on {application} _secret {first}` (add --random \
-             to generate a value); list a variable that is not secret under `environ` in {}",
-            file.name
-        ),
-        &format!(
-            "# Set these secrets; add --random to generate a value:\n{}",
-            secrets.iter().map(line).collect::<String>()
-        ),
-    ))
+    Ok(())
 }
 
-/// Collects all development values of each process in its `info`, and its production values in its `release`.
-pub fn apply(
-    file: &ApplicationDeployFile,
-    processes: &mut [PlannedReleaseProcess],
+/// Refuses the entries of `environ` and `secrets` that would reach no process.
+pub fn check_names(
+    values: &ProductionValues,
+    project: &VaggaProject,
+    processes: &[PlannedReleaseProcess],
     containers: &DeployedEnvironByContainer,
+    problems: &mut DeploymentProblems,
 ) {
-    let config = &file.config;
-    let defined: BTreeSet<String> = defined_names(processes, containers)
-        .into_iter()
-        .map(String::from)
-        .collect();
-    let mut unset = BTreeSet::new();
-    for PlannedReleaseProcess { info, release, .. } in processes {
-        let Some(container) = containers.get(&info.container) else {
+    if containers
+        .values()
+        .any(|container| container.lacks_file || container.awaits_image)
+    {
+        return;
+    }
+    let file = values.file;
+    let mut known = defined_names(processes, containers);
+    let filled = values
+        .production
+        .uses()
+        .filter(|usage| values.is_configured(usage));
+    known.extend(filled.map(|usage| usage.reference.name.as_str()));
+    let interpolated = project
+        .compose
+        .copied_values
+        .iter()
+        .filter(|name| values.host.variables.contains_key(*name));
+    known.extend(interpolated.map(String::as_str));
+    let environ = file.config.environ.keys().map(|name| ("environ", name));
+    let listed = environ.chain(file.config.secrets.keys().map(|name| ("secrets", name)));
+    let unknown = Vec::from_iter(listed.filter(|(_, name)| !known.contains(name.as_str())));
+    let Some((key, first)) = unknown.first() else {
+        return;
+    };
+    known.extend(
+        values
+            .production
+            .uses()
+            .map(|usage| usage.reference.name.as_str()),
+    );
+    let names = Vec::from_iter(unknown.iter().map(|(_, name)| name.as_str()));
+    let mut hint = String::new();
+    for name in &names {
+        if known.contains(name) {
+            hint += &format!(
+                "To let the secret fill ${{{name}}}, set `rules: \"0.12\"` in {}.\n",
+                file.name
+            );
+        } else if let Some(suggestion) = suggest::closest(name, known.iter().copied()) {
+            hint += &format!("{name}: Did you mean {suggestion:?}?\n");
+        }
+    }
+    let message = format!(
+        "no deployed service or command defines the environment variable {}",
+        names.join(", ")
+    );
+    problems.add(
+        file.error(&[key, first], &message).message,
+        hint + &declaration_hint(values, &names),
+    );
+}
+
+/// Explains how a service gets the variables `names`, which only production has.
+pub fn declaration_hint(values: &ProductionValues, names: &[&str]) -> String {
+    let (names, files) = (names.join(", "), &values.production.compose_files);
+    if files.is_empty() {
+        return format!(
+            "Add {names} with a development value to `environ` of a container or service in vagga.yaml."
+        );
+    }
+    let extra = format!("compose.{}.yaml", values.file.application);
+    let service = match Vec::from_iter(values.production.services.keys())[..] {
+        [only] => only,
+        _ => "SERVICE",
+    };
+    let mut hint = format!("To pass a variable to a service only in production, declare it in the file {extra}:\n  services: {{{service}: {{environment: [{names}]}}}}");
+    if !files.contains(&extra) {
+        hint += &format!(
+            "\nThen select that file in {}:\n  compose: {{files: [{}, {extra}]}}",
+            values.file.name,
+            files.join(", ")
+        );
+    }
+    hint
+}
+
+/// Returns the variables of all processes.
+pub fn collect(
+    values: &ProductionValues,
+    processes: &[PlannedReleaseProcess],
+    containers: &DeployedEnvironByContainer,
+) -> Vec<DeployedVariable> {
+    let config = &values.file.config;
+    let defined = defined_names(processes, containers);
+    let mut all = Vec::new();
+    for (index, process) in processes.iter().enumerate() {
+        let Some(container) = containers.get(&process.info.container) else {
             continue;
         };
-        let own = std::mem::replace(&mut info.environ, container.values.clone());
-        info.environ.extend(own);
-        let has_variable = |name: &String| {
-            info.environ.contains_key(name)
-                || container.private_names.contains(name)
-                || (container.lacks_file && !defined.contains(name))
-        };
-        let production = |values: &BTreeMap<String, String>| -> BTreeMap<String, String> {
-            values
-                .clone()
-                .into_iter()
-                .filter(|(name, _)| has_variable(name))
-                .collect()
-        };
-        (release.environ, release.secrets) = (production(&config.environ), production(&config.secrets));
-        let is_replaced =
-            |name: &String| release.environ.contains_key(name) || release.secrets.contains_key(name);
-        info.environ.retain(|name, _| !is_replaced(name));
-        info.environ.retain(|name, value| {
-            if value == UNSET_MARKER {
-                unset.insert(name.clone());
+        let mut environ = container.variables.clone();
+        for name in config.environ.keys().chain(config.secrets.keys()) {
+            if container.lacks_file && !defined.contains(name.as_str()) {
+                environ.insert(
+                    name.clone(),
+                    DeployedVariable::literal(name, UNSET_MARKER, &values.file.name),
+                );
             }
-            value != UNSET_MARKER
-        });
-        let private = container.private_names.iter();
-        unset.extend(
-            private
-                .filter(|name| !is_replaced(name) && !info.environ.contains_key(*name))
-                .cloned(),
+        }
+        for (name, value) in &process.info.environ {
+            environ.insert(name.clone(), own_variable(values, process, name, value));
+        }
+        let mut parts = Vec::new();
+        for usage in values
+            .uses(process)
+            .into_iter()
+            .filter(|usage| usage.need == VariableNeed::AtStart)
+        {
+            let variable = usage.variable.as_ref().and_then(|name| environ.get_mut(name));
+            parts.extend(trace_reference(values, process, usage, variable));
+        }
+        for (name, variable) in &mut environ {
+            if let Some(value) = values.replacement(process, name) {
+                (variable.production, variable.origin) = (Some(value), ValueOrigin::Replacement);
+            } else if variable.origin == ValueOrigin::Project
+                && values.listed(name).is_some()
+                && !process.is_on_demand()
+            {
+                crate::report!(
+                    "{}: keeps its own {name} from {}; the value in {} only fills ${{{name}}}",
+                    process.name,
+                    variable.location,
+                    values.file.name
+                );
+            }
+        }
+        all.extend(
+            environ
+                .into_values()
+                .chain(parts)
+                .map(|variable| DeployedVariable {
+                    process: index,
+                    ..variable
+                }),
         );
+    }
+    all
+}
+
+/// Describes a variable that `process` defines itself, with the production `value`.
+fn own_variable(
+    values: &ProductionValues,
+    process: &PlannedReleaseProcess,
+    name: &str,
+    value: &str,
+) -> DeployedVariable {
+    let definition_in = |usage| values.service(usage, process)?.environ.get(name);
+    let Some(definition) = definition_in(&values.production) else {
+        return DeployedVariable::literal(name, value, "vagga.yaml");
+    };
+    let value_in = |usage| known(definition_in(usage)?.value.as_ref()?);
+    let is_imported = definition
+        .file
+        .as_ref()
+        .is_some_and(|file| values.host.env_files.contains_key(file));
+    DeployedVariable {
+        development: value_in(&values.development),
+        committed: value_in(&values.committed),
+        origin: if is_imported || has_secret(value) {
+            ValueOrigin::DeployFile
+        } else {
+            ValueOrigin::Project
+        },
+        ..DeployedVariable::literal(name, value, &definition.location)
+    }
+}
+
+/// Records the reference `usage` in the `variable` that contains it. Returns the reference itself if it is a
+/// credential that needs its own checks.
+fn trace_reference(
+    values: &ProductionValues,
+    process: &PlannedReleaseProcess,
+    usage: &VariableUse,
+    variable: Option<&mut DeployedVariable>,
+) -> Option<DeployedVariable> {
+    let reference = &usage.reference;
+    let text_in = |other| known(&values.same_use(other, process, usage)?.reference.text);
+    let mut part = DeployedVariable {
+        part_of: Some(usage.variable.as_ref().unwrap_or(&usage.key).clone()),
+        development: text_in(&values.development),
+        committed: text_in(&values.committed),
+        ..DeployedVariable::literal(&reference.name, &reference.text, &usage.location)
+    };
+    // An empty production value still selects the default of `${NAME:-default}`.
+    if values.is_configured(usage)
+        && (reference.is_set || reference.text.is_empty() || has_secret(&reference.text))
+    {
+        part.origin = ValueOrigin::DeployFile;
+    }
+    let is_settable =
+        values.is_credential(&reference.name, "") && (values.has_current_rules() || part.is_incomplete());
+    if let Some(variable) = variable {
+        let is_whole = variable.production.as_deref().unwrap_or_default() == reference.text;
+        if part.origin == ValueOrigin::DeployFile || (is_settable && !is_whole) {
+            variable.origin = ValueOrigin::DeployFile;
+        }
+        if is_settable && is_whole && values.is_credential(&variable.name, "") {
+            variable.setting.clone_from(&reference.name);
+            return None;
+        }
+    }
+    is_settable.then_some(part)
+}
+
+/// Puts the values of the deploy file into the `release` of each process, and all other values into its `info`.
+pub fn apply(
+    values: &ProductionValues,
+    processes: &mut [PlannedReleaseProcess],
+    variables: &[DeployedVariable],
+) {
+    let mut unset = BTreeSet::new();
+    for (index, process) in processes.iter_mut().enumerate() {
+        let development = values
+            .service(&values.development, process)
+            .into_iter()
+            .flat_map(|service| service.environ.keys());
+        let mut omitted: BTreeSet<&str> = development.map(String::as_str).collect();
+        let PlannedReleaseProcess { info, release, .. } = process;
+        info.environ.clear();
+        for variable in variables
+            .iter()
+            .filter(|variable| variable.process == index && variable.part_of.is_none())
+        {
+            let Some(value) = &variable.production else {
+                omitted.insert(&variable.name);
+                continue;
+            };
+            omitted.remove(variable.name.as_str());
+            let (target, value) = match values.whole_secret(value) {
+                Some(encrypted) => (&mut release.secrets, encrypted),
+                None if variable.origin == ValueOrigin::Replacement => (&mut release.environ, value),
+                None => (&mut info.environ, value),
+            };
+            target.insert(variable.name.clone(), value.clone());
+        }
+        unset.append(&mut omitted);
+        for id in secret_reference::ids(&format!("{info:?}")) {
+            release.secret_variables.extend(
+                values
+                    .ciphertexts
+                    .get(id)
+                    .map(|encrypted| (id.to_owned(), encrypted.clone())),
+            );
+        }
     }
     if !unset.is_empty() {
         log::warn!(
-            "{}: not set in production, because git does not track their values; list the variables \
-             that production needs under `environ` in {}",
+            "{}: not set in production, because neither a tracked file nor {} has a value",
             Vec::from_iter(unset).join(", "),
-            file.name
+            values.file.name
         );
     }
 }

@@ -16,6 +16,7 @@ use crate::config::YamlDocument;
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::config::{VaggaProject, VaggaSettings};
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::vagga::import::variables::ComposeHostInputs;
 use crate::vagga::import::{compose, GeneratedVaggaConfig};
 
 /// Maximum number of configuration files that can be included through the `mixins` key.
@@ -39,6 +40,24 @@ impl VaggaProject {
             &|name| std::env::var(name).ok(),
             self.variable_source.clone(),
         )
+    }
+
+    /// Reads the project's files again, and translates `compose_files` with the variables of `host`.
+    pub fn with_compose(
+        &self,
+        compose_files: &[String],
+        host: ComposeHostInputs,
+    ) -> Result<VaggaProject, VaggaError> {
+        let mut loaded = read_all(&lookup::find(&self.root.join(&self.work_dir))?)?;
+        loaded.add_translation(&self.root, compose_files, host)?;
+        references::check(&loaded.config)?;
+        dockerfile_expansion::expand_all(&mut loaded.config, &self.root);
+        Ok(VaggaProject {
+            config: loaded.config,
+            origins: loaded.origins,
+            compose: loaded.compose,
+            ..self.clone()
+        })
     }
 }
 
@@ -190,13 +209,21 @@ impl LoadedProjectConfig {
         variables: &ProjectVariableSource,
         settings: &VaggaSettings,
     ) -> Result<(), VaggaError> {
-        let Some(source) = &self.config.compose else {
-            return Ok(());
-        };
+        match self.config.compose.clone() {
+            Some(source) => self.add_translation(root, &source.files, variables.host_inputs(settings)),
+            None => Ok(()),
+        }
+    }
+
+    fn add_translation(
+        &mut self,
+        root: &Path,
+        files: &[String],
+        mut host: ComposeHostInputs,
+    ) -> Result<(), VaggaError> {
         let dir = ConfinedRootDir::open(root).with_path("open", root)?;
-        let mut host = variables.host_inputs(settings);
         host.is_in_memory = true;
-        self.compose = compose::translate(&dir, &source.files, host)
+        self.compose = compose::translate(&dir, files, host)
             .map_err(|reason| VaggaError::new(reason).with_exit(exit::CONFIG))?;
         if let Some((path, document)) = self.compose_document(root) {
             let config = load_file(document).map_err(|problems| problems_to_failure(&problems))?;

@@ -2,7 +2,7 @@
 //! earlier variables.
 
 use super::interpolate::{interpolate_variables, InterpolatedText};
-use super::variables::InterpolationScope;
+use super::variables::{InterpolationScope, VariableReference};
 
 /// One variable assignment in a `.env` file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +14,7 @@ pub struct DotenvAssignment {
     pub value: Option<String>,
     /// Whether the value contains a `$` that does not start a variable reference.
     pub has_stray_dollar: bool,
+    pub references: Vec<VariableReference>,
 }
 
 /// Parses a `.env` file. Values can refer to variables from `parent`, or else from earlier lines.
@@ -57,7 +58,7 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
             ),
         };
         let has_stray_dollar = filled.as_ref().is_some_and(|filled| filled.has_stray_dollar);
-        let value = filled.map(|filled| filled.text);
+        let (value, references) = filled.map(|filled| (filled.text, filled.references)).unzip();
         scope
             .defaults
             .extend(value.clone().map(|value| (name.clone(), value)));
@@ -66,6 +67,7 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
             name,
             value,
             has_stray_dollar,
+            references: references.unwrap_or_default(),
         });
         for _ in 0..lines {
             rest = rest.split_once('\n').map_or("", |(_, next)| next);

@@ -1,7 +1,10 @@
 //! Interpolation of `${NAME}` references in Compose files and `.env` files.
 
-use super::variables::InterpolationScope;
+use super::variables::{InterpolationScope, ReferenceForm, VariableReference};
 use crate::vagga::expansion::nest;
+
+/// Limits the search for a colon after each reference, which would otherwise take quadratic time.
+const MAX_PORT_MAPPING_BYTES: usize = 128;
 
 /// The result of interpolating the variables in a string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -13,6 +16,8 @@ pub struct InterpolatedText {
     /// Whether the string contains a `$` that does not start a variable reference. Such a `$` is kept
     /// literally.
     pub has_stray_dollar: bool,
+    /// The references that contributed to `text`.
+    pub references: Vec<VariableReference>,
 }
 
 /// Replaces the variable references in `text`. `$$` produces a literal dollar sign.
@@ -93,10 +98,17 @@ impl<'a> InterpolationParser<'a> {
         let value = variables.get(name);
         variables.budget().spend(value.map_or(0, str::len))?;
         if !braces {
-            return Ok(self.substitute(name, value));
+            let text = self.substitute(name, value);
+            return self.record(name, ReferenceForm::Plain, value.is_some(), text);
         }
         let colon = self.consume(":");
         let is_set = value.is_some_and(|value| !colon || !value.is_empty());
+        let form = match self.rest.chars().next() {
+            Some('}') => ReferenceForm::Plain,
+            Some('?') => ReferenceForm::Required,
+            _ => ReferenceForm::Optional,
+        };
+        let reference_count = self.out.references.len();
         let result = match self.rest.chars().next() {
             Some('}') if !colon => self.substitute(name, value),
             Some(operator @ ('-' | '+' | '?')) => {
@@ -109,11 +121,13 @@ impl<'a> InterpolationParser<'a> {
                     ('-', false) | ('+', true) => word,
                     ('?', false) => variables
                         .unset_marker(name)
+                        .inspect(|_| self.out.references.truncate(reference_count))
                         .ok_or_else(|| format!("required variable {name} is not set: {word}"))?,
                     _ => {
                         // The operand of this `${…}` expression is not used, so discard the variable names
                         // that were recorded while expanding it.
                         self.out.unset.truncate(unset);
+                        self.out.references.truncate(reference_count);
                         self.out.has_stray_dollar = had_stray_dollar;
                         match operator {
                             '+' => String::new(),
@@ -130,10 +144,35 @@ impl<'a> InterpolationParser<'a> {
             }
         };
         if self.consume("}") {
-            Ok(result)
+            self.record(name, form, is_set, result)
         } else {
             Err(format!("`${{{name}` has no closing brace"))
         }
+    }
+
+    /// Records that the reference to `name` has expanded to `text`, and returns `text`.
+    fn record(
+        &mut self,
+        name: &str,
+        form: ReferenceForm,
+        is_set: bool,
+        text: String,
+    ) -> Result<String, String> {
+        self.variables
+            .budget()
+            .spend(size_of::<VariableReference>() + if self.depth > 0 { text.len() } else { 0 })?;
+        self.out.references.push(VariableReference {
+            name: name.into(),
+            form,
+            is_set,
+            text: text.clone(),
+            precedes_colon: self
+                .rest
+                .bytes()
+                .take(MAX_PORT_MAPPING_BYTES)
+                .any(|byte| byte == b':'),
+        });
+        Ok(text)
     }
 
     fn substitute(&mut self, name: &str, value: Option<&str>) -> String {

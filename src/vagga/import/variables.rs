@@ -29,6 +29,62 @@ pub struct ComposeHostInputs {
     pub is_deployment: bool,
     /// If set, variable files and override files outside these paths are private to the developer.
     pub deployed_paths: Option<Vec<PathBuf>>,
+    /// The values that replace the contents of variable files, by path.
+    pub env_files: BTreeMap<String, BTreeMap<String, String>>,
+    /// The text that an unset variable expands to in a deployment, instead of its marker.
+    pub unset_values: BTreeMap<String, String>,
+}
+
+/// The effect of a variable reference if the variable is unset.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReferenceForm {
+    /// `${NAME}` is empty.
+    Plain,
+    /// `${NAME:?}` is an error.
+    Required,
+    /// `${NAME:-default}`, `${NAME:+text}` and a name without a value are meant to work without the variable.
+    Optional,
+}
+
+/// One expanded reference to a variable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VariableReference {
+    pub name: String,
+    pub form: ReferenceForm,
+    /// Whether the variable had a value, so that no default was used.
+    pub is_set: bool,
+    /// The text that replaced the reference.
+    pub text: String,
+    /// Whether a colon follows somewhere, as it does after the host part of a port mapping.
+    pub precedes_colon: bool,
+}
+
+/// Returns the names that [`UNSET_MARKER`] encloses in `text`.
+pub fn unset_names(text: &str) -> impl Iterator<Item = &str> {
+    text.split(UNSET_MARKER)
+        .skip(1)
+        .step_by(2)
+        .filter(|name| !name.is_empty())
+}
+
+/// Returns the values of the variable file `path`, whose contents are `text`, and the names of the variables that
+/// the file uses without defining them.
+pub fn parse_env_file(
+    path: &str,
+    text: &str,
+) -> Result<(BTreeMap<String, String>, BTreeSet<String>), String> {
+    let mut context = InterpolationContext::default();
+    context.host.variables.insert("PWD".into(), ".".into());
+    let assignments =
+        dotenv::parse(text, &context.scope()).map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?;
+    let references = assignments.iter().flat_map(|assignment| &assignment.references);
+    let undefined =
+        references.filter(|reference| !reference.is_set && reference.form == ReferenceForm::Plain);
+    let undefined = undefined.map(|reference| reference.name.clone()).collect();
+    let values = assignments
+        .into_iter()
+        .filter_map(|assignment| Some((assignment.name, assignment.value?)));
+    Ok((values.collect(), undefined))
 }
 
 impl ComposeHostInputs {
@@ -61,6 +117,8 @@ pub struct InterpolationContext {
     pub referenced: RefCell<BTreeSet<String>>,
     /// The variables and `env_file`s whose values were copied into the translation.
     pub copied: RefCell<BTreeSet<String>>,
+    /// The files that provide variables for interpolation, whether or not they exist.
+    pub dotenv_files: RefCell<BTreeSet<String>>,
     /// Problems that the user can fix. They are logged at each run.
     pub warnings: RefCell<BTreeSet<String>>,
 }
@@ -129,10 +187,25 @@ impl InterpolationScope<'_> {
 
     /// In a deployment, returns the text that replaces the unset variable `name`.
     pub fn unset_marker(&self, name: &str) -> Option<String> {
-        self.context
-            .host
-            .is_deployment
-            .then(|| format!("{UNSET_MARKER}{name}{UNSET_MARKER}"))
+        let host = &self.context.host;
+        let marker = || format!("{UNSET_MARKER}{name}{UNSET_MARKER}");
+        host.is_deployment
+            .then(|| host.unset_values.get(name).cloned().unwrap_or_else(marker))
+    }
+
+    /// Describes a key that takes the value of the variable `name` without the `${NAME}` syntax.
+    pub fn implicit_reference(&self, name: &str, form: ReferenceForm) -> VariableReference {
+        let value = self.get(name).map(String::from);
+        let marker = self
+            .unset_marker(name)
+            .filter(|_| form == ReferenceForm::Required);
+        VariableReference {
+            name: name.into(),
+            form,
+            is_set: value.is_some(),
+            text: value.or(marker).unwrap_or_default(),
+            precedes_colon: false,
+        }
     }
 
     pub fn budget(&self) -> &InputExpansionByteBudget {
@@ -153,6 +226,11 @@ impl InterpolationScope<'_> {
         file: &str,
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Result<(), String> {
+        self.context.dotenv_files.borrow_mut().insert(file.into());
+        if let Some(values) = self.context.host.env_files.get(file) {
+            self.defaults.extend(values.clone());
+            return Ok(());
+        }
         if project.open_dir(file).is_ok() {
             return Ok(());
         }

@@ -3,28 +3,61 @@
 use super::application::{application, optional};
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
 use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::vagga::application::secret;
+use crate::vagga::application::{env_file_import, secret};
+use crate::vagga::failure::{exit, VaggaError};
 
 const RANDOM: VaggaCliOptionSpec = flag(&["--random"], "Generate a random value of 64 hexadecimal digits");
+const ENV_FILE: VaggaCliOptionSpec = flag(&["--env-file"], "Import all variables of an environment file")
+    .takes("FILE")
+    .once();
+const AS: VaggaCliOptionSpec = flag(
+    &["--as"],
+    "Project file that --env-file replaces in production, such as .env",
+)
+.takes("PATH")
+.once();
+const FILE: VaggaCliOptionSpec = flag(
+    &["--file"],
+    "Set the production content of a mounted project file",
+)
+.takes("PATH")
+.once();
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_secret",
     "Encrypt a secret and store it in the deploy file (needs --on)",
     BuiltinCommandHandler::Project(|project, globals, parsed| {
         let application = application(globals, "_secret")?;
-        secret::set(project, application, parsed.positional(0), parsed.has(RANDOM.key))
+        let (names, is_random) = (parsed.positionals_from(0), parsed.has(RANDOM.key));
+        let result = match (names, [ENV_FILE, AS, FILE].map(|option| parsed.last(option.key))) {
+            ([_, ..], [None, None, None]) => secret::set_variables(project, application, names, is_random),
+            ([], [None, None, Some(path)]) => secret::set_file(project, application, path, is_random),
+            ([], [Some(source), target, None]) if !is_random => {
+                env_file_import::import(project, application, source, target)
+            }
+            _ => Err(
+                VaggaError::new("_secret needs either names, --env-file or --file")
+                    .with_exit(exit::USAGE)
+                    .with_hint(
+                        "use `NAME... [--random]`, `--env-file FILE [--as PATH]` or `--file PATH [--random]`",
+                    ),
+            ),
+        };
+        result.map(|()| 0)
     }),
 )
 .examples(&[
     "vagga --on shop _secret API_TOKEN",
-    "vagga --on shop _secret SECRET_KEY --random",
+    "vagga --on shop _secret DB_PASSWORD MYSQL_PASSWORD --random",
+    "vagga --on shop _secret --env-file .env.production",
+    "vagga --on shop _secret --file db/password.txt --random",
 ])
-.flags(&[RANDOM])
+.flags(&[RANDOM, ENV_FILE, AS, FILE])
 .positionals(&[PositionalArg {
-    arity: PositionalArgArity::Required,
+    arity: PositionalArgArity::Rest,
     ..optional(
         "name",
-        "Environment variable; its value comes from a prompt or from standard input",
+        "Variables that get one value, from a prompt or from standard input",
     )
 }])
 .uncommon()

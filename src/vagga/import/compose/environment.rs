@@ -5,7 +5,7 @@ use super::tree::ComposeYamlNode;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::import::dotenv::{self, DotenvAssignment};
 use crate::vagga::import::read_project_file;
-use crate::vagga::import::variables::{InterpolationScope, UNSET_MARKER};
+use crate::vagga::import::variables::{InterpolationScope, ReferenceForm, VariableReference, UNSET_MARKER};
 use crate::vagga::run::planning::environ_file;
 
 /// Additional names of template files that users copy to `.env`.
@@ -13,6 +13,18 @@ const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env
 
 /// Environment variables in assignment order. A variable with the value `None` stays unset.
 pub type EnvAssignmentList = Vec<(String, Option<String>)>;
+
+/// The assignment that determines an environment variable of a service.
+#[derive(Debug, Clone)]
+pub struct VariableDefinition {
+    pub name: String,
+    pub value: Option<String>,
+    /// `FILE:LINE`, or only the path of a file whose values come from a deploy file.
+    pub location: String,
+    /// The `env_file` that contains the assignment.
+    pub file: Option<String>,
+    pub references: Vec<VariableReference>,
+}
 
 /// Returns the path for the container's `environ-file` key, if any, and the environment variables of the
 /// Compose service `item`.
@@ -24,14 +36,35 @@ pub fn translate(
     variables: &InterpolationScope<'_>,
     item: &ComposeYamlNode,
 ) -> Result<(Option<String>, EnvAssignmentList), String> {
+    let (file, all) = definitions(project, variables, item)?;
+    Ok((
+        file,
+        all.into_iter()
+            .map(|definition| (definition.name, definition.value))
+            .collect(),
+    ))
+}
+
+/// Like [`translate`], but also returns the origin of each value.
+pub fn definitions(
+    project: &ConfinedRootDir,
+    variables: &InterpolationScope<'_>,
+    item: &ComposeYamlNode,
+) -> Result<(Option<String>, Vec<VariableDefinition>), String> {
     let host = &variables.context.host;
-    let inherit = |name: &str| {
-        variables
-            .get(name)
-            .or(host.is_deployment.then_some(UNSET_MARKER))
-            .map(String::from)
+    let mut environ: Vec<VariableDefinition> = Vec::new();
+    let mut define = |mut definition: VariableDefinition| {
+        if definition.value.is_none() {
+            let inherited = variables
+                .get(&definition.name)
+                .or(host.is_deployment.then_some(UNSET_MARKER));
+            definition.value = inherited.map(String::from);
+            definition.references =
+                vec![variables.implicit_reference(&definition.name, ReferenceForm::Optional)];
+        }
+        environ.retain(|existing| existing.name != definition.name);
+        environ.push(definition);
     };
-    let mut environ = EnvAssignmentList::new();
     let mut earlier_files = variables.child();
     let files = item
         .get("env_file")
@@ -39,6 +72,20 @@ pub fn translate(
         .unwrap_or_default();
     let mut referenced_file = None;
     for file in &files {
+        if let Some((path, values)) = env_file_path(file).and_then(|path| host.env_files.get_key_value(&path))
+        {
+            earlier_files.overrides.extend(values.clone());
+            for (name, value) in values.clone() {
+                define(VariableDefinition {
+                    name,
+                    value: Some(value),
+                    location: path.clone(),
+                    file: Some(path.clone()),
+                    references: Vec::new(),
+                });
+            }
+            continue;
+        }
         let Some((path, text)) = read_env_file(project, variables, file) else {
             continue;
         };
@@ -51,32 +98,50 @@ pub fn translate(
             referenced_file = Some(format!("/work/{path}"));
             continue;
         }
-        variables.context.copied.borrow_mut().insert(path);
-        for DotenvAssignment { name, value, .. } in all {
+        variables.context.copied.borrow_mut().insert(path.clone());
+        for DotenvAssignment {
+            name,
+            value,
+            line,
+            references,
+            ..
+        } in all
+        {
             let value = value
                 .filter(|_| !is_private)
                 .or_else(|| earlier_files.overrides.get(&name).cloned());
             earlier_files
                 .overrides
                 .extend(value.clone().map(|value| (name.clone(), value)));
-            let value = value.or_else(|| inherit(&name));
-            set(&mut environ, name, value);
+            define(VariableDefinition {
+                name,
+                value,
+                location: format!("{path}:{line}"),
+                file: Some(path.clone()),
+                references,
+            });
         }
     }
-    for (name, value, _) in item
+    for (name, value, node) in item
         .get("environment")
         .map(ComposeYamlNode::pairs)
         .unwrap_or_default()
     {
-        let value = value.or_else(|| inherit(&name));
-        set(&mut environ, name, value);
+        let references = node.references.as_deref().cloned().unwrap_or_default();
+        define(VariableDefinition {
+            name,
+            value,
+            location: node.location.to_string(),
+            file: None,
+            references,
+        });
     }
     Ok((referenced_file, environ))
 }
 
-fn set(environ: &mut EnvAssignmentList, name: String, value: Option<String>) {
-    environ.retain(|(existing, _)| *existing != name);
-    environ.push((name, value));
+/// Returns the path of an `env_file` entry, unless it is outside the project.
+pub fn env_file_path(entry: &ComposeYamlNode) -> Option<String> {
+    join("", entry.text().or_else(|| entry.get_text("path"))?)
 }
 
 /// Returns the path and contents of an `env_file` entry. Records a warning if a required file is unavailable.

@@ -14,6 +14,7 @@ mod ports;
 mod secrets;
 mod service;
 mod tree;
+pub mod usage;
 mod volumes;
 
 use std::collections::BTreeSet;
@@ -27,6 +28,7 @@ use crate::vagga::import::{read_project_file, ConfigImportWarning, GeneratedVagg
 use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 use containers::ComposeContainerSet;
+pub use environment::{find_template, VariableDefinition};
 use extends::ComposeServiceFile;
 use service::{ComposeServiceTranslator, TranslatedComposeService};
 use tree::{ComposeInterpolator, ComposeYamlNode};
@@ -81,9 +83,23 @@ pub fn project_variables<'a>(
     variables
         .overrides
         .insert("PWD".into(), project.path().to_string_lossy().into());
-    let file = load::join(load::parent_dir(first), ".env").filter(|file| project.exists(file));
-    variables.add_file(project, file.as_deref().unwrap_or(".env"), notes)?;
+    variables.add_file(project, &dotenv_path(project, first, &context.host), notes)?;
     Ok(variables)
+}
+
+fn dotenv_path(project: &ConfinedRootDir, first: &str, host: &ComposeHostInputs) -> String {
+    let is_available = |file: &String| {
+        // An untracked file must not hide production values, or a checkout without it would deploy other values.
+        let is_superseded = host.is_private(file)
+            && host
+                .env_files
+                .get(".env")
+                .is_some_and(|values| !values.is_empty());
+        host.env_files.contains_key(file) || (project.exists(file) && !is_superseded)
+    };
+    load::join(load::parent_dir(first), ".env")
+        .filter(is_available)
+        .unwrap_or(".env".into())
 }
 
 /// Returns the default of `COMPOSE_PROJECT_NAME`: the `name` in the Compose file `first`, or its directory.
@@ -146,21 +162,24 @@ pub fn translate(
     Ok(generated)
 }
 
-fn translate_files(
+/// Returns the merged Compose `files`, the variables of the project, and the warnings.
+fn load_merged<'a>(
     project: &ConfinedRootDir,
     files: &[String],
-    context: &InterpolationContext,
-) -> Result<GeneratedVaggaConfig, String> {
+    context: &'a InterpolationContext,
+) -> Result<(ComposeYamlNode, InterpolationScope<'a>, Vec<ConfigImportWarning>), String> {
     let first = files.first().ok_or(
         "no Compose file found; create compose.yaml, or set `compose: {files: [FILE]}` in vagga.yaml",
     )?;
     let dir = load::parent_dir(first);
     let mut notes = Vec::new();
-    let dotenv = project_variables(project, first, context, &mut notes)?;
-    let mut variables = dotenv.child();
-    variables
-        .defaults
-        .extend(project_name(project, first, &dotenv).map(|name| ("COMPOSE_PROJECT_NAME".into(), name)));
+    let mut variables = project_variables(project, first, context, &mut notes)?;
+    if let Some(name) = project_name(project, first, &variables) {
+        variables
+            .defaults
+            .entry("COMPOSE_PROJECT_NAME".into())
+            .or_insert(name);
+    }
     let mut interpolator = ComposeInterpolator {
         variables: &variables,
         notes,
@@ -188,7 +207,19 @@ fn translate_files(
     {
         *item = extends::resolve(&merged, item, &mut |_| Ok(None), variables.budget())?;
     }
-    let services = config.get("services").unwrap_or(&merged.services);
+    let notes = interpolator.notes;
+    Ok((config, variables, notes))
+}
+
+fn translate_files(
+    project: &ConfinedRootDir,
+    files: &[String],
+    context: &InterpolationContext,
+) -> Result<GeneratedVaggaConfig, String> {
+    let (config, variables, mut notes) = load_merged(project, files, context)?;
+    let dir = files.first().map_or("", |first| load::parent_dir(first));
+    let no_services = ComposeYamlNode::empty_map(&config.location);
+    let services = config.get("services").unwrap_or(&no_services);
     let mut scope = ComposeServiceTranslator {
         project,
         document: &config,
@@ -217,11 +248,10 @@ fn translate_files(
         .iter_mut()
         .for_each(|service| service.remove_dependencies(&skipped));
     dedup_warnings(&mut converted);
-    let mut notes = interpolator.notes;
     notes.extend(top_level_warnings(&config));
     notes.extend(network::isolation_warning(&config));
     let env_path = load::join(dir, ".env").unwrap_or_default();
-    if !project.exists(&env_path) {
+    if !project.exists(&env_path) && !context.host.env_files.contains_key(&env_path) {
         notes.extend(environment::find_template(project, &env_path).map(|example| {
             ConfigImportWarning::new(
                 &env_path,

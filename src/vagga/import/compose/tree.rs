@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::config::node::{LocatedYamlNode, YamlNodeContent};
 use crate::config::source::ConfigSourceMap;
 use crate::vagga::import::interpolate::interpolate_variables;
-use crate::vagga::import::variables::InterpolationScope;
+use crate::vagga::import::variables::{InterpolationScope, VariableReference};
 use crate::vagga::import::ConfigImportWarning;
 
 /// A YAML value from a Compose file, with its source location.
@@ -18,6 +18,8 @@ pub struct ComposeYamlNode {
     /// merged with other files.
     pub tag: Option<String>,
     pub value: ComposeYamlValue,
+    /// The variables that were substituted in a scalar.
+    pub references: Option<Rc<Vec<VariableReference>>>,
 }
 
 /// The content of a YAML node in a Compose file.
@@ -60,6 +62,7 @@ impl ComposeInterpolator<'_> {
                 .map_err(|reason| format!("{location}: {reason}"))
         };
         spend(size_of::<ComposeYamlNode>())?;
+        let mut references = None;
         let value = match &node.content {
             YamlNodeContent::Null => ComposeYamlValue::Null,
             YamlNodeContent::Text { text, .. } => {
@@ -81,6 +84,7 @@ impl ComposeInterpolator<'_> {
                          in .env"
                     ));
                 }
+                references = (!filled.references.is_empty()).then(|| Rc::new(filled.references));
                 ComposeYamlValue::Text(filled.text)
             }
             YamlNodeContent::List(items) => ComposeYamlValue::List(
@@ -99,6 +103,7 @@ impl ComposeInterpolator<'_> {
         Ok(ComposeYamlNode {
             location,
             tag: node.tag.clone(),
+            references,
             value,
         })
     }
@@ -122,6 +127,7 @@ impl ComposeYamlNode {
             location: location.clone(),
             tag: None,
             value: ComposeYamlValue::Text(text.into()),
+            references: None,
         }
     }
 
@@ -131,6 +137,7 @@ impl ComposeYamlNode {
             location: location.clone(),
             tag: None,
             value: ComposeYamlValue::Map(Vec::new()),
+            references: None,
         }
     }
 
@@ -286,6 +293,7 @@ impl ComposeYamlNode {
             (base, value) => *base = value,
         }
         self.location = overlay.location;
+        self.references = overlay.references;
     }
 
     /// Converts the value of `key` to its long form, so that files that use different forms can be merged.

@@ -1,0 +1,258 @@
+//! Refuses credentials without a production value, with hints that keep clients and their databases consistent.
+
+use std::collections::BTreeSet;
+
+use super::credential_names::{accepts_random_value, has_part, has_word, is_mail_credential, is_third_party};
+use super::passwords::{PasswordLinks, UrlLogin};
+use super::problems::DeploymentProblems;
+use super::variables::{DeployedVariable, ValueOrigin};
+use crate::application::process::DeployedApplication;
+use crate::vagga::import::variables::unset_names;
+use crate::vagga::to_lithos::shell_quote;
+
+/// Services whose clients name their credential after a hosted product, such as `AWS_SECRET_ACCESS_KEY`.
+const SELF_HOSTED_APIS: &str = "MINIO MEILI TYPESENSE";
+
+/// The way in which a group of variables gets its production value.
+enum SecretRemedy {
+    Generate,
+    /// The user enters the value. The text is the instruction.
+    Enter(String),
+    /// The development value must stay. The text is the reason.
+    Keep(String),
+}
+
+/// Refuses the credentials that would keep a development value or have none. Returns the names that the hints set.
+pub fn check(
+    links: &PasswordLinks,
+    deployed: &DeployedApplication,
+    problems: &mut DeploymentProblems,
+) -> BTreeSet<String> {
+    let mut remaining = Vec::from_iter(links.originals().filter(|variable| links.is_credential(variable)));
+    let mut reported = BTreeSet::new();
+    while let Some(position) = remaining
+        .iter()
+        .position(|variable| lacks_production_value(variable))
+    {
+        let mut group = vec![remaining.remove(position)];
+        while let Some(position) = remaining
+            .iter()
+            .position(|other| group.iter().any(|member| must_be_equal(links, member, other)))
+        {
+            group.push(remaining.remove(position));
+        }
+        report(links, &group, choose_remedy(links, &group, deployed), problems);
+        reported.extend(group.iter().map(|variable| variable.setting.clone()));
+    }
+    reported
+}
+
+fn lacks_production_value(variable: &DeployedVariable) -> bool {
+    let production = variable.production.as_deref().unwrap_or_default();
+    match unset_names(production).next() {
+        Some(name) => name == variable.setting,
+        None => {
+            variable.origin == ValueOrigin::Project
+                && (variable.development.is_some() || !production.is_empty())
+        }
+    }
+}
+
+fn must_be_equal(links: &PasswordLinks, first: &DeployedVariable, second: &DeployedVariable) -> bool {
+    if first.setting == second.setting {
+        return true;
+    }
+    if first.development.is_none() || first.development != second.development {
+        return false;
+    }
+    let logs_in = |client: &DeployedVariable, server: &DeployedVariable| {
+        links
+            .servers_of(client)
+            .iter()
+            .any(|other| std::ptr::eq(*other, server))
+            || (has_part(&server.name, SELF_HOSTED_APIS) && !is_mail_credential(&client.name))
+    };
+    // A placeholder such as "changeme" does not connect a third party's credential with the application's own.
+    let is_own_placeholder =
+        |variable: &DeployedVariable| lacks_production_value(variable) && !is_third_party(&variable.name);
+    logs_in(first, second)
+        || logs_in(second, first)
+        || (is_own_placeholder(first) && is_own_placeholder(second))
+}
+
+fn choose_remedy(
+    links: &PasswordLinks,
+    group: &[&DeployedVariable],
+    deployed: &DeployedApplication,
+) -> SecretRemedy {
+    let values = links.values;
+    let servers = Vec::from_iter(
+        group
+            .iter()
+            .copied()
+            .filter(|variable| links.is_server_password(variable)),
+    );
+    let is_deployed =
+        |variable: &DeployedVariable| deployed.processes.contains_key(&links.process(variable).name);
+    if let Some(variable) = group
+        .iter()
+        .find(|variable| values.production.needs_clear_text(&variable.setting))
+    {
+        return SecretRemedy::Keep(format!(
+            "${{{}}} is also used where a secret cannot work",
+            variable.setting
+        ));
+    }
+    if let Some(variable) = group.iter().find(|variable| {
+        values
+            .file
+            .config
+            .environ
+            .get(&variable.setting)
+            .is_some_and(|value| !value.is_empty())
+    }) {
+        return SecretRemedy::Keep(format!("It must match {}", variable.setting));
+    }
+    if let Some(server) = servers.iter().find(|server| is_deployed(server)) {
+        return SecretRemedy::Enter(format!(
+            "{} is already deployed, so enter the password that it has now",
+            links.process(server).name
+        ));
+    }
+    for password in BTreeSet::from_iter(group.iter().filter_map(|variable| variable.development.as_ref())) {
+        if let Some(place) = links
+            .find_literal_copy(password)
+            .or_else(|| links.find_mounted_copy(password))
+        {
+            return SecretRemedy::Keep(format!("A secret cannot replace the copy in {place}"));
+        }
+    }
+    for client in links.originals() {
+        let (Some(development), Some(production)) = (&client.development, &client.production) else {
+            continue;
+        };
+        let is_fixed_url = UrlLogin::parse(development).is_some()
+            && (client.origin == ValueOrigin::Replacement || values.whole_secret(production).is_some());
+        if is_fixed_url
+            && links
+                .servers_of(client)
+                .iter()
+                .any(|server| servers.iter().any(|other| other.setting == server.setting))
+        {
+            return SecretRemedy::Enter(format!(
+                "Enter the password that {} contains in production",
+                links.describe(client)
+            ));
+        }
+    }
+    if let Some(server) = servers.first() {
+        let has_api_client = has_part(&server.name, SELF_HOSTED_APIS)
+            && group.iter().any(|variable| !links.is_in_database(variable));
+        if has_api_client
+            || server.development.is_none()
+            || servers.iter().any(|server| links.has_visible_client(server))
+            || servers.iter().all(|server| is_spare_password(links, server))
+        {
+            return SecretRemedy::Generate;
+        }
+        return SecretRemedy::Keep(
+            "No variable passes this password to a client, so a client may have it built in".into(),
+        );
+    }
+    if group
+        .iter()
+        .any(|variable| is_deployed(variable) && has_word(&variable.name, "KEY ENCRYPTION"))
+    {
+        return SecretRemedy::Enter(
+            "Enter the key; stored data may depend on the one that is deployed".into(),
+        );
+    }
+    let accepts_random = |variable: &&DeployedVariable| {
+        let process = links.process(variable);
+        let image = values
+            .service(&values.production, process)
+            .map_or("", |service| &service.image);
+        // Many programs need a key of exactly 32 characters, or in base64.
+        let has_format = variable
+            .development
+            .as_ref()
+            .is_some_and(|value| value.ends_with('=') || value.starts_with('$') || value.len() == 32);
+        !has_format && accepts_random_value(&variable.name, &format!("{} {image}", process.name))
+    };
+    if group.iter().any(accepts_random) && !group.iter().any(|variable| is_third_party(&variable.name)) {
+        SecretRemedy::Generate
+    } else {
+        SecretRemedy::Enter("Enter the production value".into())
+    }
+}
+
+/// Returns whether `server` is an administrator's password of a database whose clients use another one.
+fn is_spare_password(links: &PasswordLinks, server: &DeployedVariable) -> bool {
+    let mut others = links.originals().filter(|other| {
+        other.process == server.process && other.name != server.name && links.is_server_password(other)
+    });
+    others.any(|other| {
+        has_word(&server.name, "ROOT")
+            || (has_part(&other.name, "NON_ROOT USER APP") && links.has_visible_client(other))
+    })
+}
+
+fn report(
+    links: &PasswordLinks,
+    group: &[&DeployedVariable],
+    remedy: SecretRemedy,
+    problems: &mut DeploymentProblems,
+) {
+    let file = links.values.file;
+    let open = Vec::from_iter(group.iter().filter(|variable| lacks_production_value(variable)));
+    let open_names = Vec::from_iter(BTreeSet::from_iter(
+        open.iter().map(|variable| variable.setting.as_str()),
+    ));
+    let committed = open.iter().find_map(|variable| variable.committed.as_ref());
+    let outcome = if committed.is_some() {
+        "would keep a development value"
+    } else {
+        "would have no value"
+    };
+    let mut problem = format!("{} {outcome}:", open_names.join(", "));
+    let mut definitions = BTreeSet::new();
+    for variable in group
+        .iter()
+        .filter(|variable| definitions.insert((&variable.location, &variable.name)))
+    {
+        let place = variable.part_of.as_ref().unwrap_or(&variable.name);
+        problem += &format!(
+            "\n  {}: {place} of {}",
+            variable.location,
+            links.process(variable).name
+        );
+    }
+    let names = BTreeSet::from_iter(group.iter().map(|variable| shell_quote(&variable.setting)));
+    let command = file.secret_command(&Vec::from_iter(names.clone()).join(" "));
+    let hint = match remedy {
+        SecretRemedy::Generate if names.len() > 1 => {
+            format!("Generate one value for all of them:\n  {command} --random")
+        }
+        SecretRemedy::Generate => format!("Generate a value:\n  {command} --random"),
+        SecretRemedy::Enter(instruction) => format!(
+            "{instruction} (a value that is empty or not secret belongs under `environ` in {}):\n  {command}",
+            file.name
+        ),
+        SecretRemedy::Keep(reason) => {
+            let value = group
+                .iter()
+                .find_map(|variable| file.config.environ.get(&variable.setting))
+                .or(committed);
+            let value = value.map_or("VALUE".into(), |value| serde_json::json!(value).to_string());
+            let lines: String = open_names
+                .iter()
+                .map(|name| format!("\n  {name}: {value}"))
+                .collect();
+            format!(
+                "{reason}. Keep the value under `environ` in {}:{lines}",
+                file.name
+            )
+        }
+    };
+    problems.add(problem, hint);
+}
