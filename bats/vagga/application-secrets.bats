@@ -4,7 +4,55 @@
 load project
 load application
 
-@test "an imported Compose project is deployed without the developer's variables" {
+# Creates a project from the Compose file on standard input. The arguments are further lines of its Dockerfile.
+compose_project() {
+    write_project <<< 'compose: {}'
+    cat > compose.yaml
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'CMD ["httpd", "-f"]' "$@" > Dockerfile
+    commit
+    export SALTED=1
+}
+
+# Expects a refusal that contains every argument.
+refused() {
+    run -126 vagga --on shop _deploy
+    for part in "$@"; do contains "$output" "$part"; done
+    lacks "$output" __vagga
+}
+
+# Runs the commands of the last refusal, answers "typed" to their prompts, and adds its entries to `environ`.
+follow_hints() {
+    local command entries
+    while read -r command; do eval "$command" <<< typed; done < <(grep -E '^ {5}(vagga|cp|touch|printf) ' <<< "$output")
+    if entries=$(grep -E '^ {5}[A-Z_]+: ' <<< "$output"); then printf 'environ:\n%s\n' "$entries" >> shop.deploy.yaml; fi
+}
+
+# Prints the container file and the variables of the process NAME with decrypted secrets.
+seen_by() {
+    python3 - "$RECORD/release.json" "$1" "$RECORD"/*/"$1.yaml" <<'PYTHON'
+import json, re, sys, urllib.parse
+process = json.load(open(sys.argv[1]))["variables"]["processes"][sys.argv[2]]
+def decrypt(value):
+    return bytes.fromhex(re.split("[:.]", value)[-1]).decode()
+def expand(match):
+    value = decrypt(process["secret_variables"][match[2]])
+    return urllib.parse.quote(value, safe="") if match[1] else value
+print(re.sub(r"@\{secret(-urlencoded)?:(.*?)\}", expand, open(sys.argv[3]).read()))
+secrets = {name: decrypt(value) for name, value in process.get("secrets", {}).items()}
+for name, value in {**process.get("environ", {}), **secrets}.items():
+    print(f"  {name}: {json.dumps(value)}")
+PYTHON
+}
+
+sees() {
+    local seen
+    seen=$(seen_by "$1")
+    for part in "${@:2}"; do contains "$seen" "$part"; done
+}
+
+value_of() { seen_by "$1" | sed -n "s/^  $2: \"\(.*\)\"$/\1/p" | grep .; }
+
+@test "under the rules of 0.11, a Compose project is deployed without the developer's variables" {
     write_project < /dev/null
     rm vagga.yaml
     printf '%s\n' 'FROM scratch AS base' 'ARG FLAVOR' 'ENV FLAVOR=$FLAVOR' 'ADD busybox.tar /' 'FROM base' > Dockerfile
@@ -22,18 +70,13 @@ YAML
     commit
     echo 'services: {site: {environment: [LOCAL=hunter2]}}' > compose.override.yaml
     export VAGGAENV_LEVEL=hunter2
-    run -126 vagga --on shop _deploy
-    contains "$output" 'URL of site uses ${PASS}'
+    echo '{"version": "v1"}' > "$RECORD/deployed.json"
+    refused 'compose.yaml:7: site uses ${PASS}' 'compose.yaml:4: site uses ${REALM}' 'compose.yaml:3: site uses ${TASTE}'
     echo production | vagga --on shop _secret URL
-    run -126 vagga --on shop _deploy
-    contains "$output" 'site uses ${REALM}'
-    printf '%s\n' 'environ:' '  REALM: public' >> shop.deploy.yaml
-    run -126 vagga --on shop _deploy
-    contains "$output" 'uses ${TASTE}'
-    echo '  TASTE: sweet' >> shop.deploy.yaml
+    echo 'environ: {REALM: public, TASTE: sweet}' >> shop.deploy.yaml
     printf '%s\n' 'WORKDIR /app' 'COPY . .' >> Dockerfile
     run -126 vagga --on shop _deploy
-    contains "$output" 'copies your untracked .env'
+    contains "$output" '.env is at /app/.env'
     echo .env > .dockerignore
     # The second deployment has no .env, as in CI.
     for _ in 1 2; do
@@ -51,7 +94,7 @@ YAML
     printf '# top\r\nsecrets:  # ours\r\n    A: "v2:00"  # first\r\n\r\n# next\r\nonce: [db]\r\n' > shop.deploy.yaml
     echo a | vagga --on shop _secret A
     printf b | vagga --on shop _secret B
-    [ "$(recorded arguments)" = "app|encrypt|$CLUSTER|shop" ]
+    [ "$(recorded arguments)" = "app|encrypt|$CLUSTER|--json|shop" ]
     expected=$'# top\r\nsecrets:  # ours\r\n    A: "v2:61"  # first\r\n    B: "v2:62"\r\n\r\n# next\r\nonce: [db]\r'
     [ "$(cat shop.deploy.yaml)" = "$expected" ]
     EXIT_CODE=1 run -121 vagga --on shop _secret A --random
@@ -97,6 +140,8 @@ PYTHON
     refuses 'jobs: [nothing]' 'choose from: '
     refuses 'run: {wbe: x}' 'Did you mean "web"?'
     refuses 'include: [dist]' 'remove it from `include`'
+    for size in 0 512 1.5 much 99T; do refuses "memory: {web: $size}" 'invalid memory limit'; done
+    refuses 'compose: {files: [missing.yaml]}' missing.yaml
     refuses 'writable: [../x]' '..'
     echo 'secrets: {SECRET_KEY: hunter2}' > shop.deploy.yaml
     run -126 vagga --on shop _deploy
@@ -116,7 +161,7 @@ PYTHON
     run -126 vagga --on shop _deploy
     contains "$output" 'SECRET_KEY would keep a development value'
     lacks "$output" draft
-    [ ! -e .vagga/app ]
+    [ ! -e "$RECORD/arguments" ]
     vagga --on shop _secret SECRET_KEY --random
     deploy
     released 'len(p["web"]["secrets"]["SECRET_KEY"])' 131
@@ -151,4 +196,254 @@ YAML
     contains "$stderr" 'OTHER: not set in production'
     contains "$stderr" "Redis' protected mode"
     contains "$stderr" 'run: all instances run on the data node'
+}
+
+@test "one refusal lists all missing values, and its hints give a release that a clean checkout repeats" {
+    compose_project 'ARG TAG' 'ENV BUILT=$TAG' 'COPY . /app' <<'YAML'
+services:
+  web:
+    build: { context: ., args: { TAG: "${TAG:-latest}" } }
+    ports: ["${PORT}:80"]
+    env_file: .env
+    environment:
+      URL: pg://app:${DB_PASSWORD}@db/app
+      ADMIN_TOKEN: ${ADMIN_TOKEN}
+      SMTP_PASSWORD: ${SMTP_PASSWORD}
+      DOMAIN: ${DOMAIN:?}
+      MODE: fixed
+  db: { build: ., environment: { POSTGRES_PASSWORD: "${DB_PASSWORD}" } }
+YAML
+    printf '%s\n' TAG=v2 PORT=8080 DB_PASSWORD=laptop MODE=file BLANK= > .env
+    seq -f 'SETTING_%g=value' 200 >> .env
+    printf '*.yaml\n.git' > .dockerignore
+    refused 'compose.yaml:5: web reads' 'default of ${TAG}' 'compose.yaml:10: web uses ${DOMAIN}' 'ADMIN_TOKEN --random' \
+        '.env is at /app/.env' '.env.production would be copied'
+    lacks "$output" laptop
+    follow_hints
+    deploy
+    before=$(cat shop.deploy.yaml)
+    sed -i s/laptop/server/ .env.production
+    run -0 vagga --on shop _secret --env-file .env.production
+    contains "$output" 'release: BLANK, PORT, TAG'
+    contains "$output" 'takes precedence over .env for MODE'
+    [ "$(diff shop.deploy.yaml - <<< "$before" | grep -c '^<')" = 1 ]
+    deploy
+    sees web 'BUILT: "v2"' 'URL: "pg://app:server@db/app"' 'DB_PASSWORD: "server"' 'SMTP_PASSWORD: ""' 'MODE: "fixed"' 'SETTING_200: "value"'
+    sees db 'POSTGRES_PASSWORD: "server"'
+    lacks "$(seen_by db)" SETTING
+    run -1 grep -r -e laptop -e ':server' -e '"server' -e __vagga "$RECORD" shop.deploy.yaml
+    before=$(seen_by web; seen_by db; recorded web/files)
+    rm .env .env.production
+    deploy
+    diff <(seen_by web; seen_by db; recorded web/files) - <<< "$before"
+}
+
+@test "a secret fills a reference wherever a container can decrypt it" {
+    compose_project <<'YAML'
+services:
+  web:
+    build: .
+    command: httpd -f -r ${PIN}
+    ports: ["${PORT:-8080}:80"]
+    healthcheck: { test: "echo check-${PIN}" }
+    environment: { PORT: 80, GREETING: "a ${PIN:-default} b" }
+    secrets: [pin]
+secrets: { pin: { environment: PIN } }
+YAML
+    printf 'open\r\n' | vagga --on shop _secret PIN
+    echo 'environ: {PORT: 9000}' >> shop.deploy.yaml
+    deploy
+    sees web '"-r", "open"' 'check-open"' '"a open b"' 'pin: "open"'
+    [ "$(value_of web PORT)" = 80 ]
+    cat > compose.yaml <<'YAML'
+services:
+  one: { build: { context: ., args: [A] }, ports: ["${PORT}:${B}"], working_dir: "/${C}", configs: [inline] }
+  two: { build: ., user: "${PIN}" }
+configs: { inline: { content: "${D}" } }
+YAML
+    vagga --on shop _secret A B C D --random
+    refused 'compose.yaml:2: the secret A cannot be used in `build`' 'B cannot be used in `ports`' 'C cannot' 'compose.yaml:4: the secret D' 'PIN cannot'
+}
+
+@test "clients and their database get the same password" {
+    compose_project 'ENV GPG_KEY=ABCDEF' <<'YAML'
+services:
+  web:
+    build: .
+    environment:
+      BLOG_DB_PASSWORD: blog
+      SMTP_PASS: blog
+      N8N_ENCRYPTION_KEY: placeholder
+      OIDC_TOKEN_URI: https://login.example.com
+      SLACK_SECRET: ""
+  worker: { build: ., environment: { URL: "mysql://blog:blog@db:3306/blog", REMOTE: "mysql://blog:blog@example.com" } }
+  db: { build: ., environment: { MYSQL_USER: blog, MYSQL_PASSWORD: blog, MYSQL_ROOT_PASSWORD: top, MYSQL_RANDOM_ROOT_PASSWORD: 1 } }
+YAML
+    echo '{"version": "v1", "rules": "0.12", "processes": {"db": {}}}' > "$RECORD/deployed.json"
+    refused 'db is already deployed'
+    lacks "$output" 'PASSWORD --random'
+    rm "$RECORD/deployed.json"
+    refused '4 problems' '_secret BLOG_DB_PASSWORD MYSQL_PASSWORD --random' 'ROOT_PASSWORD --random' 'KEY --random' $'_secret SMTP_PASS\n'
+    follow_hints
+    deploy
+    contains "$stderr" 'worker: the password in URL follows MYSQL_PASSWORD of db'
+    sees web "BLOG_DB_PASSWORD: \"$(value_of db MYSQL_PASSWORD)\""
+    echo a/b | vagga --on shop _secret MYSQL_PASSWORD
+    refused 'BLOG_DB_PASSWORD of web (compose.yaml:5) and MYSQL_PASSWORD of db (compose.yaml:11)'
+    echo a/b | vagga --on shop _secret BLOG_DB_PASSWORD
+    deploy
+    sees worker 'mysql://blog:a%2Fb@db:3306/blog' blog:blog@example.com
+}
+
+@test "a password stays if a secret cannot reach the client's copy" {
+    compose_project <<'YAML'
+services:
+  web:
+    build: .
+    command: httpd --password=second
+    volumes: ["./settings.ini:/settings.ini:ro"]
+    environment: { REDIS_PASSWORD: second, MONGO_PASSWORD: third, MYSQL_PASSWORD: fourth }
+  db: { build: ., environment: { POSTGRES_PASSWORD: first } }
+  redis: { build: ., environment: { REDIS_PASSWORD: second } }
+  mongo: { build: ., environment: { MONGO_PASSWORD: third } }
+  mysql: { build: ., environment: { MYSQL_PASSWORD: fourth }, healthcheck: { test: ping -pfourth } }
+YAML
+    echo 'password = third' > settings.ini
+    git add settings.ini
+    refused 'built in' 'command line of web' 'mounted file settings.ini' 'health check of mysql'
+    lacks "$output" --random
+    follow_hints
+    deploy
+    sees db 'POSTGRES_PASSWORD: "first"'
+    sed -i /REDIS_PASSWORD/d shop.deploy.yaml
+    vagga --on shop _secret REDIS_PASSWORD --random
+    refused 'the command line of web contains the development value'
+}
+
+@test "the rules of 0.11 keep the values of an unchanged project" {
+    compose_project <<'YAML'
+services:
+  web:
+    build: .
+    ports: ["${PORT:-8080}:80"]
+    environment: { PORT: 80, APP_KEY: development, DB_PASSWORD: dev, COPY: "${DB_PASSWORD:-dev}", URL: "pg://a:dev@db" }
+  db: { build: ., environment: { POSTGRES_PASSWORD: dev } }
+YAML
+    echo '{"version": "v1"}' > "$RECORD/deployed.json"
+    echo 'environ: {PORT: 9000, POSTGRES_PASSWORD: other}' > shop.deploy.yaml
+    echo one | vagga --on shop _secret DB_PASSWORD
+    deploy
+    sees web 'PORT: "9000"' 'APP_KEY: "development"' 'DB_PASSWORD: "one"' 'COPY: "dev"' pg://a:dev@db
+}
+
+@test "the deploy file selects Compose files and profiles" {
+    compose_project <<< 'services: {web: {build: .}, worker: {build: ., profiles: [workers]}}'
+    echo 'services: {web: {environment: [DEBUG=1]}}' > compose.override.yaml
+    echo 'services: {web: {environment: [EXTRA]}}' > compose.prod.yaml
+    git add .
+    echo COMPOSE_PROFILES=workers > .env
+    printf 'environ: {EXTRA: x}\nmemory: {web: 1.5G}\n' > shop.deploy.yml
+    refused 'mv shop.deploy.yml shop.deploy.yaml'
+    mv shop.deploy.yml shop.deploy.yaml
+    refused 'deploying compose.yaml and compose.override.yaml, but not compose.prod.yaml' '{environment: [EXTRA]}' 'profiles: ["workers"]'
+    echo 'compose: {files: [compose.yaml, compose.prod.yaml], profiles: [wrokers]}' >> shop.deploy.yaml
+    refused 'Did you mean "workers"?'
+    sed -i s/wrokers/workers/ shop.deploy.yaml
+    deploy
+    released '[p["web"]["environ"], p["web"]["memory"], p["worker"]["kind"]]' '[{"EXTRA": "x"}, 1500000000, "service"]'
+    lacks "$(seen_by web)" DEBUG
+}
+
+@test "_secret --env-file chooses the file to replace, and refuses what it would misread" {
+    compose_project <<< 'services: {web: {build: ., env_file: [a.env, b.env], environment: ["X=${USED}"]}}'
+    printf '\xef\xbb\xbfA="two\r\nlines"\r\nB=first\r\nUSED=x\r\n' > values
+    run -122 vagga --on shop _secret --env-file values
+    contains "$output" 'one of: .env, a.env, b.env'
+    run -122 vagga --on shop _secret --env-file values --as c.env
+    run -122 vagga --on shop _secret --env-file values --random
+    echo 'B=pa$sword' > b.env
+    run -126 vagga --on shop _secret --env-file b.env
+    contains "$output" 'b.env:1: '
+    lacks "$output" sword
+    printf 'DB_PASSWORD=old\nURL=pg://a:old@db\n' > a.env
+    run -126 vagga --on shop _secret --env-file <(sed 1s/old/new/ a.env) --as a.env
+    contains "$output" 'the password in URL differs from DB_PASSWORD'
+    [ ! -e shop.deploy.yaml ]
+    echo "B='pa\$sword'" > b.env
+    vagga --on shop _secret --env-file b.env
+    vagga --on shop _secret --env-file values --as ./a.env
+    vagga --on shop _secret --env-file values --as .env
+    deploy
+    contains "$stderr" 'no service receives A, B from .env'
+    sees web 'A: "two\nlines"' 'B: "pa$sword"' 'X: "x"'
+    sed -i 's/a.env, //' compose.yaml
+    refused 'the project does not read a.env'
+}
+
+@test "_secret --env-file works with environ-file and without any environment file" {
+    shop
+    printf 'DEBUG=0\nEXTRA=x\n' > .env.production
+    vagga --on shop _secret --env-file .env.production
+    refused 'defines the environment variable EXTRA' vagga.yaml
+    sed -i /EXTRA/d shop.deploy.yaml
+    sed -i 's|^  app:|&\n    environ-file: /work/.env|' vagga.yaml
+    vagga --on shop _secret --env-file .env.production
+    rm .env
+    deploy
+    sees web 'DEBUG: "0"' 'EXTRA: "x"'
+    lacks "$(seen_by db)" EXTRA
+}
+
+@test "an untracked environment file in any image stops the deployment" {
+    write_project <<'YAML'
+containers:
+  staged: { setup: [ !Dockerfile Dockerfile ] }
+  copied: { setup: [ !Tar { url: ./busybox.tar }, !Copy { source: /work/api, path: /srv } ] }
+  scripted: { setup: [ !Tar { url: ./busybox.tar }, !Sh 'mkdir -m 700 /x; cp /work/.env /x/renamed; chown 7 /x' ] }
+commands:
+  up: !Supervise
+    children:
+      a: !Command { container: staged, run: [httpd] }
+      b: !Command { container: copied, run: [httpd] }
+      c: !Command { container: scripted, run: [httpd] }
+YAML
+    printf '%s\n' 'FROM scratch AS first' 'ADD busybox.tar /' 'COPY api /src' 'RUN for f in /src/*.env; do echo A=1 >> $f; done' \
+        'FROM scratch' 'ADD busybox.tar /' 'COPY --from=first /src /opt' 'COPY .env.local /' 'RUN rm /.env.local' > Dockerfile
+    mkdir api
+    echo MODE=template > api/.env.example
+    commit
+    cp api/.env.example twin.env
+    echo CLOUD=laptop > .env
+    echo OTHER=laptop > api/local.env
+    echo DELETED=laptop > .env.local
+    refused '1 problem' 'api/local.env is at /opt/local.env' 'api/local.env is at /srv/local.env' '.env is at /x/renamed'
+    sed -i "s|path: /srv|&, $(grep -o 'rules: .*' <<< "$output")|" vagga.yaml
+    follow_hints
+    # The unchanged image is refused from the stored result.
+    refused /x/renamed
+    echo 'include: [.env]' >> shop.deploy.yaml
+    deploy
+    contains "$(recorded copied/files)" /srv/.env.example
+    lacks "$(cat "$RECORD"/*/files)" local.env
+}
+
+@test "_secret stores pasted values and files whole" {
+    shop
+    play <<'PYTHON'
+def stored(name, keys, value):
+    start("vagga", "--on", "shop", "_secret", name)
+    expect(f"Value of {name}: ")
+    send(keys)
+    expect(f"wrote {name}")
+    assert end(20) == 0
+    assert f'{name}: "v2:{value.encode().hex()}"' in open("shop.deploy.yaml").read(), name
+stored("LINES", "one\r\ntwo\r\rthree\r", "one\ntwo\n\nthree")
+stored("LONG", "7" * 6000 + "\x04", "7" * 6000)
+stored("EDITED", "wrong\x15aé\x7fb\x04", "ab")
+PYTHON
+    printf 'a\r\n' | vagga --on shop _secret --file ./db/key
+    vagga --on shop _secret --file other --random
+    contains "$(cat shop.deploy.yaml)" $'secret-files:\n  db/key: "v2:610d0a"\n  other: "v2:'
+    run -122 vagga --on shop _secret --file ../key --random
+    run -121 vagga --on shop _secret --file key <<< $'\xff'
 }

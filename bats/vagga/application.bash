@@ -8,17 +8,19 @@ setup() {
     cp "$(command -v vagga)" "$bin/vagga"
     cat > "$bin/verwalter" <<'PYTHON'
 #!/usr/bin/env python3
-import hashlib, json, os, pathlib, shutil, sys, time
+import base64, hashlib, json, os, pathlib, shutil, sys, time
 record, args = pathlib.Path(os.environ["RECORD"]), sys.argv[1:]
 if args[:2] == ["app", "describe"]:
     deployed = record / "deployed.json"
     print(deployed.read_text() if deployed.exists() else "{}")
     sys.exit()
 (record / "arguments").write_text("|".join(args))
-if args[:2] == ["app", "encrypt"] and "--json" in args:
-    print(json.dumps({name: "v2:" + value.encode().hex() for name, value in json.load(sys.stdin).items()}))
-elif args[:2] == ["app", "encrypt"]:
-    print("v2:" + sys.stdin.read().removesuffix("\n").encode().hex())
+def encrypt(plain):
+    # With SALTED, a value has the real format: it contains a hash, and differs at each encryption.
+    digest = base64.b64encode(hashlib.blake2b(plain, digest_size=6).digest()).decode()
+    return (f"v2:key:app:{digest}:{os.urandom(4).hex()}." if os.environ.get("SALTED") else "v2:") + plain.hex()
+if args[:2] == ["app", "encrypt"]:
+    print(json.dumps({name: encrypt(value.encode()) for name, value in json.load(sys.stdin).items()}))
 if args[0] == "deploy":
     release = json.load(open(args[args.index("--release") + 1]))
     (record / "release.json").write_text(json.dumps(release))
