@@ -317,7 +317,16 @@ YAML
     sees db 'POSTGRES_PASSWORD: "first"'
     sed -i /REDIS_PASSWORD/d shop.deploy.yaml
     vagga --on shop _secret REDIS_PASSWORD --random
-    refused 'the command line of web contains the development value'
+    sed -i s/first/changed/ shop.deploy.yaml
+    refused 'the command line of web contains the development value' 'no variable passes POSTGRES_PASSWORD of db'
+}
+
+@test "a new secret cannot separate a database from an imported URL" {
+    compose_project <<< 'services: {web: {build: ., env_file: .env}, db: {build: ., env_file: .env}}'
+    printf '%s\n' POSTGRES_PASSWORD=laptop 'URL=pg://app:${POSTGRES_PASSWORD}@db' > .env
+    vagga --on shop _secret --env-file <(sed s/laptop/server/ .env)
+    vagga --on shop _secret POSTGRES_PASSWORD --random
+    refused 'URL of web (.env) and POSTGRES_PASSWORD of db' '_secret URL'
 }
 
 @test "the rules of 0.11 keep the values of an unchanged project" {
@@ -345,7 +354,8 @@ YAML
     printf 'environ: {EXTRA: x}\nmemory: {web: 1.5G}\n' > shop.deploy.yml
     refused 'mv shop.deploy.yml shop.deploy.yaml'
     mv shop.deploy.yml shop.deploy.yaml
-    refused 'deploying compose.yaml and compose.override.yaml, but not compose.prod.yaml' '{environment: [EXTRA]}' 'profiles: ["workers"]'
+    refused 'deploying compose.yaml and compose.override.yaml, but not compose.prod.yaml' 'not deploying worker' \
+        '{environment: [EXTRA]}' 'profiles: ["workers"]'
     echo 'compose: {files: [compose.yaml, compose.prod.yaml], profiles: [wrokers]}' >> shop.deploy.yaml
     refused 'Did you mean "workers"?'
     sed -i s/wrokers/workers/ shop.deploy.yaml

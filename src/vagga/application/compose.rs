@@ -1,11 +1,13 @@
 //! Checks and reports which Compose files and profiles are deployed.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::deploy_file::ApplicationDeployFile;
+use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::production_values::ProductionValues;
-use crate::vagga::config::VaggaProject;
+use crate::vagga::config::{ProjectConfig, VaggaProject};
 use crate::vagga::failure::VaggaError;
 
 /// Returns the Compose files to deploy, or `None` if the project has none. An empty list selects the default files.
@@ -33,6 +35,39 @@ pub fn selected_files<'a>(
         .filter(|files| !files.is_empty())
         .or(development)
         .or(selected))
+}
+
+/// Removes the groups `up-PROFILE` among `compose_groups`, so that `up` is deployed, as by `docker compose up`.
+pub fn remove_profile_groups(config: &mut ProjectConfig, compose_groups: &BTreeSet<String>) {
+    let prerequisites = config
+        .commands
+        .values()
+        .flat_map(|command| command.common().prerequisites.clone());
+    let prerequisites: BTreeSet<String> = prerequisites.collect();
+    if compose_groups.contains("up") && prerequisites.iter().all(|name| !name.starts_with("up-")) {
+        config
+            .commands
+            .retain(|name, _| name == "up" || !compose_groups.contains(name));
+    }
+}
+
+/// Prints the services that an inactive profile leaves out, unless the user has made a selection.
+pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedReleaseProcess]) {
+    let config = &values.file.config;
+    let inactive = values.production.services.iter().filter(|(name, service)| {
+        !service.profiles.is_empty()
+            && !config.instances.contains_key(*name)
+            && !processes
+                .iter()
+                .any(|process| process.child.is_some_and(|(child, _)| child == *name))
+    });
+    let names = Vec::from_iter(inactive.map(|(name, _)| name.as_str())).join(", ");
+    if !names.is_empty() && config.compose.is_none() && config.group.is_none() {
+        crate::report!(
+            "not deploying {names}; to activate a profile, set `compose: {{profiles: [NAME]}}` in {}",
+            values.file.name
+        );
+    }
 }
 
 /// Refuses unknown profiles, and a selection that only the developer's `.env` makes.

@@ -157,9 +157,9 @@ impl<'a> CopiedFileCheck<'a> {
                 CopyExclusion::CopyRules { source } => {
                     let rules: String = below(source)
                         .iter()
-                        .map(|path| format!("\"!/{path}\", "))
+                        .map(|path| format!(", \"!/{path}\""))
                         .collect();
-                    format!("Exclude them in the !Copy step in vagga.yaml:\n  rules: [{rules}\"/**\"]\n")
+                    format!("Exclude them at the end of the `rules` of the !Copy step in vagga.yaml:\n  rules: [\"/\"{rules}]\n")
                 }
             };
         }

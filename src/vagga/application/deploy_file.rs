@@ -159,15 +159,15 @@ impl ApplicationDeployFile {
             file.text = Some(String::from_utf8_lossy(&bytes).into());
         }
         if let Some(other) = find_misnamed(project, application) {
-            let hint = match file.text {
-                None => format!("run `mv {other} {}`", file.name),
-                Some(_) => format!("move its settings to {}, and delete it", file.name),
-            };
             let message = format!(
-                "{other} would be ignored, because the deploy file must be named {}",
+                "{other} is not read, because the deploy file is named {}",
                 file.name
             );
-            return Err(VaggaError::new(message).with_exit(exit::CONFIG).with_hint(hint));
+            if file.text.is_none() {
+                let error = VaggaError::new(message).with_exit(exit::CONFIG);
+                return Err(error.with_hint(format!("run `mv {other} {}`", file.name)));
+            }
+            log::warn!("{message}; merge the two files");
         }
         if let Some((name, _)) = file
             .config

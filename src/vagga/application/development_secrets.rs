@@ -44,7 +44,31 @@ pub fn check(
         report(links, &group, choose_remedy(links, &group, deployed), problems);
         reported.extend(group.iter().map(|variable| variable.setting.clone()));
     }
+    warn_about_unshared_passwords(links, deployed);
     reported
+}
+
+/// Warns if a new database gets a password that no client is known to have.
+fn warn_about_unshared_passwords(links: &PasswordLinks, deployed: &DeployedApplication) {
+    for server in links
+        .originals()
+        .filter(|variable| links.is_server_password(variable))
+    {
+        let is_changed = server
+            .development
+            .as_ref()
+            .zip(server.production.as_ref())
+            .is_some_and(|(old, new)| !links.values.are_equal(old, new));
+        let is_new = !deployed.processes.contains_key(&links.process(server).name);
+        if is_changed
+            && is_new
+            && server.origin != ValueOrigin::Project
+            && !links.has_visible_client(server)
+            && !is_spare_password(links, server)
+        {
+            log::warn!("no variable passes {} to a client; a client with the development password built in cannot log in", links.describe(server));
+        }
+    }
 }
 
 fn lacks_production_value(variable: &DeployedVariable) -> bool {

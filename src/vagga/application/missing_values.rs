@@ -182,7 +182,7 @@ fn import_hint(values: &ProductionValues, path: &str, source: &str, original: Op
     let mut hint = match original {
         Some(original) if original == source => String::new(),
         Some(original) => format!(
-            "Make a copy, and enter the production values and new passwords there:\n  cp {} {quoted}\n",
+            "Make a copy, and enter the production values there:\n  cp {} {quoted}\n",
             shell_quote(original)
         ),
         None => {

@@ -253,6 +253,16 @@ impl<'a> PasswordLinks<'a> {
         if UrlLogin::parse(development).is_none() {
             return Some(production.clone());
         }
+        // The import has checked that a URL agrees with the password variable in the same file.
+        let imported = self
+            .values
+            .host
+            .env_files
+            .values()
+            .find(|entries| entries.values().any(|value| value == production));
+        if let Some(password) = imported.and_then(|entries| entries.get(&server.setting)) {
+            return Some(password.clone());
+        }
         // The hash of an encrypted URL only reveals whether the URL is unchanged.
         let url = if self.values.are_equal(development, production) {
             development

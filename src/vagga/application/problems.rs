@@ -1,7 +1,9 @@
 //! Collects everything that stops a deployment, so that the user can fix it after one run.
 
 use super::deploy_file::ApplicationDeployFile;
+use super::production_values::has_secret;
 use crate::vagga::failure::VaggaError;
+use crate::vagga::import::variables::UNSET_MARKER;
 
 /// The reasons to refuse a deployment, each with its next step.
 #[derive(Default)]
@@ -17,7 +19,10 @@ impl DeploymentProblems {
             problem.as_ref().trim_end(),
             next_step.as_ref().trim_end()
         );
-        if !self.descriptions.contains(&description) {
+        // A marker shows that the problem results from a missing or encrypted value, which was reported earlier.
+        let is_consequence =
+            !self.is_empty() && (description.contains(UNSET_MARKER) || has_secret(&description));
+        if !is_consequence && !self.descriptions.contains(&description) {
             self.descriptions.push(description);
         }
     }

@@ -180,6 +180,9 @@ impl<'a> ProductionValues<'a> {
             .iter()
             .filter(|(_, origin)| **origin == project.root.join(first));
         self.compose_groups = groups.map(|(name, _)| name.clone()).collect();
+        if self.file.config.group.is_none() {
+            compose::remove_profile_groups(&mut project.config, &self.compose_groups);
+        }
         Ok(project)
     }
 

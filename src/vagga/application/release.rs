@@ -48,6 +48,7 @@ pub fn deploy(
         project = &with_imports;
         processes = plan::select(project, &file, rules)?;
     }
+    compose::report_inactive_services(&values, &processes);
     project.log_compose_warnings();
     compose::check_selection(&values, &mut problems)?;
     env_file_import::check(&values, &mut problems);
@@ -114,7 +115,11 @@ pub fn deploy(
         rules,
         images: &images,
     };
-    production::adapt(&mut production, &context, &mut processes, &mut problems)?;
+    let adapted = production::adapt(&mut production, &context, &mut processes, &mut problems);
+    match adapted {
+        Err(failure) if !problems.is_empty() => problems.add_failure(failure),
+        result => result?,
+    }
     problems.into_result(&file)?;
     export::upload(&production, &context, &storage, processes, verwalter, options)
 }

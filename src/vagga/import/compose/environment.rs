@@ -59,8 +59,11 @@ pub fn definitions(
                 .get(&definition.name)
                 .or(host.is_deployment.then_some(UNSET_MARKER));
             definition.value = inherited.map(String::from);
-            definition.references =
-                vec![variables.implicit_reference(&definition.name, ReferenceForm::Optional)];
+            // The lines of a private file lack a value only because a deployment does not read it.
+            if !definition.file.as_ref().is_some_and(|file| host.is_private(file)) {
+                definition.references =
+                    vec![variables.implicit_reference(&definition.name, ReferenceForm::Optional)];
+            }
         }
         environ.retain(|existing| existing.name != definition.name);
         environ.push(definition);
