@@ -3,6 +3,7 @@
 //! its container file.
 
 mod effective;
+pub mod host_name;
 mod name;
 pub mod origin;
 mod secret_variables;

@@ -85,13 +85,14 @@ impl<'a> InstanceTemplateVariables<'a> {
         match name {
             "lithos:name" => Ok(self.name.to_string()),
             "lithos:config_filename" => Ok(self.config.to_string()),
+            "lithos:default_host_name" => Ok(super::host_name::default_host_name(&self.name.to_string())),
             "lithos:at" => Ok("@".into()),
             "lithos:pid" => {
                 Err("@{lithos:pid} can only be used as the entire value of an environment variable".into())
             }
             _ if name.starts_with("lithos:") => Err(format!(
                 "unknown variable @{{{name}}}; the predefined variables are lithos:name, \
-                 lithos:config_filename, lithos:at and lithos:pid"
+                 lithos:config_filename, lithos:default_host_name, lithos:at and lithos:pid"
             )),
             _ if !self.declared.contains_key(name) => Err(format!(
                 "variable @{{{name}}} is not declared in `variables` of the container file"

@@ -47,13 +47,7 @@ pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
         };
         // A one-off command must reach the service under that name, not itself.
         process.settings.hostname = network.hostname.clone().filter(|_| !process.is_on_demand());
-        if let Some(hostname) = &process.settings.hostname {
-            process
-                .info
-                .environ
-                .entry("HOSTNAME".into())
-                .or_insert_with(|| hostname.clone());
-        }
+        process.settings.has_hostname_variable = process.is_from_compose();
         process.settings.extra_hosts.clone_from(&network.hosts);
         process
             .settings

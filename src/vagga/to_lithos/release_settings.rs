@@ -15,6 +15,8 @@ pub struct ReleaseSettings {
     /// Project directories that are copied over the files of the image, by their path in the image.
     pub merged_dirs: BTreeMap<PathBuf, PathBuf>,
     pub hostname: Option<String>,
+    /// Whether the variable `HOSTNAME` defaults to the container's hostname, as in Docker.
+    pub has_hostname_variable: bool,
     /// The service that each alias stands for.
     pub host_aliases: BTreeMap<String, String>,
     /// IP addresses by host name.

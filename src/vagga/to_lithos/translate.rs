@@ -240,7 +240,7 @@ fn container_file(
             GeneratedYamlValue::texts(arguments.iter().map(|a| escape_variable_syntax(a))),
         ),
         ("workdir", GeneratedYamlValue::Text(work_dir)),
-        ("environ", environ(input, info)),
+        ("environ", environ(input, process)),
         ("volumes", GeneratedYamlValue::map(volumes)),
     ];
     if process.kind == ExportedProcessKind::Command {
@@ -413,14 +413,22 @@ pub fn escape_variable_syntax(text: &str) -> String {
     secret_reference::to_template(&(closed.replace("@{", "@{lithos:at}{") + &rest))
 }
 
-fn environ(input: &LithosExportContainer, info: &ContainerCommandConfig) -> GeneratedYamlValue {
-    let mut all = input.environ.clone();
-    all.extend(input.container.environ.clone());
-    all.extend(info.environ.clone());
-    GeneratedYamlValue::map(
-        all.into_iter()
-            .map(|(k, v)| (k, GeneratedYamlValue::Text(escape_variable_syntax(&v)))),
-    )
+fn environ(input: &LithosExportContainer, process: &ProcessExportedToLithos) -> GeneratedYamlValue {
+    let mut all = BTreeMap::new();
+    if let Some(settings) = process.settings.filter(|settings| settings.has_hostname_variable) {
+        let hostname = settings.hostname.as_deref().map(escape_variable_syntax);
+        all.insert(
+            "HOSTNAME".into(),
+            hostname.unwrap_or("@{lithos:default_host_name}".into()),
+        );
+    }
+    for (name, value) in [&input.environ, &input.container.environ, &process.info.environ]
+        .into_iter()
+        .flatten()
+    {
+        all.insert(name.clone(), escape_variable_syntax(value));
+    }
+    GeneratedYamlValue::pairs(all)
 }
 
 /// Returns the working directory of a process. Warns if it is in `/work`, because the project is not mounted

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use crate::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use crate::lithos::config::{self, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
+use crate::lithos::instance::host_name::default_host_name;
 use crate::lithos::instance::{SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
 use crate::lithos::knot::planning::hosts;
 use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
 use crate::lithos::knot::planning::spec::*;
 use crate::lithos::knot::planning::timezone::TimeZoneMechanism;
 use crate::lithos::knot::planning::volumes::{disk_io_limits, has_private_shm, shared_memory, VolumePlan};
-use crate::lithos::knot::setup::sysctl::{default_host_name, ContainerHostnameAndSysctls};
+use crate::lithos::knot::setup::sysctl::ContainerHostnameAndSysctls;
 use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
 use crate::lithos::knot::supervision::health::probe::ServiceProbe;
 use crate::lithos::network::BridgeAttachmentSettings;

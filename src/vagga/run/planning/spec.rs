@@ -188,6 +188,13 @@ impl InvocationWideSettings<'_> {
         let mut environ = self.environ(&image, container, info, fixed)?;
         if convention.hides_project() {
             environ.load_project_file(&self.project.root)?;
+            if let Some((network, service)) = info.network.as_ref().zip(self.service) {
+                let hostname = network.hostname.as_deref().unwrap_or(service);
+                environ
+                    .defaults
+                    .entry("HOSTNAME".into())
+                    .or_insert(hostname.into());
+            }
         }
         let is_image_command = convention != DefaultMountConvention::Vagga;
         let interactive = self.service.is_none().then(InteractiveDefaults::detect).flatten();
