@@ -80,7 +80,7 @@ fn name_has_word(path: &Path, words: &[&str]) -> bool {
         .any(|word| words.contains(&word))
 }
 
-fn is_env_file(path: &Path) -> bool {
+pub fn is_env_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     (name.starts_with(".env.") || name.ends_with(".env") || name.ends_with(".env.production"))
         && !name_has_word(path, &TEMPLATE_WORDS)

@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 
 use super::deploy_file::{self, ApplicationDeployFile};
 use super::plan::PlannedReleaseProcess;
+use super::private_files::is_env_file;
 use super::servers;
 use crate::vagga::build::step::repositories::git_command::read_only_git;
 use crate::vagga::config::volume::TmpfsVolumeOptions;
@@ -149,8 +150,11 @@ impl DeployedProjectFiles {
     /// Warns about files that the user has probably forgotten to add to git.
     pub fn warn_about_untracked(&self, project: &VaggaProject) {
         let mut untracked = list_files(project, &["--others", "--exclude-standard"]).unwrap_or_default();
-        untracked
-            .retain(|path| !self.selection.contains(path) && !is_tool_configuration(&project.root, path));
+        untracked.retain(|path| {
+            !self.selection.contains(path)
+                && !is_env_file(path)
+                && !is_tool_configuration(&project.root, path)
+        });
         if let Some(names) = summarize(&untracked) {
             log::warn!("untracked files are not deployed: {names}; add them with `git add`");
         }
@@ -177,6 +181,7 @@ impl DeployedProjectFiles {
                     .keys()
                     .any(|secret| Path::new(secret).starts_with(path))
                 && !is_tool_configuration(&project.root, path)
+                && !is_env_file(path)
                 && !path.ends_with("__pycache__")
         });
         if let Some(names) = summarize(&untracked) {
