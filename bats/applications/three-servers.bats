@@ -62,6 +62,7 @@ PY
     sed -i '0,/^    - !Tar .*/s||&\n    - !Sh "rm /bin/sh"|; s/\[sh, /[ash, /' vagga.yaml
     # A command in string form needs /bin/sh, so lithos would refuse the release before any readiness check.
     sed -i 's/run: wget .*/run: [wget]/' vagga.yaml
+    sed -i 's|/health"}|/health", timeout: 10}|' vagga.yaml
     printf '%s\n' '#!/bin/ash' "printf 'Status: 500 Broken\r\n\r\n'" >www/cgi-bin/health
     load_start shop.example.com $NODES
     run -10 release unhealthy

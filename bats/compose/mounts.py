@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """mounts.py SEED: writes a Compose project with random combinations of mounts to the current directory.
 
-All services have one image. The file SERVICE.mounts lists each directory or file to inspect as `KIND PATH`, parents first.
+All services have one image. The file SERVICE.mounts lists each directory or file to inspect as `KIND PATH OWNER`, parents first.
+OWNER is the owner of that path in the image.
 """
 
 import itertools
@@ -47,6 +48,7 @@ class Project:
         # The image lacks the first path.
         _, self.empty_path, *filled = self.random.sample(RANDOM_PATHS, len(RANDOM_PATHS))
         self.filled_paths = [*filled, *SYSTEM_PATHS, *DECLARED_PATHS, "/shared/named"]
+        self.owners = {path: self.random.choice(["0:0", "1000:1000", "12:34"]) for path in self.filled_paths if path != "/tmp"}
 
     def deal(self, kinds: list[str], service: Service) -> Iterator[str]:
         """Yields every kind once before it repeats one, so that each seed covers all of them."""
@@ -58,9 +60,8 @@ class Project:
         commands = ["echo app:x:1000:1000::/:/bin/sh >>/etc/passwd", "echo app:x:1000: >>/etc/group", f"mkdir -p {self.empty_path}"]
         for path in self.filled_paths:
             commands += [f"mkdir -p {path}/directory", f"echo image {path} | tee {path}/file {path}/original >{path}/directory/inner"]
-            if path != "/tmp":
-                owner, mode = self.random.choice(["0:0", "1000:1000", "12:34"]), self.random.choice(["755", "775", "1777"])
-                commands += [f"chown -R {owner} {path}", f"chmod {mode} {path}"]
+        for path, owner in self.owners.items():
+            commands += [f"chown -R {owner} {path}", f"chmod {self.random.choice([755, 775, 1777])} {path}"]
         return "\n".join(["FROM busybox", "RUN " + " && ".join(commands), "VOLUME " + " ".join(DECLARED_PATHS), "COPY release /config/"])
 
     def create_source(self, kind: str) -> str:
@@ -79,8 +80,12 @@ class Project:
                 self.decisions[f"./{name}"] = kind.removesuffix("-tracked")
         return f"./{name}"
 
+    def inspect(self, service: Service, kind: str, path: str) -> None:
+        owner = self.owners.get(path.removesuffix("/directory").removesuffix("/file"), "0:0")
+        service.inspected.append(f"{kind} {path} {owner}")
+
     def mount(self, service: Service, kind: str, path: str) -> None:
-        service.inspected.append(f"{kind} {path}")
+        self.inspect(service, kind, path)
         if kind == "tmpfs":
             service.tmpfs.append(path)
         elif kind == "anonymous":
@@ -111,7 +116,7 @@ class Project:
         for kind, mount in SHARED_MOUNTS.items():
             is_writer = service.user == "root"
             service.volumes.append(mount if is_writer else f"{mount}:ro")
-            service.inspected.append(f"{kind if is_writer else kind + '-ro'} /shared/{kind}")
+            self.inspect(service, kind if is_writer else f"{kind}-ro", f"/shared/{kind}")
         # The order in the Compose file must not matter.
         self.random.shuffle(service.volumes)
 

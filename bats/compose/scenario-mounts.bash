@@ -25,10 +25,11 @@ write_to() {
 observe_contents() { for service in $services; do observe "$service: files $1" inspect "$service" "$list_contents"; done; }
 
 observe_owners() {
-    local project='/^(code|data|file)/'
+    local project='/^(code|data|file)/' image_owners
     for service in first second reader; do
+        image_owners=$(awk '/^data/ { printf "\\|^%s %s[ /]| s/[0-9]+:[0-9]+/%s/\n", $1, $2, $3 }' "$service.mounts")
         differs vagga,production 'Owner of project files' "$project s/1000:1000/0:0/" \
-            observe "$service: owners $1" inspect "$service" "$list_owners"
+            differs production 'Owner of project files' "$image_owners" observe "$service: owners $1" inspect "$service" "$list_owners"
     done
     differs vagga 'Non-root user with a writable project mount' "$project! { s/ 0:0/ user/; s/1000:1000/0:0/; s/ user/ 1000:1000/ }" \
         differs production 'Owner of project files' '/^(code|data|file)-ro/ s/1000:1000/0:0/' \

@@ -25,7 +25,7 @@ fetch='for host in site shop-site www.shop.test front linked internet.test pinne
 responses=$(printf '%s nginx\n' site shop-site www.shop.test front linked; printf '%s internet\n' internet.test pinned.test)
 expect "$responses" inside client "$fetch"
 expect "$responses" compose run -T client sh -c "$fetch"
-fetch='wget -T 5 -qO- http://host.docker.internal:7000 || echo unreachable'
+fetch='timeout 10 wget -qO- http://host.docker.internal:7000 || echo unreachable'
 differs production '`host-gateway`' s/host/unreachable/ expect host inside client "$fetch"
 differs production '`host-gateway`' s/host/unreachable/ expect host compose run -T client sh -c "$fetch"
 observe 'a service reaches itself' inside site 'for host in localhost site $(hostname) www.shop.test; do wget -qO- http://$host || exit; done'

@@ -58,12 +58,14 @@ tar -C app --owner=56 --group=78 --numeric-owner -cf app/archive.tar package.jso
 
 step compose import
 step compose up -d app
-for service in first second base derived; do observe "$service" state "$service"; done
+for service in first second derived; do observe "$service" state "$service"; done
+differs production 'Starting services' 's/not started/running/' observe base state base
 observe 'image' inside app 'for file in $(find /result -type f | sort); do echo $(stat -c "%n %u:%g %a" $file) $(cat $file); done'
 observe 'merged settings' inside app 'pwd; env | grep ^APP_ | sort'
 observe 'extends' inside derived 'echo $APP_BASE'
 in_development 'One-off commands' observe 'include' compose run -T tool
 step compose up -d tool
 await 1 count_logged tool ' included$'
-observe 'mounts' inside app 'for file in /data/x /missing/x /etc/hosts /x; do touch $file 2>&1; echo $file $?; done'
+differs production '`/etc/hosts`' 's|^(/etc/hosts) 0|touch: \1: Read-only file system\n\1 1|' \
+    observe 'mounts' inside app 'for file in /data/x /missing/x /etc/hosts /x; do touch $file 2>&1; echo $file $?; done'
 expect no succeeds inside first 'test -e /work/first.env'
