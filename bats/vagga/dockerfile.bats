@@ -69,6 +69,17 @@ END
     [ "$(vagga _version_hash d)" = "$version" ]
 }
 
+@test "COPY . omits deploy files, which can still be copied by name" {
+    dockerfile_project <<< $'FROM scratch\nCOPY . /app\nCOPY named.deploy.yaml /'
+    mkdir sub
+    touch {shop,named,sub/other}.deploy.yaml
+    vagga _build c
+    [ "$(find .vagga/c/ -name '*.deploy.yaml' -printf '%P\n' | sort | xargs)" = "app/sub/other.deploy.yaml named.deploy.yaml" ]
+    version=$(vagga _version_hash c)
+    echo 'instances: {web: 2}' > shop.deploy.yaml
+    [ "$(vagga _version_hash c)" = "$version" ]
+}
+
 @test "image metadata survives an OCI export and import" {
     dockerfile_project <<'END'
 FROM ./img

@@ -2,13 +2,18 @@
 
 use std::io;
 use std::path::{Component, Path, PathBuf};
+use std::sync::LazyLock;
 
 use super::context::DockerBuildContext;
 use crate::sys::fs::FileKind;
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
+use crate::vagga::application::deploy_file;
 use crate::vagga::selection::{
     compile_path_glob, walk, CompiledFileFilter, DockerignoreFile, FilteredDirWalkError,
 };
+
+static DEPLOY_FILES: LazyLock<DockerignoreFile> =
+    LazyLock::new(|| DockerignoreFile::without_defaults(&format!("*{}", deploy_file::SUFFIX)));
 
 /// Maximum number of symlinks to follow, which matches the kernel's limit.
 const MAX_LINKS: u32 = 40;
@@ -121,7 +126,10 @@ impl<'a> DockerSourceFinder<'a> {
                 (&context.secret_files, &found.resolved_path),
             ]
         });
-        CompiledFileFilter::unless_ignored(rules.chain(extra))
+        // A changed production setting must not rebuild an image that has `COPY .`.
+        let is_project = self.context.is_some() && found.resolved_path.as_os_str().is_empty();
+        let deploy_files = is_project.then(|| (&*DEPLOY_FILES, &found.resolved_path));
+        CompiledFileFilter::unless_ignored(rules.chain(deploy_files).chain(extra))
     }
 
     /// An ignored directory is still part of the context if a `!` rule includes one of its files.
