@@ -219,6 +219,7 @@ ADD busybox.tar /
 ENV PATH=/bin
 COPY src /src
 RUN --mount=type=cache,target=/c cd /src && { [ /c/made -nt text ] || cp text /c/made; cp /c/made /made; }
+RUN stat -c %Y /src/text > /time
 DOCKER
     git init -q src
     for text in one two; do
@@ -229,7 +230,8 @@ DOCKER
             vagga _build --force $c 2>/dev/null
             [ "$(cat .vagga/$c/made)" = $text ]
         done
-        [ "$(stat -c %Y .vagga/{copy,docker,git}/src/text | tr '\n' ' ')" = '1 1 1000 ' ]
+        [ "$(stat -c %Y .vagga/{copy,git}/src/text | tr '\n' ' ')" = '1 1000 ' ]
+        [ "$(cat .vagga/docker/time)" = 315619202 ]
     done
 }
 

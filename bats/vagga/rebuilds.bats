@@ -80,7 +80,7 @@ YAML
     for file in kept old/kept new/kept edited removed mode; do echo one > "src/$file"; done
 }
 
-# Edits src, and compares the rebuilt image with one that reuses nothing.
+# Edits src, and compares the rebuilt image with one that reuses nothing. The arguments are the files that must be newer.
 check_copy() {
     list() { (cd ".vagga/$1" && find . -printf '%p %y %m %U:%G %T@ %l\n' -type f -exec md5sum {} + | sort); }
     build c
@@ -90,10 +90,14 @@ check_copy() {
     chmod +x src/mode
     # A damaged file with the same size and time must not be reused.
     echo bad > .vagga/c/app/new/kept
-    touch -d @1 .vagga/c/app/new/kept
+    touch -r .vagga/c/app/kept .vagga/c/app/new/kept
     build c
     [ "$(cat <&7)" = one ]
     build --force fresh
+    for file; do
+        [ ".vagga/c/app/$file" -nt ".vagga/fresh/app/$file" ]
+        touch -r ".vagga/c/app/$file" ".vagga/fresh/app/$file"
+    done
     diff <(list c) <(list fresh)
 }
 
@@ -117,7 +121,7 @@ links_unchanged_files() {
     mkdir src/partial
     touch src/partial/file
     echo 'containers: { c: { setup: &setup [ !Dockerfile Dockerfile ] }, fresh: { setup: *setup } }' > vagga.yaml
-    check_copy
+    check_copy edited new/kept
     links_unchanged_files
 }
 

@@ -29,3 +29,10 @@ pub const NEEDED_IMAGES_FILE: &str = ".needed";
 /// the image on top of the base image.
 #[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub const BASE_IMAGE_LINK: &str = ".lithos-base";
+
+/// Returns whether `path` is Python source or bytecode. Bytecode records the modification time of its source, so
+/// a new time would invalidate it.
+#[cfg(any(feature = "vagga", feature = "verwalter"))]
+pub fn is_python_module(path: &std::path::Path) -> bool {
+    path.extension().is_some_and(|end| end == "py" || end == "pyc")
+}

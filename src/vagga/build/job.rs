@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use nix::sys::stat::{umask, Mode};
 
 use super::builder::ImageBuilder;
-use super::finish;
 use super::incremental_copy::tolerates_hard_links;
 use super::input_tracking::BuildInputChangeTiming;
 use super::spare::SpareImage;
 use super::timings::BuildTimingLog;
+use super::{changed_files, finish};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitStatus};
 use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
@@ -188,6 +188,7 @@ impl ContainerBuildJob<'_> {
         metadata::write_environ(self.dir, &b.state.image_environ)
             .and_then(|()| b.state.startup.write(self.dir))
             .and_then(|()| metadata::write_preserved_time(self.dir, b.state.newest_preserved_time))
+            .and_then(|()| self.update_file_times())
             .map_err(|e| with_context("cannot finalize the image", e.into()))?;
         self.index(timings)
             .map_err(|e| with_context("cannot index the image", e))?;
@@ -195,6 +196,14 @@ impl ContainerBuildJob<'_> {
         self.write_usage_metadata(has_non_root_owner)
             .map_err(|e| with_context("cannot finalize the image", e))?;
         Ok(input_state)
+    }
+
+    fn update_file_times(&self) -> io::Result<()> {
+        let epoch = self.project.settings.source_date_epoch;
+        changed_files::previous_image(self.storage, self.name, self.config, self.dir)
+            .map_or(Ok(()), |previous| {
+                changed_files::update_times(self.storage, self.dir, &previous, epoch)
+            })
     }
 
     /// Writes an index of all files in the finished root filesystem to the build directory, if the

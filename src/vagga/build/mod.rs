@@ -2,6 +2,7 @@
 
 pub mod alpine;
 pub mod builder;
+mod changed_files;
 pub mod command;
 pub mod debian;
 pub mod distro;

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use blake2::{Blake2b512, Digest as _};
 use nix::fcntl::OFlag;
 
+use super::step::files::copy::FIXED_TIME;
 use crate::sys::at;
 use crate::sys::fs::{walk, DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
@@ -34,6 +35,18 @@ const VOLATILE_FILES: [&str; 4] = [
 const MACHINE_ID_PATHS: [&str; 2] = ["/etc/machine-id", "/var/lib/dbus/machine-id"];
 /// Size of a machine ID file: 32 hex digits and a newline.
 const MACHINE_ID_FILE_BYTES: usize = 33;
+
+/// The modification time of the project files that a Dockerfile copies: 1980-01-02T00:00:02Z. ZIP archives cannot
+/// store a local time before 1980.
+pub const DOCKERFILE_COPY_TIME: FileTimestamp = FileTimestamp {
+    sec: 315_619_202,
+    nsec: 0,
+};
+
+/// Returns whether `time` is one of the fixed times of copied project files.
+pub fn is_copy_time(time: FileTimestamp) -> bool {
+    time == FIXED_TIME || time == DOCKERFILE_COPY_TIME
+}
 
 /// Removes non-reproducible files from `root`. If a package generated a machine ID, replaces it with an ID
 /// derived from the container name.

@@ -1,7 +1,7 @@
 //! Makes incremental build tools work with persistent caches (`!CacheDirs` and `RUN --mount=type=cache`).
 //!
 //! Tools such as make, cargo and ninja rebuild a file only if one of its sources is newer. Files copied from
-//! the project all have one fixed modification time in the past, and files checked out from a repository also
+//! the project have a fixed modification time in the past, and files checked out from a repository also
 //! have old times. Cached outputs would therefore always look up to date, and the image would contain stale
 //! results.
 //!
@@ -17,8 +17,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use super::builder::ImageBuilder;
 use super::command::InContainerBuildCommand;
 use super::mounts::{BuildMountSource, BuildTimeMount};
-use super::reproducibility;
+use super::reproducibility::{self, DOCKERFILE_COPY_TIME};
 use super::step::files::copy::FIXED_TIME;
+use crate::image::is_python_module;
 use crate::sys::fs::{walk, DirWalkEvent, FileKind, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
@@ -67,11 +68,18 @@ pub fn with_fresh_source_mtimes(
     call: impl FnOnce(&mut ImageBuilder) -> Result<(), VaggaError>,
 ) -> Result<(), VaggaError> {
     let now = now();
-    let old = replace_mtime(&b.root, FIXED_TIME, now)
+    // Each fixed time needs its own replacement, so that it can be restored.
+    let also_now = FileTimestamp {
+        nsec: now.nsec ^ 1,
+        ..now
+    };
+    let changes = [(FIXED_TIME, now), (DOCKERFILE_COPY_TIME, also_now)];
+    let old = replace_mtime(&b.root, &changes)
         .and_then(|()| touch_sources(&b.root, &b.state.sources, now))
         .with_path("set timestamps in", "/")?;
     let result = call(b);
-    let restored = restore(&b.root, &old, now).and_then(|()| replace_mtime(&b.root, now, FIXED_TIME));
+    let restored = restore(&b.root, &old, now)
+        .and_then(|()| replace_mtime(&b.root, &changes.map(|(from, to)| (to, from))));
     result.and(restored.with_path("set timestamps in", "/"))
 }
 
@@ -87,10 +95,7 @@ fn touch_sources(
         match root.lstat(top).map(|stat| (stat.kind(), stat.mtime)) {
             Ok((FileKind::File, time)) => old.push((top.clone(), time)),
             Ok((FileKind::Dir, _)) => walk(&root.subroot(top)?, &mut |visit| {
-                let python = visit
-                    .path
-                    .extension()
-                    .is_some_and(|extension| extension == "py" || extension == "pyc");
+                let python = is_python_module(visit.path);
                 if visit.event == DirWalkEvent::Leaf && visit.stat.kind() == FileKind::File && !python {
                     old.push((top.join(visit.path), visit.stat.mtime));
                 }
@@ -125,9 +130,13 @@ fn is_build_output_cache(mounted: &BuildTimeMount) -> bool {
     !PACKAGE_CACHE_NAMES.contains(&name.as_ref()) && !name.starts_with("pip-cache-")
 }
 
-/// Changes the modification time of every file in `root` that has the time `from` to the time `to`.
-fn replace_mtime(root: &ConfinedRootDir, from: FileTimestamp, to: FileTimestamp) -> io::Result<()> {
-    let new = |time: FileTimestamp| (time == from).then_some(to);
+/// Changes the modification times of the files in `root`. `changes` has pairs of an old and a new time.
+fn replace_mtime(root: &ConfinedRootDir, changes: &[(FileTimestamp, FileTimestamp)]) -> io::Result<()> {
+    let new = |time: FileTimestamp| {
+        changes
+            .iter()
+            .find_map(|&(from, to)| (time == from).then_some(to))
+    };
     for entry in root.read_dir("/")? {
         let name = &entry.name;
         if HOST_MOUNT_DIRS
@@ -148,7 +157,7 @@ fn replace_mtime(root: &ConfinedRootDir, from: FileTimestamp, to: FileTimestamp)
     Ok(())
 }
 
-fn now() -> FileTimestamp {
+pub(super) fn now() -> FileTimestamp {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     FileTimestamp {
         sec: i64::try_from(now.as_secs()).unwrap_or(i64::MAX),
@@ -196,13 +205,13 @@ mod tests {
         let times =
             || ["top", "src/copy", "src/other", "work/own"].map(|p| root.lstat(Path::new(p)).unwrap().mtime);
         let now = now();
-        replace_mtime(&root, FIXED_TIME, now).unwrap();
+        replace_mtime(&root, &[(FIXED_TIME, now)]).unwrap();
         assert_eq!(times(), [now, now, other, FIXED_TIME]);
         let sources = ["/src", "/gone"].map(PathBuf::from).into();
         let old = touch_sources(&root, &sources, now).unwrap();
         assert_eq!(times(), [now, now, now, FIXED_TIME]);
         restore(&root, &old, now).unwrap();
-        replace_mtime(&root, now, FIXED_TIME).unwrap();
+        replace_mtime(&root, &[(now, FIXED_TIME)]).unwrap();
         assert_eq!(times(), [FIXED_TIME, FIXED_TIME, other, FIXED_TIME]);
     }
 }

@@ -1,7 +1,7 @@
 //! Derives file modification times from file contents, so that a changed file has a different mtime in each
 //! release.
 //!
-//! In a vagga image, every copied or generated file has one of two fixed modification times. Web servers and
+//! In a vagga image, every copied or generated file has a fixed modification time. Web servers and
 //! browsers treat a file with the same size and mtime as unchanged (RFC 9110, validators), so they would keep
 //! showing an old page. rsync would also skip such a file, for example when a password is replaced by another
 //! of the same length.
@@ -14,7 +14,7 @@ use crate::image::digest::{self, IndexHashAlgorithm};
 use crate::image::index::BLOCK_SIZE_BYTES;
 use crate::sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::reproducibility;
+use crate::vagga::build::reproducibility::{self, is_copy_time, DOCKERFILE_COPY_TIME};
 use crate::vagga::build::step::files::copy::FIXED_TIME;
 
 /// Replaces the fixed modification times that vagga gives to the files of an image. Each new time is derived
@@ -25,18 +25,24 @@ pub fn set_content_based_times(root: &ConfinedRootDir, epoch: i64) -> io::Result
     let build_time = FileTimestamp { sec: epoch, nsec: 0 };
     reproducibility::change_times(root, &|visit, time| {
         let is_file = visit.event == DirWalkEvent::Leaf && visit.stat.kind() == FileKind::File;
-        if is_file && (time == FIXED_TIME || time == build_time) {
+        if is_file && (is_copy_time(time) || time == build_time) {
             content_based_time(visit, epoch).map(Some)
         } else {
-            Ok(None)
+            // Layers from before vagga 0.12 must give the same image as new ones.
+            Ok((time == FIXED_TIME).then_some(DOCKERFILE_COPY_TIME))
         }
     })
+}
+
+/// Returns the lower bound of the times that are derived from file contents.
+pub fn earliest_content_based_time(epoch: i64) -> i64 {
+    epoch - (1 << 24)
 }
 
 /// Returns whether an export may change the modification time or the content of the image's file `path`.
 /// Python bytecode contains the modification time of its source file.
 pub fn may_change(path: &Path, mtime: FileTimestamp, epoch: i64) -> bool {
-    mtime == FIXED_TIME || mtime.sec >= epoch || path.extension().is_some_and(|end| end == "pyc")
+    is_copy_time(mtime) || mtime.sec >= epoch || path.extension().is_some_and(|end| end == "pyc")
 }
 
 fn content_based_time(visit: &DirWalkEntry<'_>, epoch: i64) -> io::Result<FileTimestamp> {
@@ -76,6 +82,7 @@ mod tests {
         };
         let first = time("one", FIXED_TIME);
         assert_eq!(time("one", FileTimestamp { sec: epoch, nsec: 0 }), first);
+        assert_eq!(time("one", DOCKERFILE_COPY_TIME), first);
         assert_ne!(time("two", FIXED_TIME), first);
         assert!(first.sec <= epoch && first.sec > epoch - (1 << 24));
         assert_eq!(time("one", packaged), packaged);

@@ -13,8 +13,9 @@ use crate::vagga::account::ImageUserAccount;
 use crate::vagga::archive::{decompress, is_tar, ArchiveUnpackOptions, UnpackedFileOwnership};
 use crate::vagga::build::builder::ImageBuilder;
 use crate::vagga::build::incremental_copy;
+use crate::vagga::build::reproducibility::DOCKERFILE_COPY_TIME;
 use crate::vagga::build::step::archives::unpack;
-use crate::vagga::build::step::files::copy::{warn_about_skipped, FIXED_TIME};
+use crate::vagga::build::step::files::copy::warn_about_skipped;
 use crate::vagga::dockerfile::context::DockerBuildContext;
 use crate::vagga::dockerfile::flag_value::{apply_chmod, DockerfileFlagValue};
 use crate::vagga::dockerfile::instruction::DockerfileCopyInstruction;
@@ -331,7 +332,7 @@ fn from_context(
         gid: Some(target.gid),
         ignore_chown_errors: true,
         overwrite_dir_attributes: true,
-        times: Some(FIXED_TIME),
+        times: Some(DOCKERFILE_COPY_TIME),
         skip_xattrs: true,
         reject_special_files: true,
         ..DirTreeCopyOptions::default()

@@ -5,8 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{fail, ContainerBuildCoordinator};
+use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::build::spare;
+use crate::vagga::build::{changed_files, spare};
 use crate::vagga::config::VaggaContainerConfig;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids;
@@ -34,6 +35,40 @@ impl ContainerBuildCoordinator<'_> {
 
     pub(super) fn auto_cleans(&self, config: &VaggaContainerConfig) -> bool {
         config.auto_clean && !self.project.settings.disable_auto_clean
+    }
+
+    /// Activates an image that was built earlier. A return to an older version changes files too.
+    pub(super) fn activate_existing_image(
+        &self,
+        image: &ContainerImage,
+        config: &VaggaContainerConfig,
+    ) -> Result<(), VaggaError> {
+        if let Some(previous) = changed_files::previous_image(self.storage, &image.name, config, &image.dir) {
+            let update = || {
+                changed_files::update_times(
+                    self.storage,
+                    &image.dir,
+                    &previous,
+                    self.project.settings.source_date_epoch,
+                )?;
+                if image.dir.join(image::INDEX_FILE).exists() {
+                    image::write_index(&ConfinedRootDir::open(image.root())?, &image.dir)?;
+                }
+                std::io::Result::Ok(0)
+            };
+            let status = sandbox::run(&ids::maps_for(&config.uids, &config.gids)?, || {
+                update()
+                    .inspect_err(|e| crate::report!("{}: {e}", image.dir.display()))
+                    .unwrap_or(1)
+            })?;
+            if !matches!(status, ChildWaitStatus::Exited(0)) {
+                return Err(fail(format!(
+                    "cannot update the file times of container {0:?}; run `vagga _build --force {0}`",
+                    image.name
+                )));
+            }
+        }
+        self.activate_image(image, config)
     }
 
     /// Points the container's symlink `.vagga/NAME` to `image`. If the container has `auto-clean` enabled,

@@ -198,12 +198,12 @@ impl<'a> ContainerBuildCoordinator<'a> {
                 .try_for_each(|step| self.fetch_sub_config(step, true))?;
         }
         if let Some(image) = self.image_from_version_cache(name, &ids) {
-            self.activate_image(&image, config)?;
+            self.activate_existing_image(&image, config)?;
             return Ok(image);
         }
         let mut version = self.version(name, &ids)?;
         if let Some(image) = self.reusable_image(name, version, &ids) {
-            self.activate_image(&image, config)?;
+            self.activate_existing_image(&image, config)?;
             return Ok(image);
         }
         if self.mode == ContainerRebuildPolicy::NoBuild {
@@ -229,7 +229,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         if version.is_none() {
             version = self.version(name, &ids)?;
             if let Some(image) = self.reusable_image(name, version, &ids) {
-                self.activate_image(&image, config)?;
+                self.activate_existing_image(&image, config)?;
                 return Ok(image);
             }
         }
@@ -373,7 +373,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
                 return committed.finish(self.storage).map(Some);
             }
         };
-        self.activate_image(&image, config)?;
+        self.activate_existing_image(&image, config)?;
         Ok(Some(image))
     }
 
@@ -416,7 +416,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         let storage = self.storage;
         let (dir, _lock) = self.lock(name, version)?;
         if let Some(image) = self.reusable_image(name, version, ids) {
-            self.activate_image(&image, config)?;
+            self.activate_existing_image(&image, config)?;
             return Ok(image);
         }
         let start = Instant::now();
@@ -440,7 +440,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             // exists, for example from another branch. That image may be in use, so keep it and discard the
             // new build.
             discard_leftover(&dir)?;
-            self.activate_image(&image, config)?;
+            self.activate_existing_image(&image, config)?;
             return Ok(image);
         }
         if let Some(digest) = &extra_inputs {
