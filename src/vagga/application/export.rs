@@ -128,7 +128,10 @@ impl ApplicationReleaseExport<'_> {
             hold_termination_signals();
             let exported = exported?;
             paths.insert(container, target.top_image.to_string_lossy().into_owned());
-            base_images.insert(container, target.base_image_entry());
+            base_images.insert(
+                container,
+                target.base_image_entry(self.project.settings.source_date_epoch),
+            );
             for member in members.filter(|member| exported.contains(&member.name)) {
                 released
                     .entry(member.name.clone())

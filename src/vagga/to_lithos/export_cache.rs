@@ -6,6 +6,7 @@
 //! .roots/NAME.HASH/export.APP/key       the inputs of `root`, as JSON; missing while `root` is being changed
 //! .roots/NAME.HASH/export.APP/digests   the digest cache of `verwalter deploy`
 //! .roots/NAME.HASH/export.APP/summary   the image ID, which `verwalter deploy` deletes if `root` does not match
+//! .roots/NAME.HASH/export.APP/summary.times   the file times that `verwalter deploy` chose for that ID
 //! .roots/NAME.HASH/export.APP.lock      locked for the whole deployment
 //! ```
 //!
@@ -90,9 +91,14 @@ impl CachedImageExport {
     }
 
     /// Returns the entry of `base_images` in the release file.
-    pub fn base_image_entry(&self) -> serde_json::Value {
+    pub fn base_image_entry(&self, epoch: i64) -> serde_json::Value {
         let path = |name: &str| self.dir.join(name).to_string_lossy().into_owned();
-        serde_json::json!({"path": path(ROOT_DIR), "digest_cache": path(DIGESTS_FILE), "summary": path(SUMMARY_FILE)})
+        serde_json::json!({
+            "path": path(ROOT_DIR),
+            "digest_cache": path(DIGESTS_FILE),
+            "summary": path(SUMMARY_FILE),
+            "generated_since": times::earliest_content_based_time(epoch),
+        })
     }
 
     /// Exports `image`, and calls `add_files` with the top image. Runs as the container's root user.

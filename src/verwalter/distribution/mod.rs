@@ -8,6 +8,7 @@
 //! | `application_secrets`, `application_volumes` | refuse a release with foreign secrets or detached volumes |
 //! | `manifest`, `block_ranges`, `index_delta`, `messages` | wire formats, in addition to `image::description` |
 //! | `reader`, `listing`, `rate_limit` | block reading, directory comparison and rate limiting for client and server |
+//! | `file_times` | modification times for the changed files of a release |
 //! | `store` | local storage, assembly and retention of images |
 //! | `volumes` | finds the processes of an image that have persistent volumes |
 //! | `exchange` | the state machine that plans requests to peers |
@@ -27,6 +28,7 @@ pub mod auth;
 pub mod block_ranges;
 pub mod client;
 pub mod exchange;
+mod file_times;
 pub mod image_dir;
 mod index_delta;
 pub mod ipc;

@@ -7,7 +7,10 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::architecture;
 use super::payload::{parse_description, scan_image, LazyImageLayout};
+use super::replaced_images::ReplacedImages;
+use super::upload::{ReleaseUploadError, ReleaseUploader};
 use crate::image::layout::ImageBlockLayout;
+use crate::verwalter::distribution::file_times::FileTimeUpdates;
 use crate::verwalter::distribution::sandbox::SandboxIdMaps;
 use crate::verwalter::distribution::store::{load_state, save_state};
 
@@ -20,6 +23,9 @@ pub struct LocalBaseImage {
     digest_cache: PathBuf,
     /// The file that keeps a `BaseImageSummary`. A program that changes the image must delete this file first.
     summary: PathBuf,
+    /// Changed files of this image and of its top image get the time of the deployment, unless they are older
+    /// than this Unix time. Without it, all files keep their times.
+    pub generated_since: Option<i64>,
 }
 
 /// The properties of a base image that a release manifest needs.
@@ -35,16 +41,28 @@ pub struct BaseImageSummary {
 }
 
 impl LocalBaseImage {
-    /// Describes the image with the file owners that it gets under `id_maps`.
-    pub fn describe(&self, id_maps: &SandboxIdMaps) -> Result<(BaseImageSummary, LazyImageLayout), String> {
+    /// Describes the image with the file owners that it gets under `id_maps`, and with the file times that it
+    /// needs to follow `replaced`.
+    pub(super) fn describe(
+        &self,
+        id_maps: &SandboxIdMaps,
+        replaced: &ReplacedImages,
+        node: &mut ReleaseUploader,
+    ) -> Result<(BaseImageSummary, LazyImageLayout), ReleaseUploadError> {
         let saved: Option<BaseImageSummary> = load_state(&self.summary);
-        if let Some(summary) = saved.clone().filter(|saved| saved.id_maps == *id_maps) {
-            let (image, id_maps) = (self.clone(), id_maps.clone());
-            let scan = move || Ok(image.scan(saved)?.with_attributes(|file| id_maps.apply(file)));
-            return Ok((summary, LazyCell::new(Box::new(scan))));
+        let is_current =
+            |saved: &BaseImageSummary| saved.id_maps == *id_maps && replaced.is_up_to_date(&saved.id);
+        if let Some(summary) = saved.clone().filter(is_current) {
+            let (image, saved) = (self.clone(), summary.clone());
+            return Ok((summary, LazyCell::new(Box::new(move || image.restore(&saved)))));
         }
-        let local = self.scan(saved)?;
+        let mut local = self.scan()?;
+        if saved.is_some_and(|saved| saved.local_id != local.id) {
+            return Err(self.discard_summary().into());
+        }
         let local_id = local.id.clone();
+        let updates = replaced.fetch_updates(node, &local)?;
+        updates.apply(&mut local);
         let layout = local.with_attributes(|file| id_maps.apply(file));
         let summary = BaseImageSummary {
             local_id,
@@ -53,21 +71,41 @@ impl LocalBaseImage {
             content_digest: layout.content_digest(),
             architecture: architecture::of_image(&self.path, &layout).map(String::from),
         };
+        save_state(&self.times_file(), &updates)?;
         save_state(&self.summary, &summary)?;
         Ok((summary, LazyCell::new(Box::new(|| Ok(layout)))))
     }
 
-    /// Reads the image. Fails, and deletes the summary, if the image no longer matches `saved`.
-    fn scan(&self, saved: Option<BaseImageSummary>) -> Result<ImageBlockLayout, String> {
-        let layout = parse_description(&self.path, scan_image(&self.path, Some(&self.digest_cache)))?;
-        if saved.is_some_and(|saved| saved.local_id != layout.id) {
-            std::fs::remove_file(&self.summary)
-                .map_err(|e| format!("cannot delete the outdated file {}: {e}", self.summary.display()))?;
-            return Err(format!(
-                "the base image {} was modified after its export; deploy again",
-                self.path.display()
-            ));
+    /// Reads the image that `saved` describes. Fails if the image no longer matches.
+    fn restore(&self, saved: &BaseImageSummary) -> Result<ImageBlockLayout, String> {
+        let mut layout = self.scan()?;
+        load_state::<FileTimeUpdates>(&self.times_file()).apply(&mut layout);
+        let layout = layout.with_attributes(|file| saved.id_maps.apply(file));
+        if layout.id != saved.id {
+            return Err(self.discard_summary());
         }
         Ok(layout)
+    }
+
+    fn scan(&self) -> Result<ImageBlockLayout, String> {
+        parse_description(&self.path, scan_image(&self.path, Some(&self.digest_cache)))
+    }
+
+    /// The times are not in the summary, because they grow with the image and are rarely needed.
+    fn times_file(&self) -> PathBuf {
+        let mut path = self.summary.clone();
+        path.as_mut_os_string().push(".times");
+        path
+    }
+
+    /// Deletes the summary of a modified image, and returns the error message.
+    fn discard_summary(&self) -> String {
+        match std::fs::remove_file(&self.summary) {
+            Ok(()) => format!(
+                "the base image {} was modified after its export; deploy again",
+                self.path.display()
+            ),
+            Err(e) => format!("cannot delete the outdated file {}: {e}", self.summary.display()),
+        }
     }
 }

@@ -20,6 +20,7 @@ mod outcome;
 pub(super) mod payload;
 mod progress;
 pub mod redeploy;
+mod replaced_images;
 pub mod report;
 mod upload;
 mod verification;
@@ -218,19 +219,20 @@ fn print_job_output(address: SocketAddr, key: &Ed25519PrivateKey, application: &
 
 fn prepare_files(
     files: &mut ScannedReleaseFiles,
+    uploader: &mut ReleaseUploader,
     options: &DeployOptions,
     key: &Ed25519PrivateKey,
     preflight: &DeployPreflightResponse,
-) -> Result<(SignedReleaseManifest, Vec<ImageToUpload>), String> {
+) -> Result<(SignedReleaseManifest, Vec<ImageToUpload>), ReleaseUploadError> {
     if options.application == CONFIGURATION {
         applications::check_configuration(options, preflight)?;
         if !options.is_partial && omitted::revokes_all_keys(files.directories(), preflight)? {
             files.add_empty_directory(omitted::KEYS_DIR)?;
         }
     }
-    let (release, images) = files.prepare_for_node(options, key, preflight)?;
+    let (release, images) = files.prepare_for_node(uploader, options, key, preflight)?;
     if release.manifest.format > 1 && preflight.outdated_nodes.is_none() {
-        return Err(applications::outdated_error(&preflight.node));
+        return Err(applications::outdated_error(&preflight.node).into());
     }
     for warning in architecture::check_nodes(&release, preflight)? {
         print_stderr(&format!("{warning}\n"));
@@ -267,8 +269,9 @@ impl DeploySession<'_> {
             )));
         }
         let (release, images) = match &mut self.source {
-            DeploySource::Files(files) => prepare_files(files, self.deployment, self.key, &preflight)
-                .map_err(ReleaseUploadError::Fatal)?,
+            DeploySource::Files(files) => {
+                prepare_files(files, &mut uploader, self.deployment, self.key, &preflight)?
+            }
             DeploySource::Earlier(earlier) => {
                 let release = earlier.prepare(&mut uploader, self.deployment, self.key, &preflight)?;
                 (release, Vec::new())

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
-use super::upload::ReleaseUploadError;
+use super::replaced_images::ReplacedImages;
+use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::{architecture, read_key, DeployOptions};
 use crate::application::process::PROCESSES_VARIABLE;
 use crate::cli::output::print_stderr;
@@ -103,6 +104,8 @@ pub struct ScannedReleaseFiles {
     /// The version name of the release. Once chosen, the name stays the same even if the client has to retry
     /// the upload on another node.
     version: Option<String>,
+    /// The modification time of changed files, in Unix seconds. It also stays the same on another node.
+    change_time: Option<i64>,
 }
 
 impl ScannedLocalImage {
@@ -172,6 +175,7 @@ impl ScannedReleaseFiles {
             directories,
             sign_key,
             version: options.version.clone(),
+            change_time: None,
         })
     }
 
@@ -201,10 +205,11 @@ impl ScannedReleaseFiles {
     /// Fails if the node would reject the manifest or the image.
     pub fn prepare_for_node(
         &mut self,
+        uploader: &mut ReleaseUploader,
         options: &DeployOptions,
         key: &Ed25519PrivateKey,
         preflight: &DeployPreflightResponse,
-    ) -> Result<(SignedReleaseManifest, Vec<ImageToUpload>), String> {
+    ) -> Result<(SignedReleaseManifest, Vec<ImageToUpload>), ReleaseUploadError> {
         if let Some(other) = self
             .directories
             .iter()
@@ -217,7 +222,8 @@ impl ScannedReleaseFiles {
                 dir.display(),
                 preflight.node,
                 names.join(", ")
-            ));
+            )
+            .into());
         }
         let is_image = options.application != CONFIGURATION;
         let (mut ids, mut variables) = (None, options.variables.clone());
@@ -232,12 +238,18 @@ impl ScannedReleaseFiles {
             signature,
         };
         let (mut list, mut names) = (ReleaseImageList::default(), BTreeMap::new());
+        // The time is rounded up, because a copy may have been made earlier in the same second.
+        let change_time = *self
+            .change_time
+            .get_or_insert(signing_time_secs(preflight) as i64 + 1);
         for scanned in &self.images {
             let (mut layout, mut architecture) =
                 (scanned.layout.clone(), scanned.architecture.map(String::from));
             let (mut fields, mut base) = (Map::new(), None);
             if let Some(local) = options.base_images.get(&scanned.key) {
-                let (mut summary, base_layout) = local.describe(&preflight.ids)?;
+                let [old_top, old_base] = ReplacedImages::find(options, preflight, &scanned.key, change_time);
+                old_top.fetch_updates(uploader, &layout)?.apply(&mut layout);
+                let (mut summary, base_layout) = local.describe(&preflight.ids, &old_base, uploader)?;
                 let image = reference(&summary.id, sign(&summary.content_digest));
                 layout = with_base_link(&layout, &scanned.path, &image.name)?;
                 if architecture::is_mixed(scanned.architecture, summary.architecture.as_deref(), &local.path)

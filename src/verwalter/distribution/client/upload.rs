@@ -52,6 +52,12 @@ pub enum ReleaseUploadError {
     Fatal(String),
 }
 
+impl From<String> for ReleaseUploadError {
+    fn from(reason: String) -> ReleaseUploadError {
+        ReleaseUploadError::Fatal(reason)
+    }
+}
+
 /// A client that sends signed, rate-limited deployment requests to one node.
 pub struct ReleaseUploader<'a> {
     pub address: SocketAddr,

@@ -21,6 +21,7 @@ use crate::lithos_config::master::LithosDirectories;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time;
 use crate::verwalter::distribution::accept::AuthorizedSigner;
+use crate::verwalter::distribution::file_times::{FileTimeTable, ImagePart};
 use crate::verwalter::distribution::manifest::{
     application_of, is_application_name, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
 };
@@ -200,6 +201,32 @@ pub(super) fn handle_index_chunks(
     Ok(HttpResponse::json(&Vec::from_iter(
         chunks.map(|(digest, _)| digest),
     )))
+}
+
+pub(super) fn handle_file_times(
+    process: &mut ImageDistributionProcess,
+    [application, process_name, part]: [&&str; 3],
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    authorize_request(process, application, request, now)?;
+    let part =
+        ImagePart::parse(part).ok_or_else(|| (404, format!("unknown image {part:?}; use top or base")))?;
+    let store = &process.store;
+    // The newest release has no index if its upload was interrupted.
+    let layout = store
+        .releases
+        .for_application(application)
+        .into_iter()
+        .find_map(|release| {
+            let image = part.image_of(release.processes()?.get(*process_name)?)?;
+            store
+                .indexes
+                .get(release.images().iter().find(|other| other.name == *image)?)
+        });
+    Ok(HttpResponse::json(
+        &layout.as_deref().map(FileTimeTable::of_image).unwrap_or_default(),
+    ))
 }
 
 pub(super) fn handle_index_upload(

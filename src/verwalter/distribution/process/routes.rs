@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | `GET /v1/terms/APPLICATION` | deploy | returns the preflight information for a deployment |
 //! | `POST /v1/version` | deploy | accepts a release manifest and reports the missing data |
+//! | `GET /v1/file_times/APPLICATION/PROCESS/PART` | deploy | returns the file times of the process's newest `top` or `base` image |
 //! | `GET /v1/index_chunks/APPLICATION` | deploy | returns the digests of the index chunks that an upload may omit |
 //! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | deploy | accepts a part of an image index |
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
@@ -59,6 +60,9 @@ pub(super) fn handle_request(
         (HttpMethod::Post, ["v1", "version"]) => deploy_api::handle_manifest_upload(process, request, now),
         (HttpMethod::Get, ["v1", "index_chunks", application]) => {
             deploy_api::handle_index_chunks(process, application, request, now)
+        }
+        (HttpMethod::Get, ["v1", "file_times", application, name, part]) => {
+            deploy_api::handle_file_times(process, [application, name, part], request, now)
         }
         (HttpMethod::Put, ["v1", "index", image, offset, length]) => {
             deploy_api::handle_index_upload(process, [image, offset, length], request, now)

@@ -1,0 +1,77 @@
+//! Finds the images that a new image replaces, and fetches their [file times](super::super::file_times).
+
+use std::collections::BTreeMap;
+
+use super::upload::{ReleaseUploadError, ReleaseUploader};
+use super::DeployOptions;
+use crate::image::layout::ImageBlockLayout;
+use crate::verwalter::applications::variable_sets;
+use crate::verwalter::distribution::file_times::{FileTimeTable, FileTimeUpdates, ImagePart};
+use crate::verwalter::distribution::manifest::image_name;
+use crate::verwalter::distribution::messages::DeployPreflightResponse;
+
+/// The images that the processes of one new image have in the application's newest release.
+pub struct ReplacedImages<'a> {
+    application: &'a str,
+    part: ImagePart,
+    /// One process of each image, by image name.
+    processes: BTreeMap<String, String>,
+    /// `None` if the new image keeps its times, as it does in the first release.
+    generated_since: Option<i64>,
+    /// The time that changed files get.
+    now: i64,
+}
+
+impl<'a> ReplacedImages<'a> {
+    /// `key` names the new image in the release file. Returns the results for its top image and its base image.
+    pub fn find(
+        options: &'a DeployOptions,
+        preflight: &DeployPreflightResponse,
+        key: &str,
+        now: i64,
+    ) -> [Self; 2] {
+        // A node of verwalter 0.11 does not serve file times.
+        let newest = preflight
+            .newest
+            .as_ref()
+            .filter(|_| preflight.nodes_before_0_12.is_some());
+        let old = newest
+            .and_then(|newest| variable_sets::unpack(&newest.variables).ok())
+            .unwrap_or_default();
+        let new = variable_sets::unpack(&options.variables).unwrap_or_default();
+        [ImagePart::Top, ImagePart::Base].map(|part| ReplacedImages {
+            application: &options.application,
+            part,
+            processes: new
+                .iter()
+                .filter(|(_, process)| process.image == key)
+                .filter_map(|(name, _)| Some((part.image_of(old.get(name)?)?.clone(), name.clone())))
+                .collect(),
+            generated_since: newest.and_then(|_| options.base_images.get(key)?.generated_since),
+            now,
+        })
+    }
+
+    /// Returns whether the image `id` is known to need no new times.
+    pub fn is_up_to_date(&self, id: &str) -> bool {
+        self.generated_since.is_none() || self.processes.keys().eq([&image_name(self.application, id)])
+    }
+
+    pub fn fetch_updates(
+        &self,
+        node: &mut ReleaseUploader,
+        layout: &ImageBlockLayout,
+    ) -> Result<FileTimeUpdates, ReleaseUploadError> {
+        let Some(generated_since) = self.generated_since else {
+            return Ok(FileTimeUpdates::default());
+        };
+        let (application, part) = (self.application, self.part.name());
+        let fetch = |process| node.get(&format!("/v1/file_times/{application}/{process}/{part}"));
+        let tables: Vec<FileTimeTable> = self.processes.values().map(fetch).collect::<Result<_, _>>()?;
+        let table = tables
+            .into_iter()
+            .reduce(FileTimeTable::intersect)
+            .unwrap_or_default();
+        Ok(table.updates_for(layout, generated_since, self.now))
+    }
+}
