@@ -3,7 +3,15 @@
 # bats file_tags=root,young,system
 load shop
 
-setup_file() { shop_create alpha; }
+setup_file() {
+    cluster_create alpha
+    # A slow exit shows whether `_stop` waits for it.
+    sed -i "s/'exit 0'/'sleep 3; exit 0'/" worker.sh
+    cluster_set_up
+    application_create shop --data alpha
+    shop _deploy || { show_logs; return 1; }
+    within 60 serves one
+}
 teardown_file() { cluster_destroy; }
 setup() { shop_reset; }
 teardown() { shop_report; }
@@ -13,12 +21,13 @@ verwalter_app() { workstation verwalter app "$1" --to alpha --key "$CLUSTER/home
 describe() { verwalter_app describe shop; }
 
 @test "_run and _exec act as the named service" {
-    [ "$(shop _run web printenv GREETING)" = hello ]
-    run -1 shop _run worker printenv GREETING
+    prints '^GREETING=hello$' shop _run web env
+    run -0 shop _run worker env
+    [[ $output != *GREETING* ]]
     run -7 --separate-stderr shop _exec -T cache sh -c 'cat >/data/note; exit 7' <<<'in memory'
     [ "$(shop _exec cache cat /data/note)" = 'in memory' ]
     run -1 shop _run cache cat /data/note
-    prints '^terminal' workstation script -qec "vagga --on shop _exec db sh -c 'test -t 0 && echo terminal'" /dev/null
+    prints 'stdin is a tty' workstation script -qec "vagga --on shop _exec db sh -c 'test -t 0 && echo stdin is a tty'" /dev/null
     for command in _run _exec _stop _start; do
         run -1 shop "$command" www true
         contains "$output" 'choose one of cache, db, web, worker'

@@ -103,6 +103,13 @@ local function service_definition(app, host, name, version, rollout)
     return release.services(app, version)[name] or version and previous and release.services(app, rollout.from)[name]
 end
 
+-- lithos replaces instances by their number, so a single writer gets no instance until several predecessors have all exited.
+local function limit_to_one_writer(entry, previous, counts)
+    local count = counts and counts.ready + counts.starting + counts.stopping + counts.failing
+    entry.awaits_exits = (previous.instances or 0) > 1 or previous.awaits_exits and count ~= 0 or nil
+    entry.instances = entry.awaits_exits and 0 or 1
+end
+
 local function add_services(app, host, role, rollout, domains)
     for name, daemon in pairs(role.daemons or {}) do
         local service = service_definition(app, host, name, role.version, rollout)
@@ -116,6 +123,7 @@ local function add_services(app, host, role, rollout, domains)
             role.entries[name] = new_entry("Daemon", name, service, daemon.instances, instance_addresses)
             role.entries[name].surge, role.entries[name].revision, daemon.image = surge or nil, service.restart, service.image
             role.entries[name].stops_first, role.entries[name].drains = stops_first or nil, is_public and stops_first or nil
+            if stops_first and service.instances == 1 then limit_to_one_writer(role.entries[name], previous, app:instance_counts(host, name)) end
         elseif app.memory.early[name] then
             role.entries[name] = ((app.previous_roles[host] or {}).entries or {})[name]
         end

@@ -194,6 +194,7 @@ local function conditions(app)
             if entry.kind == "Daemon" then
                 local counts = app:instance_counts(host, name) or { ready = 0, starting = 0, failing = 0 }
                 total, ready = total + math.max(entry.instances, counts.ready + counts.starting + counts.failing), ready + counts.ready
+                if entry.awaits_exits then total = total + 1 end
             end
         end
         condition.instances = { total = total, ready = ready, crashing = (condition.instances or {}).crashing or 0 }

@@ -492,6 +492,17 @@ function tests.a_service_also_stops_first_in_a_rollback_to_a_release_without_tha
     same(rules(), { surge = true })
 end
 
+function tests.a_single_writer_starts_after_all_old_instances_have_exited()
+    local counts, world = { 3 }, running { web = { has_volume = true } }
+    world:deploy("shop", "v2", shop("shop.2", { web = { has_volume = true, instances = 1, stops_first = true } }))
+    for _ = 1, 20 do
+        local count = world:step().nodes.b.roles.shop.entries.web.instances
+        if count ~= counts[#counts] then table.insert(counts, count) end
+    end
+    same(counts, { 3, 0, 1 })
+    same(status(world).results.v2, { result = "deployed" })
+end
+
 function tests.a_variable_set_is_stored_once_and_only_its_values_decide_whether_a_job_runs()
     local world = running { migrate = { environ = { A = "one" } } }
     same(world.schedule.application_state.applications.shop.succeeded.migrate, '{"environ":{"A":"one"},"image":"shop.1"}')
