@@ -39,7 +39,7 @@ step compose import
 step compose up -d
 for service in root member numeric; do await yes inside "$service" 'cat /tmp/started'; done
 for service in root member; do observe "identity of $service" inside "$service" 'cat /tmp/identity'; done
-differs vagga,production '`HOME`' 's| / /$| / /tmp|' observe 'identity without an account' inside numeric 'cat /tmp/identity'
+differs vagga '`HOME`' 's| / /$| / /tmp|' observe 'identity without an account' inside numeric 'cat /tmp/identity'
 observe 'groups of exec' inside member 'cat /media'
 observe 'groups of a one-off command' compose run -T member cat /media
 # The variables that name a CA bundle depend on the certificates of the host.

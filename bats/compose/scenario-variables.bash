@@ -6,7 +6,7 @@ services:
     command: sh -c 'echo ${GREETING} >/tmp/index.html; exec httpd -f -h /tmp'
     init: true
     ports: ["${PORT}:80"]
-    env_file: [first.env, second.env]
+    env_file: [first.env, second.env, ignored.env]
     environment:
       APP_URL: postgres://shop:${PASSWORD:?}@db
       APP_LEVEL: ${LEVEL:-info}
@@ -32,10 +32,11 @@ printf '%s\n' PASSWORD=private-one GREETING=hello PORT=8080 >.env
 printf '%s\n' 'APP_FIRST="two words" # comment' 'APP_KEY=private-key-${PASSWORD}' >first.env
 printf '%s\n' 'APP_SECOND=${APP_FIRST}!' "APP_QUOTED='\${APP_FIRST}'" APP_LEVEL=overridden >second.env
 echo private-token >token.txt
-printf '%s\n' .env first.env token.txt >.gitignore
+printf '%s\n' "APP_IGNORED='private-\$ @{x} \"y\"'" 'APP_LINES="one\nAPP_two"' >ignored.env
+printf '%s\n' .env ignored.env token.txt >.gitignore
 report='env | grep ^APP_ | sort; cat /built /run/secrets/token'
 
-store_secrets() { shop _secret --env-file .env && shop _secret --env-file first.env && shop _secret --file token.txt <token.txt; }
+store_secrets() { shop _secret --env-file .env && shop _secret --env-file ignored.env && shop _secret --file token.txt <token.txt; }
 observe_values() {
     observe "$1" inside app "$report"
     observe "$1 in the other service" inside db 'echo $DB_PASSWORD; env | grep ^APP_; ls /run/secrets; cat /run/secrets/renamed'

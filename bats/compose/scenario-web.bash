@@ -54,7 +54,14 @@ process.on("SIGTERM", () => process.exit(0));
 END
 echo 'CREATE TABLE starts (id serial);' >schema.sql
 echo 'server { listen 80; location / { proxy_pass http://web:3000; } }' >proxy.conf
-echo 'mounts: {./app: code}' >shop.deploy.yaml
+# Without a terminal, the worker needs another command.
+require_row production '`tty`, `stdin_open`'
+cat >compose.prod.yaml <<'END'
+services:
+  worker:
+    command: python -uc "import signal; print('worker is waiting'); signal.pause()"
+END
+printf '%s\n' 'compose: {files: [compose.yaml, compose.prod.yaml]}' 'mounts: {./app: code}' >shop.deploy.yaml
 await_healthy() { differs production 'Status of a healthy service' s/healthy/running/ await healthy state "$1"; }
 count_starts() { compose exec -T db psql -U shop -Atc 'SELECT count(*) FROM starts'; }
 published_port() { ps_row proxy | grep -o '[0-9]*->[0-9]*' | sort -u; }
