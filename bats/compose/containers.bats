@@ -1,6 +1,7 @@
 #!/usr/bin/env bats
 # Compares what a service sees in its container, in the same way as differential.bats.
 # bats file_tags=only:root,system
+bats_require_minimum_version 1.5.0
 load compare
 
 # bats test_tags=seeded
@@ -10,4 +11,16 @@ load compare
 
 @test "users, limits, one-shot services and file times behave as under Docker Compose" {
     compare process
+}
+
+@test "a scenario can state only a difference that the manual lists for the tool" {
+    here=$BATS_TEST_DIRNAME tool=production
+    load differences
+    run -0 differs production '`/etc/hosts`' s/yes/no/ expected_from production yes
+    [ "$output" = no ]
+    run -0 differs production '`/etc/hosts`' s/yes/no/ expected_from vagga yes
+    [ "$output" = yes ]
+    run -1 differs vagga '`/etc/hosts`' s/yes/no/ true
+    run -1 differs production 'No such row' s/yes/no/ true
+    run -1 in_development '`HOME`' true
 }

@@ -38,6 +38,7 @@ RUN echo $VIA $(id -un) >/home/app/built
 HEALTHCHECK --interval=1s CMD test -s /home/app/started
 CMD echo $VIA >/home/app/started; exec sleep 900
 END
+# These services are only for the steps under `in_development`.
 echo 'instances: {gate: 0, eager: 0, patient: 0, sick: 0, blocked: 0, retried: 0}' >shop.deploy.yaml
 
 step compose import

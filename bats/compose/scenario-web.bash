@@ -79,7 +79,7 @@ await 'library one' get 8080/first
 differs production 'One-shot service' s/2/1/ observe 'a second up repeats the job' count_starts
 in_development 'Published ports' observe 'published port' published_port
 await 1 count_logged proxy 'GET /first HTTP/1.1" 200'
-await 1 count_logged worker 'worker is waiting'
+differs production Logs s/1/2/ await 1 count_logged worker 'worker is waiting'
 expect running state worker
 await_healthy legacy
 expect 17 compose exec -T legacy mysql -hlegacy -ushop -psecret -Ne 'SELECT @@max_connections'
