@@ -95,6 +95,7 @@ mod lithos {
     use super::{KeyTable, ReferencePage};
     use orchestration::config::keys::HasConfigSchema;
     use orchestration::config::reference::dashed;
+    use orchestration::lithos::config::rlimits::RlimitConfig;
     use orchestration::lithos::config::{
         ConfiguredProcess, IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosMasterConfig,
         LithosVolumeConfig, SandboxConfig, TcpPortConfig, TemplateVariableType,
@@ -117,6 +118,7 @@ mod lithos {
             "container" => ("", LithosContainerConfig::KEYS),
             "id-map" => ("uid-map: ", IdMappingConfig::KEYS),
             "io-rates" => ("max-io: PATH: ", IoRateLimits::KEYS),
+            "rlimit" => ("rlimits: NAME: ", RlimitConfig::KEYS),
             "tcp-port" => ("tcp-ports: PORT: ", TcpPortConfig::KEYS),
             _ => return None,
         };

@@ -158,15 +158,15 @@ SH
         'ready: {tcp: 28432, command: ["true"], timeout: 0.1}'
     sleeper db 'volumes: {/tmp: !Tmpfs {}}' 'ready: {file: /tmp/go, timeout: 0.1}'
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'db: {image: img.v1, config: /config/db.yaml}' | processes
-    has_state() { lithos_ps | grep -E "app/$1\.0 +$2"; }
+    states_are() { [ "$(cat "$L"/run/*.values | grep -aoE '(not )?ready' | sort | xargs)" = "$1" ]; }
     start_tree
     eventually grep -q 'readiness timeout: the service does not listen' "$L/log/stderr/app.log"
     lithos exec --master "$L/master.yaml" app/web touch /tmp/go < /dev/null
-    eventually has_state web ready
+    eventually states_are 'not ready ready'
     kill -KILL "$TREE"
     wait "$TREE" || true
     start_tree
-    run -1 has_state db ready
+    eventually states_are 'not ready ready'
     lithos exec --master "$L/master.yaml" app/db touch /tmp/go < /dev/null
-    eventually has_state db ready
+    eventually states_are 'ready ready'
 }
