@@ -216,7 +216,7 @@ YAML
     printf '%s\n' TAG=v2 PORT=8080 DB_PASSWORD=laptop MODE=file BLANK= > .env
     seq -f 'SETTING_%g=value' 200 >> .env
     printf '*.yaml\n.git' > .dockerignore
-    refused 'compose.yaml:5: web reads' 'default of ${TAG}' 'compose.yaml:10: web uses ${DOMAIN}' 'ADMIN_TOKEN --random' \
+    refused 'compose.yaml:5: web reads' 'default of ${TAG}' 'compose.yaml:10: web uses ${DOMAIN}' $'_secret ADMIN_TOKEN\n' \
         '.env is at /app/.env' '.env.production would be copied'
     lacks "$output" laptop
     follow_hints
@@ -319,6 +319,18 @@ YAML
     vagga --on shop _secret REDIS_PASSWORD --random
     sed -i s/first/changed/ shop.deploy.yaml
     refused 'the command line of web contains the development value' 'no variable passes POSTGRES_PASSWORD of db'
+}
+
+@test "without .env, its template links a client to the database" {
+    compose_project <<< 'services: {web: {build: ., env_file: .env}, db: {build: ., environment: [POSTGRES_PASSWORD=hello]}}'
+    echo SQL_PASSWORD=hello > .env.example
+    refused 'cp .env.example .env.production' '_secret POSTGRES_PASSWORD SQL_PASSWORD --random'
+    follow_hints
+    vagga --on shop _secret POSTGRES_PASSWORD --random
+    refused 'the same password in development, but not in production'
+    rm .env.example
+    sed -i '/^  POSTGRES_PASSWORD/d' shop.deploy.yaml
+    refused 'Enter the password that SQL_PASSWORD of web'
 }
 
 @test "a new secret cannot separate a database from an imported URL" {

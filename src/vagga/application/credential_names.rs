@@ -91,6 +91,13 @@ pub fn accepts_random_value(name: &str, owner: &str) -> bool {
     is_own && !is_third_party(name) && !is_database_credential(name) && !has_word(name, "HASH HASHED PRIVATE")
 }
 
+/// Returns whether a person logs in with the credential `name`, and therefore has to know its value.
+pub fn is_login(name: &str) -> bool {
+    (is_password(name) || has_word(name, "ADMIN"))
+        && !is_database_credential(name)
+        && !has_word(name, "SECRET SALT")
+}
+
 /// Returns whether an empty value of `name` could leave the application or its database unprotected.
 pub fn guards_access(name: &str) -> bool {
     is_credential(name, "", DeploymentRules::V0_12)
@@ -150,7 +157,7 @@ mod tests {
 
     #[test]
     fn only_the_applications_own_secrets_can_be_random() {
-        for name in ["SECRET_KEY", "PAPERLESS_SECRET_KEY", "ADMIN_TOKEN"] {
+        for name in ["SECRET_KEY", "PAPERLESS_SECRET_KEY", "JWT_KEY"] {
             assert!(accepts_random_value(name, "paperless-ngx"), "{name}");
         }
         for name in [

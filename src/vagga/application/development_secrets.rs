@@ -2,9 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use super::credential_names::{accepts_random_value, has_part, has_word, is_mail_credential, is_third_party};
+use super::credential_names::{
+    accepts_random_value, has_part, has_word, is_database_credential, is_login, is_mail_credential,
+    is_third_party,
+};
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::problems::DeploymentProblems;
+use super::production_values::has_secret;
 use super::variables::{DeployedVariable, ValueOrigin};
 use crate::application::process::DeployedApplication;
 use crate::vagga::import::variables::unset_names;
@@ -84,6 +88,9 @@ fn lacks_production_value(variable: &DeployedVariable) -> bool {
 
 fn must_be_equal(links: &PasswordLinks, first: &DeployedVariable, second: &DeployedVariable) -> bool {
     if first.setting == second.setting {
+        return true;
+    }
+    if links.has_password_of(first, second) || links.has_password_of(second, first) {
         return true;
     }
     if first.development.is_none() || first.development != second.development {
@@ -169,6 +176,14 @@ fn choose_remedy(
             ));
         }
     }
+    // `--random` does not show its value.
+    let generate = match group
+        .iter()
+        .any(|variable| is_login(&variable.name) && !links.is_in_database(variable))
+    {
+        true => SecretRemedy::Enter("Choose a password".into()),
+        false => SecretRemedy::Generate,
+    };
     if let Some(server) = servers.first() {
         let has_api_client = has_part(&server.name, SELF_HOSTED_APIS)
             && group.iter().any(|variable| !links.is_in_database(variable));
@@ -177,7 +192,22 @@ fn choose_remedy(
             || servers.iter().any(|server| links.has_visible_client(server))
             || servers.iter().all(|server| is_spare_password(links, server))
         {
-            return SecretRemedy::Generate;
+            return generate;
+        }
+        let may_log_in = |client: &&DeployedVariable| {
+            let is_production_only =
+                client.development.is_none() && client.production.as_deref().is_some_and(has_secret);
+            let has_password = links.is_credential(client) || has_word(&client.name, "URL URI DSN");
+            is_production_only
+                && has_password
+                && is_database_credential(&client.name)
+                && !links.is_in_database(client)
+        };
+        if let Some(client) = links.originals().find(may_log_in) {
+            return SecretRemedy::Enter(format!(
+                "Enter the password that {} has in production",
+                links.describe(client)
+            ));
         }
         return SecretRemedy::Keep(
             "No variable passes this password to a client, so a client may have it built in".into(),
@@ -204,7 +234,7 @@ fn choose_remedy(
         !has_format && accepts_random_value(&variable.name, &format!("{} {image}", process.name))
     };
     if group.iter().any(accepts_random) && !group.iter().any(|variable| is_third_party(&variable.name)) {
-        SecretRemedy::Generate
+        generate
     } else {
         SecretRemedy::Enter("Enter the production value".into())
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::credential_names::{engine, has_part, has_word, is_database_credential};
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
-use super::production_values::{has_secret, ProductionValues};
+use super::production_values::ProductionValues;
 use super::servers;
 use super::variables::{DeployedVariable, ValueOrigin};
 use crate::vagga::config::VaggaVolumeConfig;
@@ -431,18 +431,21 @@ impl<'a> PasswordLinks<'a> {
             })
     }
 
+    /// Returns whether `client` is a database password whose production value equals that of `server`.
+    pub fn has_password_of(&self, client: &DeployedVariable, server: &DeployedVariable) -> bool {
+        let passwords = client.production.as_ref().zip(server.production.as_ref());
+        self.is_server_password(server)
+            && self.is_credential(client)
+            && is_database_credential(&client.name)
+            && passwords
+                .is_some_and(|(first, second)| !first.is_empty() && self.values.are_equal(first, second))
+    }
+
     /// Returns whether a variable of another service gets the password `server`.
     pub fn has_visible_client(&self, server: &DeployedVariable) -> bool {
         let is_client = |client: &DeployedVariable| {
-            let have_same_secret = || {
-                client
-                    .production
-                    .as_ref()
-                    .zip(server.production.as_ref())
-                    .is_some_and(|(first, second)| has_secret(first) && self.values.are_equal(first, second))
-            };
             client.setting == server.setting
-                || have_same_secret()
+                || self.has_password_of(client, server)
                 || self
                     .servers_of(client)
                     .iter()

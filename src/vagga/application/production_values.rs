@@ -16,8 +16,9 @@ use crate::vagga::config::compose::ProjectVariableSource;
 use crate::vagga::config::VaggaProject;
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::fetch::digest::hash_strings;
+use crate::vagga::import::compose::find_template;
 use crate::vagga::import::compose::usage::{ComposeVariableUsage, ServiceVariableUsage, VariableUse};
-use crate::vagga::import::variables::{ComposeHostInputs, ReferenceForm};
+use crate::vagga::import::variables::{parse_env_file, ComposeHostInputs, ReferenceForm};
 use crate::vagga::secret_reference;
 
 pub type ValuesByName = BTreeMap<String, String>;
@@ -36,6 +37,8 @@ pub struct ProductionValues<'a> {
     /// The deployed Compose files with only the tracked files.
     pub committed: ComposeVariableUsage,
     pub production: ComposeVariableUsage,
+    /// The values of a template such as `.env.example`, by the path of each replaced file that this checkout lacks.
+    pub templates: BTreeMap<String, ValuesByName>,
     /// The encrypted values by the ID in their marker.
     pub ciphertexts: ValuesByName,
     /// The inputs of the translation for production.
@@ -67,6 +70,7 @@ impl<'a> ProductionValues<'a> {
             development: ComposeVariableUsage::default(),
             committed: ComposeVariableUsage::default(),
             production: ComposeVariableUsage::default(),
+            templates: BTreeMap::new(),
             ciphertexts: file.config.secrets.clone(),
             host: committed_host.clone(),
             compose_groups: BTreeSet::new(),
@@ -137,6 +141,12 @@ impl<'a> ProductionValues<'a> {
             self.ciphertexts.insert(id, encrypted);
         }
         self.host.env_files.insert(path.into(), entries);
+        let template = find_template(&self.root, path).filter(|_| !self.root.exists(path));
+        let text = template.and_then(|template| self.project.read(Path::new(&template)).ok());
+        if let Some(Ok((values, _))) = text.map(|text| parse_env_file(path, &String::from_utf8_lossy(&text)))
+        {
+            self.templates.insert(path.into(), values);
+        }
     }
 
     /// Returns the project with its production values, and updates `production`.

@@ -384,7 +384,8 @@ fn own_variable(
         .as_ref()
         .is_some_and(|file| values.host.env_files.contains_key(file));
     DeployedVariable {
-        development: value_in(&values.development),
+        development: value_in(&values.development)
+            .or_else(|| known(values.templates.get(definition.file.as_ref()?)?.get(name)?)),
         committed: value_in(&values.committed),
         origin: if is_imported || has_secret(value) {
             ValueOrigin::DeployFile
