@@ -18,10 +18,10 @@ teardown() { shop_report; }
 # image_of APPLICATION: the name of the image that has the web service.
 image_of() { compgen -G "$CLUSTER/alpha/lib/lithos/images/$1/*/.lithos/config/web.yaml" | awk -F/ '{ print $(NF - 3) }' | grep -m 1 .; }
 
-# deploy_variables JSON: deploys a copy of staging's image, whose key is `app`.
+# deploy_variables JSON [OPTION…]: deploys a copy of staging's image, whose key is `app`.
 deploy_variables() {
     echo "{\"images\": {\"app\": \"$CLUSTER/home/image\"}, \"variables\": $1}" >"$BATS_TEST_TMPDIR/release.json"
-    workstation verwalter deploy --release "$BATS_TEST_TMPDIR/release.json" --application staging --to alpha --key "$CLUSTER/home/ci"
+    workstation verwalter deploy --release "$BATS_TEST_TMPDIR/release.json" --application staging --to alpha --key "$CLUSTER/home/ci" "${@:2}"
 }
 
 # is_refused REASON JSON
@@ -46,12 +46,13 @@ is_refused() {
     is_refused "$foreign" '{"processes": {"web": {"image": "app", "environ": {"IMAGE": "'"$foreign"'"}}}}'
     is_refused "$foreign" "{$web, \"entries\": {\"web\": {\"image\": \"$foreign\"}}}"
     is_refused daemons "{$web, \"daemons\": {\"web\": {\"config\": \"../../shop/web.yaml\"}}}"
+    is_refused 'detach the volume db' "{$web}"
     is_refused reserved "{$web, \"template\": \"../shop\"}"
     diff <(echo "$before") <(state)
 
     # The node accepts unknown variables, but the built-in scheduler must not pass them to its template.
     # Without a port for the domain, the release is rolled out but not available.
-    run -11 deploy_variables "{$web, \"entries\": {\"extra\": {\"image\": \"elsewhere\", \"config\": \"/etc/shadow\"}}}"
+    run -11 deploy_variables "{$web, \"entries\": {\"extra\": {\"image\": \"elsewhere\", \"config\": \"/etc/shadow\"}}}" --detach-volume db
     grep -q '/.lithos/config/web.yaml' "$CLUSTER/alpha/etc/lithos/processes/staging.yaml"
     not grep -E 'extra|elsewhere|shadow' "$CLUSTER/alpha/etc/lithos/processes/staging.yaml"
     serves one

@@ -114,7 +114,7 @@ SH
     apply_configuration
 }
 
-@test "web instances with a volume all run on the data node and serve the same upload" {
+@test "web instances with a volume share it on the data node, and detaching it needs a confirmation" {
     sed -i 's|^        environ: {GREETING.*|&\n        volumes: {/data: !Persistent {name: uploads}}|' vagga.yaml
     sed -i '0,/^    - !Tar .*/s//&\n    - !EnsureDir \/data/' vagga.yaml
     cp store/cgi-bin/table www/cgi-bin/
@@ -127,6 +127,14 @@ SH
     for node in $NODES $NODES $NODES; do
         [ "$(https "$node" 'https://shop.example.com/cgi-bin/table?upload')" = picture ]
     done
+
+    git checkout -q vagga.yaml
+    run ! release detached
+    contains "$output" '--detach-volume uploads'
+    serves uploads
+    shop _deploy --detach-volume uploads
+    serves detached
+    [ "$(rows upload)" = picture ]
 }
 
 # The last test measures daemons that have already done the work of all the others.
