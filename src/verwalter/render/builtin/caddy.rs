@@ -29,6 +29,11 @@ const FORWARDED_HEADER: &str = "X-Verwalter-Challenge";
 const RETRY_SECS: u32 = 5;
 /// Covers the exit of the old instance and the start of the new one.
 const STOP_FIRST_RETRY_SECS: u32 = 60;
+/// Caddy 2.6 closes a request's body when a connection is refused, so the retry fails. The placeholder replaces a
+/// body below 1 MB with a copy in memory.
+const BUFFER_SMALL_BODIES: &str = "
+\t@small_body header_regexp Content-Length ^[0-9]{1,6}$
+\tvars @small_body buffered_body {http.request.body}";
 
 /// The author of an existing Caddyfile.
 #[derive(Debug, PartialEq, Eq)]
@@ -163,10 +168,10 @@ pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
 /// the body once more. If a fast response has already closed the body, that read fails, and the client gets an empty
 /// response. The reader that enforces the limit remembers the end of the body, so it never reads the closed body.
 fn proxy_to_service(upstream: SocketAddr, stops_first: bool) -> String {
-    let retry_secs = if stops_first {
-        STOP_FIRST_RETRY_SECS
+    let (retry_secs, buffering) = if stops_first {
+        (STOP_FIRST_RETRY_SECS, BUFFER_SMALL_BODIES)
     } else {
-        RETRY_SECS
+        (RETRY_SECS, "")
     };
     format!(
         "reverse_proxy {upstream} {{
@@ -180,7 +185,7 @@ fn proxy_to_service(upstream: SocketAddr, stops_first: bool) -> String {
 \t}}
 \trequest_body {{
 \t\tmax_size 1TB
-\t}}"
+\t}}{buffering}"
     )
 }
 
