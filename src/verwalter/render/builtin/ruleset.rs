@@ -295,7 +295,14 @@ pub fn backends(topology: &NetworkTopology, states: &InstancesByRole) -> String 
                 continue;
             };
             let states = states.get(application).and_then(|services| services.get(name));
-            let addresses = select_backends(&local.instances, states.map_or(&[], Vec::as_slice));
+            let states = states.map_or(&[][..], Vec::as_slice);
+            let mut addresses = select_backends(&local.instances, states);
+            // Caddy retries a connection that fails, but not a POST request that an exiting instance resets.
+            let stopping = ReportedInstancePhase::Reported(ServiceInstancePhase::Stopping);
+            let is_draining = !states.is_empty() && states.iter().all(|status| status.state == stopping);
+            if is_draining && service.stops_first && network.domains.values().any(|public| public == name) {
+                addresses.clear();
+            }
             let choices: Vec<_> = addresses
                 .iter()
                 .map(|address| (1, format!("dnat ip to {address}")))
