@@ -29,6 +29,12 @@ const FORWARDED_HEADER: &str = "X-Verwalter-Challenge";
 const RETRY_SECS: u32 = 5;
 /// Covers the exit of the old instance and the start of the new one.
 const STOP_FIRST_RETRY_SECS: u32 = 60;
+/// Matches no request, so that only failed connection attempts are repeated. A request that crashes the only
+/// instance would otherwise crash it again for the whole retry period.
+const RETRY_ONLY_CONNECTIONS: &str = "
+\t\tlb_retry_match {
+\t\t\tnot path *
+\t\t}";
 /// Caddy 2.6 closes a request's body when a connection is refused, so the retry fails. The placeholder replaces a
 /// body below 1 MB with a copy in memory.
 const BUFFER_SMALL_BODIES: &str = "
@@ -168,15 +174,15 @@ pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
 /// the body once more. If a fast response has already closed the body, that read fails, and the client gets an empty
 /// response. The reader that enforces the limit remembers the end of the body, so it never reads the closed body.
 fn proxy_to_service(upstream: SocketAddr, stops_first: bool) -> String {
-    let (retry_secs, buffering) = if stops_first {
-        (STOP_FIRST_RETRY_SECS, BUFFER_SMALL_BODIES)
+    let (retry_secs, retry_match, buffering) = if stops_first {
+        (STOP_FIRST_RETRY_SECS, RETRY_ONLY_CONNECTIONS, BUFFER_SMALL_BODIES)
     } else {
-        (RETRY_SECS, "")
+        (RETRY_SECS, "", "")
     };
     format!(
         "reverse_proxy {upstream} {{
 \t\tlb_try_duration {retry_secs}s
-\t\tlb_try_interval 100ms
+\t\tlb_try_interval 100ms{retry_match}
 \t\tflush_interval 100ms
 \t\ttransport http {{
 \t\t\tdial_timeout 2s
