@@ -216,3 +216,23 @@ YAML
     run -126 vagga --on shop _deploy
     has "$output" "\"$host\": CHOICE"
 }
+
+@test "an untracked file in a mounted directory and a published root password stop the deployment" {
+    compose_project <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], volumes: ["./config:/config:ro"] }
+  db: { build: ., environment: { MYSQL_ROOT_PASSWORD: published } }
+YAML
+    install -D /dev/null config/settings
+    commit
+    echo admin | tee config/users config/notes
+    run -126 vagga --on shop _deploy
+    has "$output" 'config/notes, config/users' '_secret MYSQL_ROOT_PASSWORD'
+    lacks "$output" '"published"'
+    vagga --on shop _secret MYSQL_ROOT_PASSWORD --random
+    echo admin | vagga --on shop _secret --file config/users
+    echo 'ignore: [untracked-files]' >> shop.deploy.yaml
+    deploy
+    has "$stderr" $'are not deployed: config/notes\n'
+    has "$(container_file web)" '/config/users: !File'
+}

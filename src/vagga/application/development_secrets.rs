@@ -24,6 +24,8 @@ enum SecretRemedy {
     Enter(String),
     /// The development value must stay. The text is the reason.
     Keep(String),
+    /// No variable passes a database's password on, so either a person or a program's built-in default supplies it.
+    AskAboutClient,
 }
 
 /// Refuses the credentials that would keep a development value or have none. Returns the names that the hints set.
@@ -209,9 +211,10 @@ fn choose_remedy(
                 links.describe(client)
             ));
         }
-        return SecretRemedy::Keep(
-            "No variable passes this password to a client, so a client may have it built in".into(),
-        );
+        if servers.iter().all(|server| has_word(&server.name, "ROOT")) {
+            return SecretRemedy::Enter("Choose the administrator's password, and also give it to any client that has the old one built in".into());
+        }
+        return SecretRemedy::AskAboutClient;
     }
     if group
         .iter()
@@ -283,7 +286,21 @@ fn report(
     }
     let names = BTreeSet::from_iter(group.iter().map(|variable| shell_quote(&variable.setting)));
     let command = file.secret_command(&Vec::from_iter(names.clone()).join(" "));
+    let value = group
+        .iter()
+        .find_map(|variable| file.config.environ.get(&variable.setting))
+        .or(committed);
+    let value = value.map_or("VALUE".into(), |value| serde_json::json!(value).to_string());
+    let lines: String = open_names
+        .iter()
+        .map(|name| format!("\n  {name}: {value}"))
+        .collect();
     let hint = match remedy {
+        SecretRemedy::AskAboutClient => format!(
+            "No variable passes this password to a client. If people log in with it, as in phpMyAdmin, you must \
+             replace it: run `{command}`.\nOnly if a client has it built in, keep the value under `environ` in {}:{lines}",
+            file.name
+        ),
         SecretRemedy::Generate if names.len() > 1 => {
             format!("Generate one value for all of them:\n  {command} --random")
         }
@@ -293,15 +310,6 @@ fn report(
             file.name
         ),
         SecretRemedy::Keep(reason) => {
-            let value = group
-                .iter()
-                .find_map(|variable| file.config.environ.get(&variable.setting))
-                .or(committed);
-            let value = value.map_or("VALUE".into(), |value| serde_json::json!(value).to_string());
-            let lines: String = open_names
-                .iter()
-                .map(|name| format!("\n  {name}: {value}"))
-                .collect();
             format!(
                 "{reason}. Keep the value under `environ` in {}:{lines}",
                 file.name

@@ -36,7 +36,7 @@ pub fn upload(
     options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
     public_service::report(&processes, context);
-    mounts::report(project, context, &processes);
+    mounts::report(context, &processes);
     let (application, images) = (context.file.application.as_str(), context.images);
     let containers = images
         .keys()

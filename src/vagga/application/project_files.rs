@@ -160,15 +160,15 @@ impl DeployedProjectFiles {
         }
     }
 
-    /// Warns about untracked or ignored files that services see in the directories `sources` only in development.
-    pub fn warn_about_untracked_in_mounts(
+    /// Returns the untracked or ignored files that services see in the directories `sources` only in development.
+    pub fn untracked_in_mounts(
         &self,
         project: &VaggaProject,
         file: &ApplicationDeployFile,
         sources: &BTreeSet<&Path>,
-    ) {
+    ) -> Vec<PathBuf> {
         if sources.is_empty() {
-            return;
+            return Vec::new();
         }
         let mut untracked =
             list_files(project, &["--others", "--directory", "--no-empty-directory"]).unwrap_or_default();
@@ -184,13 +184,7 @@ impl DeployedProjectFiles {
                 && !is_env_file(path)
                 && !path.ends_with("__pycache__")
         });
-        if let Some(names) = summarize(&untracked) {
-            log::warn!(
-                "mounted files that git does not track are not deployed: {names}; if production needs them, \
-                 use `git add`, `_secret --file`, or `include` in {}",
-                file.name
-            );
-        }
+        untracked
     }
 
     /// Returns whether the release has a file at or below `path`, apart from placeholders.
@@ -213,7 +207,7 @@ pub fn is_placeholder(file: &Path) -> bool {
 }
 
 /// Names the first few of `paths`, and counts the others. Returns `None` for an empty list.
-fn summarize(paths: &[PathBuf]) -> Option<String> {
+pub fn summarize(paths: &[PathBuf]) -> Option<String> {
     const MAX_NAMES: usize = 5;
     let names = Vec::from_iter(paths.iter().take(MAX_NAMES).map(|path| path.to_string_lossy())).join(", ");
     match paths.len() {

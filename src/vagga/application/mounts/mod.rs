@@ -3,6 +3,7 @@
 mod binds;
 mod questions;
 mod service;
+mod untracked;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -48,6 +49,7 @@ pub fn assign(
         record_volumes(process, context);
     }
     check_secret_files(processes, context, problems);
+    untracked::check(project, context, processes, problems);
     if context.rules == DeploymentRules::V0_11 {
         merge_project_dirs(processes);
     }
@@ -216,9 +218,8 @@ fn merge_project_dirs(processes: &mut [PlannedReleaseProcess]) {
     }
 }
 
-/// Prints the volumes that the running release lacks, and the mounted files that the release lacks.
-pub fn report(project: &VaggaProject, context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
-    let mut sources = BTreeSet::new();
+/// Prints the volumes that the running release lacks.
+pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
     for process in processes.iter().filter(|process| !process.is_on_demand()) {
         let previous = context.deployed.processes.get(&process.name);
         for (point, volume) in &process.release.volumes {
@@ -226,13 +227,5 @@ pub fn report(project: &VaggaProject, context: &DeploymentContext, processes: &[
                 crate::report!("{}: {point} is stored in the volume {volume}", process.name);
             }
         }
-        for mount in process.settings.mounts.values() {
-            if let ReleaseMount::ProjectFiles { copy, .. } = mount {
-                sources.extend((!copy.is_file).then_some(copy.source.as_path()));
-            }
-        }
     }
-    context
-        .files
-        .warn_about_untracked_in_mounts(project, context.file, &sources);
 }
