@@ -94,6 +94,14 @@ fn terminal_output_goes_through_sanitizer() {
 /// Build steps must instead read files with `VaggaProject::read` or through a `ConfinedRootDir`.
 const PROJECT_PATH_JOIN_ALLOWLIST: ExemptFiles = &[
     (
+        "vagga/application/env_file_import.rs",
+        "normalizes a command-line argument, and opens nothing",
+    ),
+    (
+        "vagga/application/mounts/binds.rs",
+        "checks only whether a mounted host path is empty, and deploys none of its contents",
+    ),
+    (
         "vagga/build/alpine/system.rs",
         "`Project::file` has looked at it; what is no public key is refused",
     ),

@@ -57,3 +57,6 @@ pub fn main() -> i32 {
     }
     cli::dispatch::main().into()
 }
+
+/// The part of a deploy file's name that follows the application's name.
+pub const DEPLOY_FILE_SUFFIX: &str = ".deploy.yaml";

@@ -14,9 +14,8 @@ use crate::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValue
 use crate::vagga::config::load::problems_to_failure;
 use crate::vagga::config::{CommandScriptOrArgv, VaggaProject};
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
+pub use crate::vagga::DEPLOY_FILE_SUFFIX as SUFFIX;
 
-/// The part of a deploy file's name that follows the application's name.
-pub const SUFFIX: &str = ".deploy.yaml";
 const RELATIVE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&RELATIVE);
 const SIZES: ConfigValueSchema = BTreeMap::<String, String>::KIND;
 const PLAUSIBLE_MEMORY_BYTES: std::ops::RangeInclusive<u64> = 1_000_000..=16 << 40;
@@ -63,7 +62,7 @@ keys! {
         mounts: BTreeMap<String, MountPurpose>,
         /// Encrypted contents of mounted project files by path, from `vagga --on APP _secret --file`.
         secret_files: BTreeMap<String, String>,
-        /// Compose keys that production does not support, and without which the application may run.
+        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories.
         ignore: Vec<String>,
         /// The version whose deployment rules apply: `"0.11"` or `"0.12"`. Defaults to that of the running release.
         rules: Option<String>,

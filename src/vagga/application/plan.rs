@@ -209,7 +209,12 @@ impl<'a> ReleasePlanner<'a, '_> {
                     };
                     let mut process = PlannedReleaseProcess::new(child, name, kind, info);
                     process.child = Some((child, group));
-                    process.declared = self.compose_service(name, child);
+                    process.declared = self
+                        .project
+                        .compose
+                        .services
+                        .get(child)
+                        .filter(|_| self.project.is_compose_group(name));
                     let own = self.add_prerequisites(&info.common.prerequisites)?;
                     process.release.after =
                         [after.clone(), own, info.dependencies().cloned().collect()].concat();
@@ -244,17 +249,6 @@ impl<'a> ReleasePlanner<'a, '_> {
         }
         after.extend(children);
         Ok(after)
-    }
-
-    /// Returns the declarations of `service`, unless `vagga.yaml` defines its `group`.
-    fn compose_service(&self, group: &str, service: &str) -> Option<&'a DeclaredService> {
-        let project = self.project;
-        let compose_file = project.root.join(project.compose.compose_files.first()?);
-        project
-            .compose
-            .services
-            .get(service)
-            .filter(|_| project.origins.commands.get(group) == Some(&compose_file))
     }
 
     /// Turns the Compose services with `restart: "no"` into jobs, unless they are evidently servers.

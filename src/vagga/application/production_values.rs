@@ -152,9 +152,9 @@ impl<'a> ProductionValues<'a> {
     /// Returns the project with its production values, and updates `production`.
     pub fn translate(&mut self) -> Result<VaggaProject, VaggaError> {
         let compose_files = self.production.compose_files.clone();
-        let Some(first) = compose_files.first() else {
+        if compose_files.is_empty() {
             return Ok(self.project.clone());
-        };
+        }
         if self.has_current_rules() {
             for entry in self
                 .production
@@ -184,12 +184,11 @@ impl<'a> ProductionValues<'a> {
             .variable_source
             .values
             .clone_from(&self.file.config.environ);
-        let groups = project
-            .origins
-            .commands
-            .iter()
-            .filter(|(_, origin)| **origin == project.root.join(first));
-        self.compose_groups = groups.map(|(name, _)| name.clone()).collect();
+        let names = project.config.commands.keys();
+        self.compose_groups = names
+            .filter(|name| project.is_compose_group(name))
+            .cloned()
+            .collect();
         if self.file.config.group.is_none() {
             compose::remove_profile_groups(&mut project.config, &self.compose_groups);
         }

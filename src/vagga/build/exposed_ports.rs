@@ -5,9 +5,9 @@
 
 use std::io;
 
-use super::instruction::DockerfileOperation;
-use super::static_variables::StaticDockerVariables;
 use crate::vagga::config::{ProjectConfig, SetupStep};
+use crate::vagga::dockerfile::instruction::DockerfileOperation;
+use crate::vagga::dockerfile::static_variables::StaticDockerVariables;
 use crate::vagga::expansion::InputExpansionByteBudget;
 use crate::vagga::storage::{metadata, ContainerImage, ImageStartupConfig};
 

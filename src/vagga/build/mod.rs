@@ -7,6 +7,7 @@ pub mod command;
 pub mod debian;
 pub mod distro;
 pub mod dockerfile;
+mod exposed_ports;
 pub mod finish;
 mod guest;
 mod host_environment;

@@ -79,6 +79,18 @@ impl VaggaProject {
         Ok(variables.get(name).map(String::from))
     }
 
+    /// Returns whether the command `name` comes from the Compose translation.
+    pub fn is_compose_group(&self, name: &str) -> bool {
+        let origin = self
+            .origins
+            .commands
+            .get(name)
+            .and_then(|path| path.strip_prefix(&self.root).ok());
+        origin
+            .zip(self.compose.compose_files.first())
+            .is_some_and(|(origin, first)| Path::new(".").join(origin) == Path::new(".").join(first))
+    }
+
     /// Logs the problems of the Compose translation, and the number of its differences from Docker Compose.
     pub fn log_compose_warnings(&self) {
         for warning in &self.compose.warnings {

@@ -32,16 +32,6 @@ pub struct DefinitionFilesByName {
 }
 
 impl VaggaProject {
-    /// Reads the project's files again.
-    pub fn reload(&self) -> Result<VaggaProject, VaggaError> {
-        let cwd = self.root.join(&self.work_dir);
-        load_project_with(
-            &cwd,
-            &|name| std::env::var(name).ok(),
-            self.variable_source.clone(),
-        )
-    }
-
     /// Reads the project's files again, and translates `compose_files` with the variables of `host`.
     pub fn with_compose(
         &self,

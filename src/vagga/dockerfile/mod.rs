@@ -4,12 +4,11 @@
 //! `build::dockerfile` executes them.
 
 pub mod context;
-mod exposed_ports;
 pub mod flag_value;
 pub mod instruction;
 mod lexer;
 pub mod mount;
 pub mod sources;
 pub mod stage;
-mod static_variables;
+pub mod static_variables;
 pub mod words;

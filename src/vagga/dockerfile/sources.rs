@@ -7,13 +7,13 @@ use std::sync::LazyLock;
 use super::context::DockerBuildContext;
 use crate::sys::fs::FileKind;
 use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::application::deploy_file;
 use crate::vagga::selection::{
     compile_path_glob, walk, CompiledFileFilter, DockerignoreFile, FilteredDirWalkError,
 };
+use crate::vagga::DEPLOY_FILE_SUFFIX;
 
 static DEPLOY_FILES: LazyLock<DockerignoreFile> =
-    LazyLock::new(|| DockerignoreFile::without_defaults(&format!("*{}", deploy_file::SUFFIX)));
+    LazyLock::new(|| DockerignoreFile::without_defaults(&format!("*{}", DEPLOY_FILE_SUFFIX)));
 
 /// Maximum number of symlinks to follow, which matches the kernel's limit.
 const MAX_LINKS: u32 = 40;

@@ -18,7 +18,6 @@ use crate::image::architecture;
 use crate::sys::fs::remove_tree;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::config::ProjectConfig;
 use crate::vagga::failure::{with_next_step, VaggaError};
 use crate::vagga::image::{pack, ImageFileIdMaps};
 use crate::vagga::layers::{image_layers, BuildLayerCache};
@@ -39,7 +38,7 @@ pub enum OciLayerCompression {
 
 /// The parameters for exporting an image as an OCI layout.
 pub struct OciExportParams<'a> {
-    pub config: &'a ProjectConfig,
+    pub startup: ImageStartupConfig,
     /// The image to export.
     pub image: &'a ContainerImage,
     /// The layer cache directory.
@@ -124,10 +123,7 @@ impl OciExportParams<'_> {
         let configuration = OciImageConfig {
             architecture: platform.architecture.clone(),
             os: platform.os.clone(),
-            config: OciRuntimeDefaults::new(
-                ImageStartupConfig::read_with_ports(self.config, self.image)?,
-                &self.environ,
-            ),
+            config: OciRuntimeDefaults::new(self.startup.clone(), &self.environ),
             rootfs: OciRootFs {
                 kind: "layers".into(),
                 diff_ids,

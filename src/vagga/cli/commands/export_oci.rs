@@ -7,9 +7,10 @@ use super::{
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::vagga::build;
+use crate::vagga::failure::IoErrorContextExt;
 use crate::vagga::oci::export::{OciExportParams, OciLayerCompression};
 use crate::vagga::run::planning::environ::DEFAULT_PATH;
-use crate::vagga::storage::metadata;
+use crate::vagga::storage::{metadata, ImageStartupConfig};
 
 const OUTPUT: VaggaCliOptionSpec = flag(
     &["-o", "--output"],
@@ -58,7 +59,8 @@ fn run(
     let version = image.dir.extension().unwrap_or_default().to_string_lossy();
     let target = parsed.last(OUTPUT.key).map(PathBuf::from);
     let export = OciExportParams {
-        config: &project.config,
+        startup: ImageStartupConfig::read_with_ports(&project.config, &image)
+            .with_path("read the entrypoint metadata of", &image.dir)?,
         image: &image,
         layers: &storage.layers(),
         tag: parsed.last(TAG.key).unwrap_or(&version),

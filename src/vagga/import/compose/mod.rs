@@ -28,7 +28,7 @@ use crate::vagga::import::{read_project_file, ConfigImportWarning, GeneratedVagg
 use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 use containers::ComposeContainerSet;
-pub use environment::{find_template, VariableDefinition};
+pub use environment::find_template;
 use extends::ComposeServiceFile;
 use service::{ComposeServiceTranslator, TranslatedComposeService};
 use tree::{ComposeInterpolator, ComposeYamlNode};

@@ -16,7 +16,7 @@ commands:
     children:
       # docker-compose.yml:13: network_mode: from the host network, reach the other services at 127.0.0.1 through their `ports`
       # docker-compose.yml:5: unknown service key dockerfile; the key was ignored, so check its spelling and indentation
-      # docker-compose.yml:9: mem_limit is not supported; the key was ignored, so check that the service works without it
+      # docker-compose.yml:9: mem_limit applies only in production
       # docker-compose.yml:10: cap_add is not supported: services run with the privileges of the user who starts them
       # docker-compose.yml:11: extra_hosts is ignored on the host network; edit /etc/hosts on the host
       # docker-compose.yml:12: labels is not supported; the key was ignored, so check that the service works without it
@@ -26,7 +26,7 @@ commands:
         write-mode: transient-hard-link-copy
         after-start: [cache]
       # docker-compose.yml:16: volumes_from is not supported; the key was ignored, so check that the service works without it
-      # docker-compose.yml:18: read_only is ignored: the root file system is writable, and changes are discarded on exit
+      # docker-compose.yml:18: read_only applies only in production; in development, changes are discarded on exit
       cache: !Command
         container: cache
         run: !Image { entrypoint: [/bin/serve, "--fast"], hide-project: true, map-user: true }
