@@ -297,7 +297,7 @@ fn report(
         .collect();
     let hint = match remedy {
         SecretRemedy::AskAboutClient => format!(
-            "No variable passes this password to a client. If people log in with it, as in phpMyAdmin, you must \
+            "No variable passes this password to a client. If people type it, into a login form or an installer, you must \
              replace it: run `{command}`.\nOnly if a client has it built in, keep the value under `environ` in {}:{lines}",
             file.name
         ),

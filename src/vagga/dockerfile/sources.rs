@@ -13,7 +13,7 @@ use crate::vagga::selection::{
 use crate::vagga::DEPLOY_FILE_SUFFIX;
 
 static DEPLOY_FILES: LazyLock<DockerignoreFile> =
-    LazyLock::new(|| DockerignoreFile::without_defaults(&format!("*{}", DEPLOY_FILE_SUFFIX)));
+    LazyLock::new(|| DockerignoreFile::without_defaults(&format!("*{DEPLOY_FILE_SUFFIX}")));
 
 /// Maximum number of symlinks to follow, which matches the kernel's limit.
 const MAX_LINKS: u32 = 40;

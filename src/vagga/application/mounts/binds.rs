@@ -164,7 +164,7 @@ impl<'a> BindPlanner<'a> {
             let decision = match purpose {
                 Ok(MountPurpose::omit) => continue,
                 Ok(MountPurpose::data) => planner.data(source, &uses, &subject, problems),
-                Ok(MountPurpose::code) => match planner.missing_files(source, &facts) {
+                Ok(MountPurpose::code) => match planner.missing_files(bind, &facts) {
                     None => BindDecision::Code,
                     Some((reason, hint)) => {
                         if may_ask {
@@ -234,18 +234,21 @@ impl<'a> BindPlanner<'a> {
         }
     }
 
-    /// Returns the reason and the next step if the release cannot provide the files of `source`.
-    fn missing_files(&self, source: &BindSource, facts: &SourceFacts) -> Option<(&'static str, String)> {
-        let file = self.context.file;
+    /// Returns the reason and the next step if the release cannot provide the files of `bind`.
+    fn missing_files(&self, bind: &BindMount, facts: &SourceFacts) -> Option<(&'static str, String)> {
+        let (file, source) = (self.context.file, &bind.source);
         let alternatives = format!(
-            "add `\"{source}\": data` (a new, empty volume) or `\"{source}\": omit` under `mounts` in {}.",
+            "To deploy without its contents, add `\"{source}\": data` (a new, empty volume) or \
+             `\"{source}\": omit` under `mounts` in {}.",
             file.name
         );
         let BindSource::Project(path) = source else {
-            return Some((
-                "but the cluster does not have that path",
-                format!("Move the files into the project, and mount them from there, for example in compose.override.yaml.\nTo deploy without them, {alternatives}"),
-            ));
+            let hint = format!(
+                "Copy it into the project, add `./COPY:{}:ro` to the service's `volumes` in compose.override.yaml, \
+                 and `git add` both.\n{alternatives}",
+                bind.point.display()
+            );
+            return Some(("but the cluster does not have that path", hint));
         };
         let has_secret = file
             .config
@@ -255,7 +258,7 @@ impl<'a> BindPlanner<'a> {
         if facts.has_deployed_files || has_secret || !facts.is_file && !facts.has_local_content {
             return None;
         }
-        let mut hint = format!("Add it with `git add`, or list it under `include`.\nTo deploy without its contents, {alternatives}");
+        let mut hint = format!("Add it with `git add`, or list it under `include`.\n{alternatives}");
         if facts.is_file {
             hint = format!(
                 "If it is secret, encrypt its production contents (for a new password, replace `< FILE` with --random):\n  \

@@ -361,8 +361,12 @@ impl DeploySession<'_> {
             let status: Result<ReleaseRolloutStatus, ReleaseUploadError> =
                 uploader.get(&format!("/v1/follow/{}", release.name()));
             if let Some(signal) = signals.drain().map_err(fail)?.first() {
+                let command = match release.processes() {
+                    Some(_) => format!("vagga --on {} _ps", release.manifest.application),
+                    None => "verwalter roles".into(),
+                };
                 print_stderr(&format!(
-                    "\nthe rollout of {} continues in the background; follow it with `verwalter roles`\n",
+                    "\nthe rollout of {} continues in the background; follow it with `{command}`\n",
                     monitor.name()
                 ));
                 break Ok(128 + signal);
