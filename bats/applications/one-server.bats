@@ -20,7 +20,7 @@ teardown() { shop_report; }
     prints '^web .*3 of 3' echo "$output"
 }
 
-@test "a misspelt variable and a development secret are refused before the build" {
+@test "a misspelt variable is refused before the build, and a development secret before the upload" {
     sed -i 's/^    - !Tar .*/&\n    - !Sh "exit 1"/' vagga.yaml
     sed -i 's/DB_URL/DB_ULR/' shop.deploy.yaml
     run ! shop _deploy
@@ -28,8 +28,11 @@ teardown() { shop_report; }
     contains "$output" DB_URL
 
     cp "$SITE_FILES/tiny/shop.deploy.yaml" .
-    run ! shop _deploy
+    sed -i '/!Sh "exit 1"/d' vagga.yaml
+    releases=$(shop _releases --json)
+    run -126 shop _deploy
     contains "$output" '_secret SECRET_KEY'
+    [ "$(shop _releases --json)" = "$releases" ]
 }
 
 @test "a command reaches the database and returns its exit code, and _logs shows the services" {
