@@ -52,6 +52,7 @@ Y
     start() { agent 1 --interval 200 --config-dir "$PWD/config" --storage-dir "$PWD/storage"; }
     start
     within 15 grep -q old storage/alerts.json
+    within 15 grep -q old storage/events.json
     eventually test -s told
     kill -9 "${AGENTS[0]}"
     wait "${AGENTS[0]}" || true
@@ -64,6 +65,8 @@ Y
     kill "${AGENTS[1]}"
     wait "${AGENTS[1]}"
     [ "$(< storage/alerts.json)" = '[]' ]
+    start
+    holds 1 /v2/events '[e["is_wrong"] for e in a["events"]] == [False, True]'
 }
 
 @test "the command of the manual hands its letter to mail, outside of the rights of the agent" {
@@ -95,6 +98,20 @@ received() { python3 -c 'import json, sys; a = [json.loads(line) for line in ope
 
 # shows NODE TEXT [OPTION…]: true if the output of `cantal alerts` contains the text.
 shows() { cantal alerts --agent "$(at "$1")" "${@:3}" | grep -F "$2"; }
+
+@test "a firing alert is repeated, and the heartbeat has its own URL" {
+    mkdir config
+    printf 'repeat: 1s\nbuilt-in: false\nrules: {old: {metric: uptime, above: 0}}\n' > config/alerts.yaml
+    webhook
+    (umask 077; sed 's/hooks/alive/' config/webhook > config/heartbeat)
+    agent 1 --interval 200 --config-dir "$PWD/config"
+    within 30 received 'sum(m.get("status") == "firing" for m in a) > 1'
+    eventually received '[sorted(m) for m in a if m["path"] == "/alive/s3cret"] == [["node", "path"]]'
+    echo 404 > status
+    kill -HUP "${AGENTS[0]}"
+    eventually grep 'cannot send the heartbeat: .* 404' 1.log
+    run -1 grep s3cret 1.log
+}
 
 @test "a test alert succeeds only if the webhook accepts it, and the URL stays secret" {
     mkdir config bin

@@ -11,7 +11,7 @@ use super::access::{check_read_access, ProcessListAccessLevel};
 use super::alerts::AlertManager;
 use super::api::AgentApiReply;
 use super::carbon::CarbonExporter;
-use super::events::MonitoringEvent;
+use super::events::{MonitoringEvent, MonitoringEventLog};
 use super::fan_out::QueryFanOut;
 use super::flags::CantalAgentOptions;
 use super::gossip::{GossipNodeIdentity, GossipStateMachine, MAX_PACKET_BYTES};
@@ -182,6 +182,7 @@ impl MonitoringAgent {
         }
         self.state.alerts.restore(&storage.load_alerts(), now);
         self.state.alerts.restore_silences(&storage.load_silences(), now);
+        self.state.events = MonitoringEventLog::restore(&storage.load_events());
         self.state.storage = Some(storage);
         warnings.iter().for_each(|line| self.journal.warn(line));
     }

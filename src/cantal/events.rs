@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use serde_derive::Serialize;
+use serde_derive::{Deserialize, Serialize};
 
 use super::gossip::PeerStatusChange;
 use crate::sys::time::UnixTime;
@@ -10,7 +10,7 @@ use crate::sys::time::UnixTime;
 const MAX_EVENTS: usize = 1000;
 
 /// An event log entry for a change in the status of a node or an alert.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct MonitoringEvent {
     pub time: UnixTime,
     /// Name of the affected node or alert rule.
@@ -48,9 +48,27 @@ impl MonitoringEvent {
 #[derive(Debug, Default)]
 pub struct MonitoringEventLog {
     entries: VecDeque<MonitoringEvent>,
+    /// The number of events since the start of the agent.
+    revision: u64,
 }
 
 impl MonitoringEventLog {
+    /// Restores a saved log. Invalid JSON is ignored.
+    pub fn restore(text: &[u8]) -> MonitoringEventLog {
+        MonitoringEventLog {
+            entries: serde_json::from_slice(text).unwrap_or_default(),
+            revision: 0,
+        }
+    }
+
+    pub fn to_saved_json(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.entries).unwrap_or_default()
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
     /// Iterates over the events, newest first.
     pub fn iter(&self) -> impl Iterator<Item = &MonitoringEvent> {
         self.entries.iter().rev()
@@ -62,5 +80,6 @@ impl MonitoringEventLog {
             self.entries.pop_front();
         }
         self.entries.push_back(event);
+        self.revision += 1;
     }
 }

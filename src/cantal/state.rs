@@ -104,6 +104,7 @@ impl MonitoringAgentState {
     /// Passes the alerts and silences to the storage if they have changed.
     pub fn queue_alerts_for_saving(&mut self, now: ClockReading) {
         if let Some(storage) = &mut self.storage {
+            storage.update_events(self.events.revision(), || self.events.to_saved_json());
             storage.update_alerts(self.alerts.revision(), || self.alerts.to_saved_json(now));
             let silences = &self.alerts.silences;
             storage.update_silences(silences.change_count, || silences.to_list().to_json());

@@ -1,4 +1,4 @@
-//! Persists the metric history, the peer addresses, the firing alerts and the silences on disk. The history
+//! Persists the metric history, the peer addresses, the alerts, the silences and the events on disk. The history
 //! then survives a restart, and a cluster can re-form after all of its nodes were down.
 //!
 //! A forked child process writes the history every five minutes, and the peers and alerts shortly after they
@@ -28,6 +28,7 @@ const HISTORY_FILE: &str = "history";
 /// Name of the file that stores the peer addresses. cantal 0.6 uses the same name.
 const PEERS_FILE: &str = "peers.json";
 const ALERTS_FILE: &str = "alerts.json";
+const EVENTS_FILE: &str = "events.json";
 const SILENCES_FILE: &str = "silences.json";
 
 /// Statistics of the last successful save of the metric history, as shown in the `/status` response. The
@@ -91,7 +92,7 @@ pub struct MonitoringAgentStorage {
     has_seen_peer: bool,
     /// Contents of the peers file, with sorted addresses.
     peers: SavedGossipPeers,
-    /// The revision and content of the files with alerts and silences, by name. A file is absent until its
+    /// The revision and content of the files with alerts, silences and events, by name. A file is absent until its
     /// content changes.
     alert_files: BTreeMap<&'static str, (u64, Vec<u8>)>,
     /// Whether the next check must save even if the peers are unchanged, because the alerts have changed or
@@ -171,6 +172,15 @@ impl MonitoringAgentStorage {
     /// Marks the silences for saving, like `update_alerts`.
     pub fn update_silences(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
         self.update_alert_file(SILENCES_FILE, change, text);
+    }
+
+    pub fn load_events(&self) -> Vec<u8> {
+        std::fs::read(self.file.with_file_name(EVENTS_FILE)).unwrap_or_default()
+    }
+
+    /// Marks the event log for saving, like `update_alerts`.
+    pub fn update_events(&mut self, change: u64, text: impl FnOnce() -> Vec<u8>) {
+        self.update_alert_file(EVENTS_FILE, change, text);
     }
 
     fn update_alert_file(&mut self, name: &'static str, change: u64, text: impl FnOnce() -> Vec<u8>) {

@@ -23,6 +23,8 @@ pub enum StatusErrorKind {
     NoLeader,
     /// A problem in the schedule, such as instances that fit on no node.
     Scheduling,
+    /// A recent automatic rollback, which is an event and not an error in the status.
+    RolledBack,
     /// The leader cannot reach `node`.
     NodeUnreachable,
     /// `node` has errors, which it reports to its own agent.

@@ -22,6 +22,7 @@ const SCHEDULE_NOT_APPLIED: &str = "schedule-not-applied";
 const INSTANCES_MISSING: &str = "instances-missing";
 const SCHEDULING_PROBLEM: &str = "scheduling-problem";
 const VERWALTER_ERROR: &str = "verwalter-error";
+const RELEASE_ROLLED_BACK: &str = "release-rolled-back";
 const LITHOS_DOWN: &str = "lithos-down";
 const DISK_FULL: &str = "disk-full";
 const DISK_READ_ONLY: &str = "disk-read-only";
@@ -32,13 +33,14 @@ const CLOCK_OFF: &str = "clock-off";
 const RULES_LOAD_FAILED: &str = "rules-refused";
 pub const NODE_UNREACHABLE: &str = "machine-silent";
 pub const NOTIFICATION_FAILED: &str = "notification-failed";
-pub const RULE_NAMES: [&str; 16] = [
+pub const RULE_NAMES: [&str; 17] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE_NOT_APPLIED,
     INSTANCES_MISSING,
     SCHEDULING_PROBLEM,
     VERWALTER_ERROR,
+    RELEASE_ROLLED_BACK,
     LITHOS_DOWN,
     DISK_FULL,
     DISK_READ_ONLY,
@@ -444,6 +446,7 @@ fn check_missing_instances(state: &StateMetricSample) -> Option<MonitoringAlert>
 
 fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
     let (rule, severity) = match error.kind {
+        StatusErrorKind::RolledBack => (RELEASE_ROLLED_BACK, Warning),
         StatusErrorKind::Scheduling => (SCHEDULING_PROBLEM, Warning),
         StatusErrorKind::NoLeader | StatusErrorKind::NodeUnreachable => (VERWALTER_ERROR, Critical),
         StatusErrorKind::NodeHasErrors | StatusErrorKind::Other => (VERWALTER_ERROR, Warning),
@@ -451,6 +454,9 @@ fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
     let mut key = vec![("program", "verwalter"), ("subject", error.subject.as_str())];
     key.extend(error.node.as_deref().map(|node| ("machine", node)));
     let text = match error.kind {
+        StatusErrorKind::RolledBack => {
+            return built_in_alert(rule, &key, severity, 1.0, (0, 0), error.text.clone())
+        }
         StatusErrorKind::NodeUnreachable => format!("verwalter on {} is unreachable", error.subject),
         _ => format!("verwalter reports an error ({}: {})", error.subject, error.text),
     };

@@ -23,6 +23,8 @@ keys! {
     pub struct AlertsConfig {
         /// Shell command to run when an alert fires or is resolved.
         run: Option<String>,
+        /// Interval at which a firing alert is sent again. 0 sends it only once.
+        repeat: u64 as DURATION = 0,
         /// Alert rules, by name.
         rules: BTreeMap<String, AlertRule>,
         /// Enable the built-in alerts, such as crash loops and full disks.
@@ -36,6 +38,7 @@ impl std::default::Default for AlertsConfig {
     fn default() -> AlertsConfig {
         AlertsConfig {
             run: None,
+            repeat: 0,
             rules: BTreeMap::new(),
             built_in: true,
             ignore: Vec::new(),

@@ -13,6 +13,7 @@
 
 pub mod built_in;
 pub mod config;
+mod heartbeat;
 mod notifier;
 mod persistence;
 mod routing;
@@ -40,6 +41,7 @@ use crate::cluster::ClockReading;
 use crate::sys::time::MonotonicTime;
 use built_in::{BuiltInAlertChecks, ScanResultsForAlerts};
 use config::{AlertSeverity, AlertsConfig};
+use heartbeat::HeartbeatSender;
 use notifier::AlertNotifier;
 pub use rules::UnmatchedAlertRule;
 use silences::SilenceStore;
@@ -237,6 +239,9 @@ pub struct AlertManager {
     pub silences: SilenceStore,
     /// The firing alerts for which this node has queued a notification, with the severity that was sent.
     notified: BTreeMap<AlertId, AlertSeverity>,
+    /// The time of each of these notifications, or of the start of the agent if that was later.
+    notified_at: BTreeMap<AlertId, MonotonicTime>,
+    heartbeat: HeartbeatSender,
     config: AlertsConfig,
     /// True if the last attempt to load `alerts.yaml` failed.
     config_load_failed: bool,
@@ -267,6 +272,7 @@ impl AlertManager {
     pub fn load(&mut self, dir: &Path) -> Option<String> {
         self.next_evaluation = MonotonicTime::ZERO;
         self.webhook_file = dir.join(WEBHOOK_FILE_NAME);
+        self.heartbeat.configure(dir);
         let loaded = config::load(dir);
         self.config_load_failed = loaded.is_err();
         match loaded {
@@ -355,6 +361,8 @@ impl AlertManager {
         self.notify_firing(now);
         let (warnings, has_webhook_result) = self.notifier.tick(now.monotonic);
         self.warnings.extend(warnings);
+        self.warnings
+            .extend(self.heartbeat.tick(&self.node_names[1], now.monotonic));
         self.change_count += u64::from(has_webhook_result);
         events
     }

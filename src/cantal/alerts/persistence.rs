@@ -114,6 +114,7 @@ impl AlertManager {
             };
             if !saved.is_unsent {
                 self.notified.insert(alert.id(), alert.severity);
+                self.notified_at.insert(alert.id(), now.monotonic);
             }
             let active = match saved.is_notified {
                 Some(is_notified) => {

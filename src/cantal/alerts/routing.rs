@@ -1,9 +1,10 @@
 //! Decides which notifications this node sends.
 //!
 //! A firing alert is sent once for each severity, as soon as a receiver is configured and no silence matches.
-//! Its resolution is sent only if the alert itself was sent.
+//! With `repeat`, it is also sent at that interval. Its resolution is sent only if the alert itself was sent.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::built_in::NOTIFICATION_FAILED;
 use super::config::AlertSeverity;
@@ -55,6 +56,17 @@ impl AlertManager {
         }
     }
 
+    /// Reminders do not pile up behind a notification that the webhook has yet to accept.
+    fn is_reminder_due(&self, alert: &MonitoringAlert, now: ClockReading) -> bool {
+        let interval = Duration::from_millis(self.config.repeat);
+        !interval.is_zero()
+            && self
+                .notified_at
+                .get(&alert.id())
+                .is_some_and(|at| now.monotonic >= *at + interval)
+            && !self.notifier.awaiting_webhook().contains(&alert.id())
+    }
+
     /// Queues the notifications of the firing alerts that have not been sent yet.
     pub(super) fn notify_firing(&mut self, now: ClockReading) {
         let node_alerts = self.unreachable_nodes.iter_with_notified();
@@ -68,12 +80,16 @@ impl AlertManager {
             }
             firing.insert(alert.id());
             let is_new = self.notified.get(&alert.id()) < Some(&alert.severity);
-            if is_new && self.config.is_enabled(alert) && self.silenced_until(alert, now.wall).is_none() {
+            if (is_new || self.is_reminder_due(alert, now))
+                && self.config.is_enabled(alert)
+                && self.silenced_until(alert, now.wall).is_none()
+            {
                 unsent.push(alert.clone());
             }
         }
         // An alert about an unreachable node can expire without being resolved.
         self.notified.retain(|id, _| firing.contains(id));
+        self.notified_at.retain(|id, _| firing.contains(id));
         let receivers = if unsent.is_empty() {
             Vec::new()
         } else {
@@ -85,6 +101,7 @@ impl AlertManager {
         for alert in unsent {
             self.change_count += 1;
             self.notified.insert(alert.id(), alert.severity);
+            self.notified_at.insert(alert.id(), now.monotonic);
             let notification = self.notification(alert, now.wall);
             self.notifier.push(&receivers, &notification, false);
         }

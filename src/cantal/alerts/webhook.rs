@@ -69,10 +69,14 @@ fn quote(value: &str) -> String {
 
 /// Prepares the curl process that posts `notification` to the URL in `url_file`.
 pub fn command(url_file: &Path, notification: &AlertNotification) -> Result<Command, String> {
+    post(url_file, &payload(notification))
+}
+
+pub fn post(url_file: &Path, body: &Json) -> Result<Command, String> {
     let config = format!(
         "url = {}\ndata-raw = {}\n",
         quote(&read_url(url_file)?),
-        quote(&payload(notification).to_string())
+        quote(&body.to_string())
     );
     let input = handover::data(c"webhook", config.as_bytes())
         .and_then(|mut file| file.rewind().map(|()| file))
