@@ -201,7 +201,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "a folder that is renamed when it is whole",
     ),
     ("verwalter/apply/records.rs", "a mark without content"),
-    ("verwalter/render/builtin/network.rs", "the kernel's own"),
+    ("verwalter/applications/templates/network.rs", "the kernel's own"),
     ("verwalter/render/run.rs", "in the folder for temporary files"),
     ("verwalter/scheduler/worker/confinement.rs", "the kernel's own"),
 ];

@@ -1,6 +1,6 @@
 //! Checks the layering of modules. No two top-level modules of a tool (the directories and files directly in
 //! `src/TOOL`) may import each other. Code that both need belongs in a third, lower-level module. Test code
-//! may import any module.
+//! may import any module. Each subdirectory of verwalter's `applications` counts as a top-level module.
 
 use super::sources;
 
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// The pairs of modules that may import each other. For these pairs, keeping related code in one file matters
 /// more than avoiding an import cycle.
-const ALLOWED_CYCLES: [&str; 3] = [
+const ALLOWED_CYCLES: [&str; 8] = [
     // In cantal, `api` and `page` import each other, because the API's index page lists the routes and is
     // itself a route.
     "cantal: api and page",
@@ -18,6 +18,13 @@ const ALLOWED_CYCLES: [&str; 3] = [
     // version hashing and build logic in one file.
     "vagga: build and storage",
     "vagga: build and version",
+    // In verwalter, the code for applications has one home, although it extends three programs. They call it,
+    // and it uses their state. The model and the state machine have no such cycle.
+    "verwalter: admission and distribution",
+    "verwalter: client and distribution",
+    "verwalter: daemon and web",
+    "verwalter: distribution and server",
+    "verwalter: render and templates",
 ];
 
 /// The only file of vagga's `config` module that may import from `build`. It names the step types as data, so
@@ -73,7 +80,11 @@ fn module_imports(tool: &str) -> ModuleImportMap {
     let module = |file: &PathBuf| -> Vec<String> {
         let path = file.strip_prefix(&root).unwrap().with_extension("");
         let parts = path.iter().map(|part| part.to_str().unwrap().to_string());
-        parts.filter(|part| part != "mod").collect()
+        let mut parts = Vec::from_iter(parts.filter(|part| part != "mod"));
+        if parts.len() > 1 && parts[0] == "applications" {
+            parts.remove(0);
+        }
+        parts
     };
     let top_modules: BTreeSet<String> = files
         .iter()
@@ -87,6 +98,7 @@ fn module_imports(tool: &str) -> ModuleImportMap {
         };
         let (absolute, relative) = (format!("crate::{tool}::"), "super::".repeat(module.len()));
         for (number, line) in sources::code(file) {
+            let line = line.replace("verwalter::applications::", "verwalter::");
             for name in [imported_names(&line, &absolute), imported_names(&line, &relative)].concat() {
                 let is_step_type = name == "build" && file.ends_with(VAGGA_STEP_TYPES_FILE);
                 if top_modules.contains(name) && name != top_module && !is_step_type {

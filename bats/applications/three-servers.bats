@@ -37,6 +37,7 @@ connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo conne
 page.click(".application", "shop")
 confirm("button.primary", "Roll back")
 page.wait("#releases tr:has(.pill.good)", "Rollback to")
+page.wait("#releases tr:has(.pill.good)", "Add shop")
 page.wait(".facts", "rollback to v")
 PY
     within 30 serves one

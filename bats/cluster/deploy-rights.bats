@@ -169,10 +169,10 @@ alike() {
     rm -r etc/keys
     run -0 configure --partial --wait 0
     [[ $output == *'keys: not sent, keeping ci.yaml'* ]]
-    mv etc/sandboxes .
-    run -1 configure
-    [[ $output == *'keys/ is missing, but alpha has ci.yaml'* ]]
-    mv sandboxes etc/
+    mv etc/{sandboxes,templates} .
+    run -0 configure --wait 0
+    [[ $output == *'warning: keys/ is missing, but alpha has ci.yaml'*'stay valid'* ]]
+    mv sandboxes templates etc/
     has_keys alpha ci.yaml
 
     machine_kill gamma
@@ -212,6 +212,24 @@ alike() {
     [ "${lines[-1]}" = 'applied on 1 of 1 nodes' ]
     [ ! -e "$CLUSTER/alpha/srv/runs" ]
     run ! says alpha 'Role shop'
+}
+
+# bats test_tags=system
+@test "a deploy key may pass --set version, and an image for an emulated CPU is accepted" {
+    empty alpha
+    # Ordinary files stand in for binfmt_misc, because a real registration would affect the host.
+    mkdir "$CLUSTER/alpha/srv/binfmt" riscv
+    echo enabled > "$CLUSTER/alpha/srv/binfmt/status"
+    printf '%s\n' enabled 'offset 0' 'magic 7f454c460201010000000000000000000200f300' > "$CLUSTER/alpha/srv/binfmt/qemu-riscv64"
+    service alpha verwalter <<< 'mount --bind /srv/binfmt /proc/sys/fs/binfmt_misc; exec verwalter --host 0.0.0.0'
+    sed -i 's/version = newest/version = state.runtime.shop[newest].version or newest/' etc/scheduler/v1/main.lua
+    carriers_start alpha
+    configure --wait 0
+    { printf '\177ELF\2\1'; head -c 12 /dev/zero; printf '\363\0'; } > riscv/program
+    chmod +x riscv/program
+    run -0 spread riscv --key ci --version v1 --set version=1.2
+    [[ $output == *'warning: the variable "version" is ignored'* ]]
+    took 60 runs "v1 $(image_of "$output")" alpha
 }
 
 @test "setuid files are refused while other users can enter the image-dir" {

@@ -50,7 +50,6 @@ traced() {
     for _ in 1 2 3 4 5 6; do eventually applied && break; done
     applied
     press '"new"'
-    # The daemon responds before it saves the schedule.
     eventually grep -q '"new"' lib/schedule/schedule.json
     sleep 1
     # The scheduler runs, and says the same.

@@ -135,6 +135,25 @@ PY
     cmp before after
 }
 
+@test "with keep-surge, a restart and a switch start one container each" {
+    gated web
+    touch "$DATA/web.go"
+    entry web 'max-surge: 1, keep-surge: true' | processes
+    start_tree
+    eventually is_ready web.0
+    : > "$DATA/events"
+    on restart app/web
+    events_are start-web.1 stop-web.0
+    run -1 on restart app/web.1
+    contains "$output" 'omit the instance number'
+    : > "$DATA/events"
+    for revision in a b b; do
+        entry web "max-surge: 1, keep-surge: true, revision: $revision" > next.yaml
+        on switch --wait app next.yaml
+    done
+    events_are start-web.0 stop-web.1 start-web.1 stop-web.0
+}
+
 @test "restart returns when the new instances are ready, and reports a failure" {
     gated web
     touch "$DATA/web.go"

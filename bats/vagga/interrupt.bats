@@ -175,9 +175,9 @@ for step in range(16):
     time.sleep(0.02 + 0.03 * step)
     send("\x03")
     code = end()
+    while read(0.05): pass
     assert code in (0, 130), code
     ended[code] = ended.get(code, 0) + 1
-    while read(0.05): pass
     if code == 0:
         shutil.rmtree(".vagga", ignore_errors=True)
         import subprocess
@@ -191,4 +191,32 @@ PY
     [ "$status" -eq 0 ] || { echo "$output"; false; }
     [ "$(grep -c '^Status: install ok installed' .vagga/c/var/lib/dpkg/status)" = 6 ]
     [ -z "$(ls -d .vagga/.cache/debian/tmp/build.* 2>/dev/null)" ]
+}
+
+@test "Ctrl-C while the IDs are mapped leaves no process that holds the build lock" {
+    write_project <<'YAML'
+containers:
+  c: { setup: [ !Tar { url: ./busybox.tar } ] }
+YAML
+    # The stopped worker stands for one that gets no CPU time on a busy host.
+    mkdir slow
+    cat > slow/newuidmap <<SH
+#!/bin/bash
+kill -STOP \$1
+echo \$1 > "$PROJECT/worker"
+exec sleep 60
+SH
+    chmod +x slow/newuidmap
+    PATH=$PROJECT/slow:$PATH play <<'PY'
+import subprocess
+# With a shell, the kernel does not resume the stopped worker when vagga exits.
+start("bash", "-c", "trap : INT; vagga _build c; echo exited with $?; read")
+until(lambda: os.path.exists("worker"))
+send("\x03")
+expect("exited with 130")
+os.remove("slow/newuidmap")
+rebuild = subprocess.run(["vagga", "_build", "c"])
+os.killpg(state["pid"], signal.SIGKILL)
+assert rebuild.returncode == 0, rebuild
+PY
 }

@@ -64,6 +64,17 @@ public_key() {
     [ ! -e cluster/sandboxes/staging.yaml ]
 }
 
+@test "new names the line of a sandbox that lithos would reject" {
+    new shop
+    cp cluster/sandboxes/shop.yaml valid
+    for line in 'max-memory: 512 megs' 'max-memroy: 1Gi' $'\tmax-cpu: 50'; do
+        { cat valid; echo "$line"; } > cluster/sandboxes/shop.yaml
+        run -1 new blog
+        [[ $output == *"cluster/sandboxes/shop.yaml:$(($(wc -l < valid) + 1)):"* ]]
+        [ ! -e cluster/sandboxes/blog.yaml ]
+    done
+}
+
 @test "new adds an application to a known deploy key, and never replaces another key" {
     public_key ci
     new shop --deploy-key ci.pub

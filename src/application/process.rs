@@ -67,6 +67,9 @@ pub struct ReleaseProcess {
     /// path in that volume.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volumes: BTreeMap<String, String>,
+    /// A digest of each health check by its kind, `readiness` or `liveness`. Only the plan uses it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub checks: BTreeMap<String, String>,
     /// Whether a rollout stops the old instance before it starts the new one, also for a web service.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_first: bool,
@@ -79,6 +82,12 @@ pub struct ReleaseProcess {
     /// The times at which a command runs; see [`job_schedule`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
+    /// The time zone of `schedule` as a POSIX rule. The default is UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// The time after which a job or a scheduled run is stopped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_secs: Option<u32>,
     /// The memory limit of one instance in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
@@ -131,8 +140,7 @@ pub fn is_process_name(name: &str) -> bool {
             .all(|byte| is_alphanumeric(byte) || b"_-".contains(&byte))
 }
 
-/// Returns the name under which lithos runs the scheduled runs of `command`. `toolbox/applications/jobs.lua`
-/// derives the name in the same way.
+/// Returns the name under which lithos runs the scheduled runs of `command`.
 pub fn scheduled_run_name(command: &str) -> String {
     let max_length = MAX_PROCESS_NAME_BYTES - SCHEDULED_RUN_SUFFIX.len();
     format!("{command:.max_length$}{SCHEDULED_RUN_SUFFIX}")
@@ -236,7 +244,7 @@ fn validate_process(name: &str, process: &ReleaseProcess, all: &ReleaseProcesses
             ));
         }
     }
-    job_schedule::validate(schedule)
+    job_schedule::JobSchedule::parse(schedule, process.time_zone.as_deref()).map(drop)
 }
 
 #[cfg(test)]

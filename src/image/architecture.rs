@@ -3,8 +3,12 @@
 //! The architecture is derived from the files, so it does not affect the image ID, and it is also known for
 //! images that vagga has not built. Architectures have the names that `uname -m` prints.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::io::Read;
 use std::path::Path;
+
+use rustc_serialize::hex::FromHex;
 
 use crate::sys::path::ConfinedRootDir;
 
@@ -39,11 +43,37 @@ pub fn of_base_system(root: &ConfinedRootDir) -> Option<&'static str> {
     of_program(root, Path::new("/bin/sh"))
 }
 
+/// Returns the architectures for which this host has an emulator, such as QEMU, enabled in binfmt_misc.
+pub fn emulated() -> BTreeSet<String> {
+    let dir = Path::new("/proc/sys/fs/binfmt_misc");
+    let read_enabled = |path| {
+        fs::read_to_string(path)
+            .ok()
+            .filter(|text| text.starts_with("enabled"))
+    };
+    let entries = read_enabled(dir.join("status")).and_then(|_| fs::read_dir(dir).ok());
+    let architecture = |entry: fs::DirEntry| {
+        let text = read_enabled(entry.path())?;
+        let magic = text.lines().find_map(|line| line.strip_prefix("magic "))?;
+        of_elf_header(&magic.from_hex().ok()?).map(String::from)
+    };
+    entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(architecture)
+        .collect()
+}
+
 fn of_program(root: &ConfinedRootDir, path: &Path) -> Option<&'static str> {
     let mut header = [0; 20];
     root.open_read(path).ok()?.read_exact(&mut header).ok()?;
+    of_elf_header(&header)
+}
+
+fn of_elf_header(header: &[u8]) -> Option<&'static str> {
     // The two bytes after the magic number mean 64-bit and little-endian.
-    let [0x7f, b'E', b'L', b'F', 2, 1, .., low, high] = header else {
+    let [0x7f, b'E', b'L', b'F', 2, 1, .., low, high] = *header.first_chunk::<20>()? else {
         return None;
     };
     let machine = u16::from_le_bytes([low, high]);

@@ -1,16 +1,19 @@
-//! The parts of lithos's configuration that verwalter also reads: where the sandbox files are, how a
-//! sandbox stores its images, and which resources of the host it uses.
+//! The parts of lithos's configuration that verwalter also reads.
 //!
-//! lithos builds its complete schemas from the defaults and types in this module. The readers in this module
-//! validate only the keys that they return, so verwalter accepts the files of a newer lithos.
+//! `sandbox` is the complete schema of a sandbox file, with which both tools validate it. The other readers
+//! validate only the keys that they return, so an error in another key does not affect their callers.
 
 pub mod application;
 pub mod host_resources;
 pub mod ids;
 pub mod images;
+pub mod io;
 pub mod log_markers;
 pub mod master;
+pub mod network;
 pub mod output_log;
+pub mod rlimits;
+pub mod sandbox;
 pub mod sandboxes;
 
 use std::path::Path;
@@ -18,6 +21,17 @@ use std::path::Path;
 use serde::de::DeserializeOwned;
 
 use crate::config::{ConfigValueSchema, YamlDocument};
+
+/// Schema for a non-negative size in bytes or a count.
+pub const SIZE: ConfigValueSchema = ConfigValueSchema::Integer {
+    min: 0,
+    max: i64::MAX,
+};
+/// Schema for a resource limit, which must be at least 1.
+pub const POSITIVE_LIMIT: ConfigValueSchema = ConfigValueSchema::Integer {
+    min: 1,
+    max: i64::MAX,
+};
 
 /// Returns the value of the top-level key `name`, or `None` if it is not set. `document` is the content of the
 /// file at `path`.

@@ -10,6 +10,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::{utimensat, UtimensatFlags};
+use nix::sys::time::TimeSpec;
+
 use super::append_extension;
 use super::meta::{self, MetricFieldKind, MetricLabels, MAX_METADATA_BYTES};
 use crate::sys::mmap::{MappedAtomicWords, WORD_BYTES};
@@ -140,6 +144,13 @@ impl MetricsWriter {
             self.words.store(first + 1 + offset, word);
         }
         self.words.store(first, since.as_millis());
+    }
+
+    /// Wakes the readers that watch the directory, because a write to a mapping causes no inotify event. Readers
+    /// also poll, so a failure only delays them.
+    pub fn notify_readers(&self) {
+        let (path, now) = (append_extension(&self.prefix, "values"), TimeSpec::UTIME_NOW);
+        let _ = utimensat(AT_FDCWD, &path, &now, &now, UtimensatFlags::NoFollowSymlink);
     }
 
     /// Removes the metric files on a clean shutdown. The `.meta` file is removed first so that it never

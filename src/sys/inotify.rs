@@ -60,6 +60,12 @@ impl InotifyWatcher {
         InotifyWatcher { events, ..self }
     }
 
+    /// For each directory added afterwards, reports only changes to the metadata of its files.
+    pub fn for_metadata_changes(self) -> InotifyWatcher {
+        let events = libc::IN_ATTRIB | libc::IN_ONLYDIR;
+        InotifyWatcher { events, ..self }
+    }
+
     /// Starts watching `dir`, following symlinks. Fails with `ENOENT`, `ENOTDIR` or `EACCES`, or with
     /// `ENOSPC` if `fs.inotify.max_user_watches` is reached.
     pub fn add(&self, dir: &Path) -> io::Result<()> {

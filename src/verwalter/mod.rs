@@ -1,7 +1,6 @@
 //! verwalter, the cluster scheduler. It elects a leader, runs the operator's scheduler on the leader, and
 //! applies the resulting schedule on every node.
 
-mod app;
 pub mod applications;
 pub mod apply;
 mod ctl;
@@ -42,7 +41,7 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_setup", tables(&provision::setup::TOOL)),
         ("verwalter_new", tables(&provision::new::TOOL)),
         ("verwalter_prepare", tables(&provision::prepare::TOOL)),
-        ("verwalter_app", tables(&app::TOOL)),
+        ("verwalter_app", tables(&applications::cli::TOOL)),
         ("verwalter_plan", tables(&plan::flags::TOOL)),
         ("verwalter_simulate", tables(&simulate::flags::TOOL)),
         ("verwalter_render", tables(&render::flags::TOOL)),

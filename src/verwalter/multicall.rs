@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use super::{app, ctl, daemon, plan, provision, render, scheduler, simulate};
 use crate::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
 use crate::cli::{CliOption, CliProgramSpec, OptionValueKind};
+use crate::verwalter::applications::cli;
+use crate::verwalter::{ctl, daemon, plan, provision, render, scheduler, simulate};
 
 const NAME: &str = "verwalter";
 
@@ -27,8 +28,8 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "app",
         about: "Show, restart or roll back an application, read its logs, or run a command in it",
-        tool: || app::TOOL.untyped(),
-        main: app::main,
+        tool: || cli::TOOL.untyped(),
+        main: cli::main,
     },
     MulticallSubcommand {
         name: "prepare",

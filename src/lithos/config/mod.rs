@@ -9,13 +9,9 @@
 //! This module validates one file at a time. Rules that span several files are in `policy`.
 
 pub mod container;
-pub mod ids;
-pub mod io;
 pub mod master;
-pub mod network;
 pub mod processes;
-pub mod rlimits;
-pub mod sandbox;
+mod sandbox_file;
 
 #[cfg(test)]
 mod tests;
@@ -27,8 +23,9 @@ use serde::de::DeserializeOwned;
 use crate::config::document::read_limited;
 use crate::config::keys::split;
 use crate::config::{ConfigDiagnosticList, ConfigKeySchema, ConfigValueSchema, YamlDocument};
+use crate::lithos_config::{POSITIVE_LIMIT, SIZE};
 
-pub use crate::lithos_config::sandboxes;
+pub use crate::lithos_config::{ids, io, network, rlimits, sandbox, sandboxes};
 pub use container::{
     DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
 };
@@ -84,17 +81,6 @@ pub fn parse_with_fingerprint<T: LithosConfigFileKind>(
     let fingerprint = document.fingerprint(T::FINGERPRINT_EXCLUDED_KEYS);
     Ok((document.decode(&T::KIND)?, fingerprint))
 }
-
-/// Schema for a non-negative size in bytes or a count.
-const SIZE: ConfigValueSchema = ConfigValueSchema::Integer {
-    min: 0,
-    max: i64::MAX,
-};
-/// Schema for a resource limit, which must be at least 1.
-const POSITIVE_LIMIT: ConfigValueSchema = ConfigValueSchema::Integer {
-    min: 1,
-    max: i64::MAX,
-};
 
 /// Returns a copy of `keys` in which the key `name` also accepts `alias`, a spelling from older manuals.
 const fn with_alias<const N: usize>(

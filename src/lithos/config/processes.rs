@@ -38,6 +38,9 @@ keys! {
         ip_addresses: Vec<IpAddr>,
         /// Number of extra instances that a rolling update may start. In a `bridged-network`, each needs an IP address too.
         max_surge: u32 as COUNT = 0,
+        /// Keep the extra instances of a rolling update in place of old ones, so that each instance starts only once. The
+        /// instance numbers then change with each update.
+        keep_surge: bool = false,
         /// Number of instances that a rolling update may stop at a time. If this and `max-surge` are both 0, all instances are
         /// replaced at once.
         max_unavailable: u32 as COUNT = 0,

@@ -40,6 +40,11 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
             ))
         }
     };
+    if entry.keeps_surge && service.index.is_some() {
+        return Err(refuse(
+            "with `keep-surge`, its instances can only restart together; omit the instance number",
+        ));
+    }
     let instances = Vec::from_iter(
         entry
             .instances
@@ -71,6 +76,7 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
     );
     if let Err(reason) = waiter
         .for_restart(&instances, &involved)
+        .with_substitutes_of(entry)
         .wait_until_ready(&tree, requested_at)
     {
         crate::report!("lithos restart: the restart of {key} has begun, but {reason}");

@@ -13,9 +13,11 @@ use crate::cli::output::print_stderr;
 use crate::daemon::executable;
 use crate::lithos::config::{ConfiguredProcessKind, ProcessesFileConfig};
 use crate::lithos::instance;
+use crate::lithos::policy::MAX_INSTANCES;
 use crate::lithos::running::KNOT_PROCESS_NAME;
 use crate::lithos::tree::configuration::last_good;
 use crate::lithos::tree::containers::records::ContainerRecordStore;
+use crate::lithos::tree::lifecycle::split_name;
 use crate::lithos::tree::lifecycle::{DesiredContainerInstance, DesiredDaemonConfig, DiscoveredContainer};
 use crate::lithos::tree::takeover::adoption::{scan_containers, RunningContainerSearchResult};
 use crate::metrics::instance::InstanceStateMetric;
@@ -36,6 +38,8 @@ pub struct SandboxConfigRolloutWaiter {
     pub sandbox: String,
     /// The JSON configuration of each daemon instance that should be running, keyed by `SANDBOX/PROCESS.N`.
     desired: BTreeMap<String, String>,
+    /// Like `desired`, for the instances of `keep-surge` that can each take the place of a desired one.
+    substitutes: BTreeMap<String, String>,
     /// The containers that a restart may stop or start. `None` if the whole sandbox is being switched.
     restarted: Option<BTreeSet<String>>,
     runtime: PathBuf,
@@ -66,15 +70,25 @@ impl SandboxConfigRolloutWaiter {
         let daemons = processes
             .iter()
             .filter(|(_, entry)| entry.kind == ConfiguredProcessKind::Daemon);
-        let desired = daemons.flat_map(|(process, entry)| {
-            (0..entry.instances).map(move |index| {
+        let (mut desired, mut substitutes) = (BTreeMap::new(), BTreeMap::new());
+        for (process, entry) in daemons.filter(|(_, entry)| entry.instances > 0) {
+            let describe = |index| {
                 let json = instance::ContainerInstanceConfig::from_entry(entry, index).to_json();
                 (format!("{sandbox}/{process}.{index}"), json)
-            })
-        });
+            };
+            desired.extend((0..entry.instances).map(describe));
+            if entry.keep_surge {
+                substitutes.extend(
+                    (entry.instances..)
+                        .take(entry.max_surge.min(MAX_INSTANCES) as usize)
+                        .map(describe),
+                );
+            }
+        }
         SandboxConfigRolloutWaiter {
             sandbox: sandbox.to_string(),
-            desired: desired.collect(),
+            desired,
+            substitutes,
             restarted: None,
             runtime: runtime.to_path_buf(),
             master: std::path::absolute(master).unwrap_or_else(|_| master.to_path_buf()),
@@ -91,6 +105,18 @@ impl SandboxConfigRolloutWaiter {
         self.desired = desired.collect();
         self.restarted = Some(involved.iter().cloned().collect());
         self
+    }
+
+    /// Accepts the surge instances of `entry` in place of its regular ones, if it has `keep-surge`.
+    pub fn with_substitutes_of(mut self, entry: &DesiredDaemonConfig) -> Self {
+        let kept = entry.surge_instances.iter().filter(|_| entry.keeps_surge);
+        self.substitutes
+            .extend(kept.map(|instance| (instance.name.clone(), instance.json.clone())));
+        self
+    }
+
+    fn expected_json(&self, name: &str) -> Option<&String> {
+        self.desired.get(name).or(self.substitutes.get(name))
     }
 
     /// Like `wait_until_ready`, but prints the error and returns the exit code for `lithos_switch`.
@@ -242,7 +268,7 @@ impl SandboxConfigRolloutWaiter {
         let in_setup = findings.in_setup.iter().filter(|(name, json)| {
             // A container's name is briefly unknown (empty) early in its setup. Such a container might belong
             // to this sandbox.
-            name.is_empty() || self.is_watched(name) && self.desired.get(name) != Some(json)
+            name.is_empty() || self.is_watched(name) && self.expected_json(name) != Some(json)
         });
         missing.extend(in_setup.map(|(name, _)| format!("{name} is still being set up")));
         let strays = findings.strays.iter().filter(|(_, name)| self.is_watched(name));
@@ -279,7 +305,7 @@ impl SandboxConfigRolloutWaiter {
     }
 
     fn should_exit(&self, found: &DiscoveredContainer) -> bool {
-        self.is_watched(&found.name) && self.desired.get(&found.name) != Some(&found.json)
+        self.is_watched(&found.name) && self.expected_json(&found.name) != Some(&found.json)
     }
 
     /// Compares the running containers with the desired instances and the supervisor's active configuration.
@@ -324,12 +350,25 @@ impl SandboxConfigRolloutWaiter {
                 _ => missing.push(format!("{name} is not ready")),
             }
         }
-        let is_running = |name: &String| found.iter().any(|container| container.name == *name);
-        let absent = self
-            .desired
-            .keys()
-            .filter(|name| !is_running(name) && !completed.contains(*name));
-        missing.extend(absent.map(|name| format!("{name} is not running")));
+        let is_running = |name: &&String| {
+            completed.contains(*name) || found.iter().any(|container| container.name == **name)
+        };
+        let mut substitutes = Vec::from_iter(self.substitutes.keys().filter(is_running));
+        for name in self.desired.keys().filter(|name| !is_running(name)) {
+            let entry_of = |name| split_name(name).map(|(key, _)| key);
+            match substitutes
+                .iter()
+                .position(|other| entry_of(other) == entry_of(name))
+            {
+                Some(position) => drop(substitutes.swap_remove(position)),
+                None => missing.push(format!("{name} is not running")),
+            }
+        }
+        missing.extend(
+            substitutes
+                .iter()
+                .map(|name| format!("{name} is one instance too many")),
+        );
         if missing.is_empty() {
             SandboxConfigRolloutProgress::Done
         } else {

@@ -153,9 +153,11 @@ impl JobRunStore {
         }
     }
 
+    /// A run in progress always stays, so that verwalter can wait until a cancelled job has exited.
     pub fn retain(&mut self, keep: impl Fn(&str) -> bool) {
         let count = self.runs.len();
-        self.runs.retain(|key, _| keep(key));
+        self.runs
+            .retain(|key, run| keep(key) || run.status.state == JobState::Running);
         self.has_unsaved_changes |= self.runs.len() != count;
     }
 

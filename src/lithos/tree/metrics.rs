@@ -151,7 +151,8 @@ impl SupervisorMetricsPublisher {
         instances: impl Iterator<Item = (&'a str, u32, TimestampedInstanceStatus)> + Clone,
         now: MonotonicTime,
     ) -> Result<(), String> {
-        if self.is_outdated(figures, instances.clone()) {
+        let mut has_changed = self.is_outdated(figures, instances.clone());
+        if has_changed {
             self.open(figures, instance_names(instances.clone()))?;
         }
         let Some(writer) = &self.writer else { return Ok(()) };
@@ -190,7 +191,7 @@ impl SupervisorMetricsPublisher {
             // Skip an instance whose status has not changed, which is the common case. Comparing a status is
             // faster than formatting it.
             if *published != Some(status) {
-                *published = Some(status);
+                (*published, has_changed) = (Some(status), true);
                 writer.set_state(
                     numeric_count,
                     index,
@@ -198,6 +199,9 @@ impl SupervisorMetricsPublisher {
                     &status.0.to_string(),
                 );
             }
+        }
+        if has_changed {
+            writer.notify_readers();
         }
         Ok(())
     }
@@ -209,7 +213,9 @@ impl SupervisorMetricsPublisher {
         }
         job::publish(&self.prefix, self.jobs.insert(jobs)).map_err(|e| {
             format!("cannot publish the status of jobs in {}.jobs: {e}; check free space and permissions in its directory", self.prefix.display())
-        })
+        })?;
+        self.writer.iter().for_each(MetricsWriter::notify_readers);
+        Ok(())
     }
 
     /// Deletes the metrics files.

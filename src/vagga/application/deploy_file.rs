@@ -41,8 +41,12 @@ keys! {
         run: BTreeMap<String, CommandScriptOrArgv>,
         /// Commands or services to run once before each rollout, in this order. Arguments may follow a command's name.
         jobs: Vec<String>,
-        /// Times at which commands run, in UTC: `03:30`, `sun 03:30` or `every 10m`.
+        /// Times at which commands run: `03:30`, `sun 03:30`, `every 10m` or a cron expression.
         schedule: BTreeMap<String, String>,
+        /// Time zone of `schedule`, such as `Europe/Berlin`. The default is UTC.
+        time_zone: Option<String>,
+        /// Time limit by job or scheduled command, such as `10m`. There is no limit by default.
+        timeout: BTreeMap<String, String>,
         /// The service that receives the requests for the application's domains. Defaults to the one that publishes a port.
         public: Option<String>,
         /// TCP port by service. Defaults to the port that the service publishes, checks or exposes.

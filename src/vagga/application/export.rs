@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
+use rustc_serialize::hex::ToHex;
 use serde_json::json;
 
 use super::plan::PlannedReleaseProcess;
@@ -11,8 +12,9 @@ use super::production::DeploymentContext;
 use super::verwalter::{run_with_image_ids, VerwalterInvocation};
 use super::{mounts, project_files, public_service, servers};
 use crate::application::process::{
-    self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
+    self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
 };
+use crate::image::layout::block_digest;
 use crate::sys::namespace::UserNamespaceIdMap;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::clean::remove_trees;
@@ -69,6 +71,23 @@ pub fn upload(
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
     status.and_then(|status| removed.map(|()| status))
+}
+
+/// Identifies the health checks of a service for the plan. Their text stays in the image, because a command or a URL
+/// can contain a password.
+fn check_digests(process: &PlannedReleaseProcess) -> BTreeMap<String, String> {
+    let info = &process.info;
+    let checks = [("readiness", json!(info.ready)), ("liveness", json!(info.health))];
+    checks
+        .into_iter()
+        .filter(|(_, check)| process.is_service() && !check.is_null())
+        .map(|(kind, check)| {
+            (
+                kind.into(),
+                block_digest(check.to_string().as_bytes())[..4].to_hex(),
+            )
+        })
+        .collect()
 }
 
 /// Returns the ID maps that include all the others, because one `verwalter` process reads every image.
@@ -135,8 +154,11 @@ impl ApplicationReleaseExport<'_> {
             for member in members.filter(|member| exported.contains(&member.name)) {
                 released
                     .entry(member.name.clone())
-                    .or_insert(member.release.clone())
-                    .has_private_config = true;
+                    .or_insert_with(|| ReleaseProcess {
+                        has_private_config: true,
+                        checks: check_digests(member),
+                        ..member.release.clone()
+                    });
             }
         }
         for (name, _) in released.iter().filter(|(_, p)| p.has_volume && p.instances > 1) {

@@ -25,6 +25,7 @@ mod deploy_file_edit;
 mod development_secrets;
 pub mod env_file_import;
 mod export;
+mod job_times;
 mod loopback;
 mod missing_values;
 mod mounts;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::deploy_file::ApplicationDeployFile;
+use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::rules::DeploymentRules;
 use super::servers;
 use crate::application::job_schedule;
@@ -119,6 +119,7 @@ pub fn select<'a>(
     planner.add_commands()?;
     planner.apply_settings()?;
     planner.add_run_commands();
+    super::job_times::apply(file, &mut planner.processes)?;
     Ok(planner.processes)
 }
 
@@ -477,16 +478,49 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     fn apply_settings(&mut self) -> Result<(), VaggaError> {
-        let (file, config) = (self.file, &self.file.config);
+        let file = self.file;
+        // The struct is spelled out, so that a new key does not compile until it is applied here or assigned to
+        // another step. The nodes treat each field of `ReleaseProcess` in the same way.
+        let ApplicationDeployConfig {
+            instances,
+            run,
+            memory,
+            // The earlier steps of the planner apply these keys.
+            group: _,
+            compose: _,
+            rules: _,
+            jobs: _,
+            schedule: _,
+            once: _,
+            // `job_times` applies these keys.
+            timeout: _,
+            time_zone: _,
+            // `public_service`, `ports` and `declarations` apply these keys.
+            public: _,
+            ports: _,
+            ignore: _,
+            // `production_values` applies these keys.
+            environ: _,
+            secrets: _,
+            env_files: _,
+            // `mounts` and `project_files` apply these keys.
+            mounts: _,
+            writable: _,
+            secret_files: _,
+            start_first: _,
+            include: _,
+        } = &file.config;
         let mut known = self.names(|_| true);
-        known.extend(config.instances.keys().map(String::as_str));
-        let run = config.run.keys().map(|name| ("run", name));
-        for (key, name) in run.chain(config.memory.keys().map(|name| ("memory", name))) {
+        known.extend(instances.keys().map(String::as_str));
+        let run_names = run.keys().map(|name| ("run", name));
+        for (key, name) in run_names.chain(memory.keys().map(|name| ("memory", name))) {
             file.check_name(&[key, name], "service or command", name, &known)?;
         }
         for process in &mut self.processes {
-            process.release.memory = config.memory.get(&process.name).copied();
-            match (config.run.get(&process.name), &mut process.info.run) {
+            process.settings.has_restart_backoff =
+                process.is_service() && self.rules != DeploymentRules::V0_11;
+            process.release.memory = memory.get(&process.name).copied();
+            match (run.get(&process.name), &mut process.info.run) {
                 (None, _) => {}
                 // As in a Compose file, the image's entrypoint, user and working directory still apply.
                 (Some(CommandScriptOrArgv::Command(argv)), CommandScriptOrArgv::Image(image)) => {

@@ -17,6 +17,8 @@ use crate::vagga::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig}
 use crate::vagga::failure::VaggaError;
 use crate::vagga::to_lithos::release::ExportedProjectFileSelection;
 
+const MAX_SUBJECT_CHARS: usize = 100;
+
 const PROJECT_DIR: &str = "/work";
 /// The entries that identify the directory of `verwalter setup` and `verwalter new`, whose name is an option.
 const CLUSTER_DIR_ENTRIES: [&str; 2] = ["nodes.yaml", "sandboxes"];
@@ -62,6 +64,12 @@ pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
     if let Some(commit) = text(&["rev-parse", "--verify", "--quiet", "HEAD"]) {
         let changes = text(&["status", "--porcelain", "--untracked-files=no", "."]);
         variables.insert("commit".into(), commit.into());
+        let subject = text(&["log", "-1", "--no-show-signature", "--format=%s"]).unwrap_or_default();
+        let subject = subject
+            .chars()
+            .filter(|c| !c.is_control())
+            .take(MAX_SUBJECT_CHARS);
+        variables.insert("commit_subject".into(), String::from_iter(subject).into());
         variables.insert("dirty".into(), (changes.as_deref() != Some("")).into());
     }
     let author = text(&["config", "user.name"]).or_else(|| std::env::var("USER").ok());

@@ -25,8 +25,6 @@ const EXIT_PANICKED: i32 = 101;
 /// The child's stdin is `/dev/null` and its stdout goes to stderr. The child is killed when its parent exits,
 /// along with every process that it started.
 pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWaitStatus, VaggaError> {
-    let failed =
-        |context: &str, e: io::Error, advice: &str| VaggaError::new(format!("{context}: {e}; {advice}"));
     let (ready, go) = process::pipe().map_err(|e| {
         failed(
             "cannot create a pipe for a worker process",
@@ -34,61 +32,78 @@ pub fn run(ids: &ContainerIdMaps, work: impl FnOnce() -> u8) -> Result<ChildWait
             "check the open file limit (`ulimit -n`)",
         )
     })?;
+    // The signals are blocked before the child exists. Otherwise a signal could end only this process, and the
+    // child would still hold the build lock when the next command starts.
+    let watched: Vec<i32> = termination_signals().chain([libc::SIGCHLD]).collect();
+    let signals = SignalReceiver::new(&watched).map_err(|e| {
+        failed(
+            "cannot set up signal handling for a worker process",
+            e,
+            "check the open file limit (`ulimit -n`)",
+        )
+    })?;
     let namespaces = NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID | NamespaceFlags::IPC;
-    match process::fork(namespaces)
-        .map_err(|e| namespaces_refused("cannot create namespaces for the build", &e))?
-    {
-        ForkParentOrChild::Child => {
+    let outcome = match process::fork(namespaces) {
+        Err(e) => Err(namespaces_refused("cannot create namespaces for the build", &e)),
+        Ok(ForkParentOrChild::Child) => {
             drop(go);
+            let _ = signals.release();
             let code = catch_unwind(AssertUnwindSafe(|| child_main(ready, work)));
             process::exit_now(code.unwrap_or(EXIT_PANICKED));
         }
-        ForkParentOrChild::Parent(child) => {
+        Ok(ForkParentOrChild::Parent(child)) => {
             drop(ready);
-            let started = ids.write(child.pid).and_then(|()| {
-                let watched: Vec<i32> = termination_signals().chain([libc::SIGCHLD]).collect();
-                let signals = SignalReceiver::new(&watched).map_err(|e| {
-                    failed(
-                        "cannot set up signal handling for a worker process",
+            match start_child(child.pid, ids, go, &signals) {
+                Ok(()) => wait_for_child(child.pid, &signals).unwrap_or_else(|e| {
+                    Err(failed(
+                        "cannot wait for vagga's worker process",
                         e,
-                        "check the open file limit (`ulimit -n`)",
-                    )
-                })?;
-                let notified = File::from(go).write_all(b"g");
-                notified.map_err(|e| {
-                    failed(
-                        "vagga's worker process exited before it could start",
-                        e,
-                        "if no error is shown above, check the kernel log for the OOM killer",
-                    )
-                })?;
-                Ok(signals)
-            });
-            match started {
-                Ok(signals) => {
-                    let outcome = wait_for_child(child.pid, &signals).map_err(|e| {
-                        failed(
-                            "cannot wait for vagga's worker process",
-                            e,
-                            "the operation may be incomplete, so run the command again",
-                        )
-                    });
-                    signals.release().map_err(|e| {
-                        failed(
-                            "cannot restore signal handling after a worker process exited",
-                            e,
-                            "run the command again",
-                        )
-                    })?;
-                    outcome?
-                }
+                        "the operation may be incomplete, so run the command again",
+                    ))
+                }),
                 Err(failure) => {
+                    let _ = process::kill(child.pid, libc::SIGKILL);
                     let _ = process::wait(Some(child.pid), ChildWaitOptions::default());
                     Err(failure)
                 }
             }
         }
+    };
+    signals.release().map_err(|e| {
+        failed(
+            "cannot restore signal handling after a worker process exited",
+            e,
+            "run the command again",
+        )
+    })?;
+    outcome
+}
+
+fn failed(context: &str, error: io::Error, advice: &str) -> VaggaError {
+    VaggaError::new(format!("{context}: {error}; {advice}"))
+}
+
+/// Writes the ID maps of the waiting child, and lets the child continue unless a termination signal has arrived.
+fn start_child(
+    child: i32,
+    ids: &ContainerIdMaps,
+    go: OwnedFd,
+    signals: &SignalReceiver,
+) -> Result<(), VaggaError> {
+    let mapped = ids.write(child);
+    // Ctrl-C also terminates newuidmap, so the signal takes precedence over its error.
+    let mut arrived = signals.drain().unwrap_or_default().into_iter();
+    if let Some(signal) = arrived.find(|signal| TERMINATION_SIGNALS.contains(signal)) {
+        return Err(interruption(signal));
     }
+    mapped?;
+    File::from(go).write_all(b"g").map_err(|e| {
+        failed(
+            "vagga's worker process exited before it could start",
+            e,
+            "if no error is shown above, check the kernel log for the OOM killer",
+        )
+    })
 }
 
 /// Signals that interrupt a build, whether they come from the terminal or are sent to vagga. Signals that the

@@ -8,6 +8,10 @@ use super::translate::escape_variable_syntax;
 use crate::vagga::config::command::{ContainerCommandConfig, Pid1Mode};
 use crate::vagga::yaml::GeneratedYamlValue;
 
+/// An instance leaves its crash loop after about three such delays. The scheduler allows 30 seconds for that after
+/// the outage of a database.
+const MAX_RESTART_DELAY_SECS: u64 = 8;
+
 #[derive(Clone, Default)]
 pub struct ReleaseSettings {
     /// These mounts replace the `volumes` of the process.
@@ -24,6 +28,7 @@ pub struct ReleaseSettings {
     /// The CPU limit in percent of one core.
     pub cpu_percent: Option<u64>,
     pub pids_limit: Option<u64>,
+    pub has_restart_backoff: bool,
     /// The soft and hard limit by name.
     pub ulimits: BTreeMap<String, [i64; 2]>,
 }
@@ -66,6 +71,12 @@ impl ReleaseSettings {
             (
                 "pid1",
                 (info.pid1mode == Pid1Mode::exec).then(|| GeneratedYamlValue::boolean(true)),
+            ),
+            (
+                "restart-backoff",
+                self.has_restart_backoff.then(|| {
+                    GeneratedYamlValue::map([("max", GeneratedYamlValue::number(MAX_RESTART_DELAY_SECS))])
+                }),
             ),
             ("cpu-quota", self.cpu_percent.map(GeneratedYamlValue::number)),
             ("pids-limit", self.pids_limit.map(GeneratedYamlValue::number)),

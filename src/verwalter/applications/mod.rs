@@ -1,11 +1,23 @@
-//! Applications that the built-in scheduler runs: the data that it exchanges with the nodes, and the code that
-//! applies its schedule on a node.
+//! Applications, which the built-in scheduler runs.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `model` | The data that the scheduler and the nodes exchange about an application |
+//! | `cli` | `verwalter app` |
+//! | `client` | The workstation's side of a release: its plan, its request and the display of its verdict |
+//! | `server` | The request handlers and records of the distribution process |
+//! | `admission` | The rules that a release or a sandbox must satisfy before a node accepts it |
+//! | `machine` | The state machine that decides releases and jobs |
+//! | `templates` | The built-in templates, which configure lithos, the network and Caddy |
+//! | `node` | The logs, health reports, keys and external programs of one node |
+//! | `web` | The daemon's request handlers for the web UI |
 
-pub mod input;
-pub mod network_settings;
-pub mod output_log;
-pub mod programs;
-pub mod status;
-pub mod variable_sets;
-pub mod variables;
-pub mod wireguard_key;
+pub mod admission;
+pub mod cli;
+pub mod client;
+pub mod machine;
+pub mod model;
+pub mod node;
+pub mod server;
+pub mod templates;
+pub mod web;

@@ -83,13 +83,13 @@ use self::renderer::{failure_with_side_effects, RendererInvocationOptions, Rende
 use self::sources::RoleSnapshotSelector;
 use self::watch::TemplateDirWatcher;
 use super::logs::is_role_name;
-use super::render::builtin::BuiltinTemplate;
 use super::render::VERSION;
 use super::roles::roles_for_node;
 use super::schedule::{canonical, ClusterSchedule};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::templates::BuiltinTemplate;
 
 pub use journal::deployment_id;
 pub use queue::RoleRenderPhase as RenderState;

@@ -15,6 +15,8 @@ use crate::cli::columns::table;
 use crate::cli::ParsedArgs;
 use crate::config::{duration, number};
 use crate::sys::hostnames;
+use crate::verwalter::applications::admission::release_rules::SKIP_JOBS_VARIABLE;
+use crate::verwalter::distribution::client::checkout::ProtectedChanges;
 use crate::verwalter::distribution::client::{DeployOptions, LocalBaseImage};
 use crate::verwalter::distribution::ipc::ImageRetentionReason;
 use crate::verwalter::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
@@ -106,6 +108,15 @@ fn parse_deployment(
         (_, false) if parsed.has(VerwalterCtlOption::DetachVolume) => {
             return Err("--detach-volume requires --release".into())
         }
+        (_, false) if parsed.has(VerwalterCtlOption::SkipJobs) => {
+            return Err("--skip-jobs requires --release".into())
+        }
+        (_, has_release)
+            if parsed.has(VerwalterCtlOption::Json)
+                && !(has_release && parsed.has(VerwalterCtlOption::DryRun)) =>
+        {
+            return Err("--json requires --release and --dry-run".into())
+        }
         _ => {}
     }
     let image_options = [
@@ -123,11 +134,14 @@ fn parse_deployment(
             )
         }
         true => CONFIGURATION,
-        false if parsed.has(VerwalterCtlOption::DryRun) => {
-            return Err("--dry-run requires --configuration".into())
+        false if path.is_some() && parsed.has(VerwalterCtlOption::DryRun) => {
+            return Err("--dry-run requires --configuration or --release".into())
         }
         false if parsed.has(VerwalterCtlOption::Partial) => {
             return Err("--partial requires --configuration".into())
+        }
+        false if parsed.has(VerwalterCtlOption::Force) => {
+            return Err("--force requires --configuration".into())
         }
         false if parsed.has(VerwalterCtlOption::Remove) => {
             return Err("--remove requires --configuration".into())
@@ -149,6 +163,9 @@ fn parse_deployment(
         set_variable(&mut variables, &text).ok_or(format!(
             "--set {text}: expected NAME=VALUE, or NAME/NAME=VALUE for a nested variable"
         ))?;
+    }
+    if parsed.has(VerwalterCtlOption::SkipJobs) {
+        variables.insert(SKIP_JOBS_VARIABLE.into(), true.into());
     }
     let rate = parsed.last(VerwalterCtlOption::Rate).map(|text| {
         let rate = number::parse(text)
@@ -175,7 +192,14 @@ fn parse_deployment(
         variables,
         wait: rollout_timeout(parsed.last(VerwalterCtlOption::Wait))?,
         rate: rate.transpose()?,
+        is_json: parsed.has(VerwalterCtlOption::Json),
         is_dry_run: parsed.has(VerwalterCtlOption::DryRun),
+        protected_changes: if parsed.has(VerwalterCtlOption::Force) {
+            ProtectedChanges::None
+        } else {
+            ProtectedChanges::DeployKeys
+        },
+        restarted_application: None,
         is_partial: parsed.has(VerwalterCtlOption::Partial),
     })
 }

@@ -47,11 +47,14 @@ pub enum VerwalterCtlOption {
     Configuration,
     /// `--partial`
     Partial,
+    /// `--force`
+    Force,
     /// `--release`
     Release,
     /// `--remove`
     Remove,
     DetachVolume,
+    SkipJobs,
     /// `--owner`
     Owner,
     /// `--zone`
@@ -147,7 +150,7 @@ const SIGN_KEY: CliOption<VerwalterCtlOption> = CliOption::new(
 const WAIT: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Wait,
     &["--wait"],
-    "How long to wait for the rollout (default 15m). With 0, wait only until a second node has the image",
+    "How long to wait for the rollout (default 15m). With 0, wait only until the image is replicated",
 )
 .takes("DURATION");
 const RATE: CliOption<VerwalterCtlOption> = CliOption::new(
@@ -162,6 +165,11 @@ const CONFIGURATION: CliOption<VerwalterCtlOption> = CliOption::new(
     "Deploy configuration instead of an image. Each subdirectory of PATH replaces the directory of that \
      name on all nodes",
 );
+const FORCE: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Force,
+    &["--force"],
+    "With --configuration, deploy PATH even if that undoes a later change of a deploy key",
+);
 const PARTIAL: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Partial,
     &["--partial"],
@@ -173,6 +181,16 @@ const RELEASE: CliOption<VerwalterCtlOption> = CliOption::new(
     "Deploy the images and variables that this JSON file lists as one release, instead of PATH",
 )
 .takes("FILE");
+const SKIP_JOBS: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::SkipJobs,
+    &["--skip-jobs"],
+    "With --release, roll out without running the jobs",
+);
+const PLAN_JSON: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Json,
+    &["--json"],
+    "With --release and --dry-run, print the plan as JSON",
+);
 const DETACH_VOLUME: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::DetachVolume,
     &["--detach-volume"],
@@ -269,7 +287,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, CONFIGURATION, PARTIAL, REMOVE, DRY_RUN],
+            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, SKIP_JOBS, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, DRY_RUN],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",

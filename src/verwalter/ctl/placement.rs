@@ -11,7 +11,7 @@ use super::{submit_action, VerwalterClient};
 use crate::cli::output::{print, stdout_error};
 use crate::metrics::instance::ServiceInstancePhase;
 use crate::metrics::job::JobState;
-use crate::verwalter::applications::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
+use crate::verwalter::applications::model::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::instances::state::ReportedInstancePhase;
 use crate::verwalter::instances::NodeHealthReport;

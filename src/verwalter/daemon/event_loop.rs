@@ -3,7 +3,8 @@
 use super::api::{self, graphql};
 use super::outgoing_requests::OutgoingRequestKind;
 use super::{
-    VerwalterDaemon, DISTRIBUTION_TOKEN, PACKETS_TOKEN, SCHEDULER_TOKEN, SIGNALS_TOKEN, TIMER_SLACK,
+    VerwalterDaemon, APPLY_TOKEN, DISTRIBUTION_TOKEN, INSTANCE_EVENTS_TOKEN, PACKETS_TOKEN, SCHEDULER_TOKEN,
+    SIGNALS_TOKEN, TIMER_SLACK,
 };
 use crate::cluster::ClockReading;
 use crate::daemon::service_manager;
@@ -43,6 +44,11 @@ impl VerwalterDaemon {
                 .map_or(wake_at, |poll_at| poll_at.min(wake_at));
             self.poller.wait(events, Some(wake_at))?;
             let now = self.clock.read();
+            if events.iter().any(|event| event.token == INSTANCE_EVENTS_TOKEN) {
+                self.instance_events.drain();
+                self.instances.request_scan(now);
+                self.backends.request_poll();
+            }
             // The load balancer polls too often to run a full iteration each time.
             self.backends.turn(now);
             // Handle packets before timers. If a new leader was elected while this node was suspended, its
@@ -63,9 +69,11 @@ impl VerwalterDaemon {
         let all = [
             self.distribution.deadline(),
             Some(self.instances.deadline()),
+            (self.instances.has_applications() && self.network.has_progress()).then_some(now),
             self.server.deadline(),
             self.client.deadline(),
             self.scheduling.deadline(),
+            self.scheduling.commits.deadline(now),
             self.metrics.deadline(),
             self.active_schedule.deadline(now),
             graphql::deadline(self),
@@ -73,6 +81,29 @@ impl VerwalterDaemon {
         all.into_iter()
             .flatten()
             .fold(self.next_peer_poll_at, MonotonicTime::min)
+    }
+
+    /// Saves and applies the schedule that an earlier iteration has received. This waits for the disk, so it
+    /// returns a new clock reading.
+    fn apply_schedule(&mut self, events: &EpollEventBuffer, now: ClockReading) -> ClockReading {
+        let schedule = &mut self.active_schedule;
+        let may_write = !schedule.is_settled()
+            || schedule
+                .deadline(now.monotonic)
+                .is_some_and(|at| at <= now.monotonic)
+            || events.iter().any(|event| event.token == APPLY_TOKEN);
+        let responses = if may_write {
+            self.network.with_heartbeats(|| schedule.turn(now.monotonic))
+        } else {
+            schedule.turn(now.monotonic)
+        };
+        for (id, response) in responses {
+            self.server.respond(id, response);
+        }
+        if let Some(stamp) = schedule.take_saved() {
+            self.network.on_schedule_saved(stamp);
+        }
+        self.clock.read()
     }
 
     /// Runs one full iteration of the event loop.
@@ -86,13 +117,9 @@ impl VerwalterDaemon {
         for (id, call) in self.instances.turn(&mut self.network, now) {
             self.send_request(call, OutgoingRequestKind::Instances(id));
         }
+        let now = self.apply_schedule(events, now);
         let actions = self.network.poll(now.monotonic);
         self.sync_leader_epoch();
-        // Apply the schedule that an earlier iteration has received. A schedule that arrives in this
-        // iteration is applied in the next one.
-        for (id, response) in self.active_schedule.turn(now.monotonic) {
-            self.server.respond(id, response);
-        }
         self.sync_application_network(now);
         for action in actions {
             self.handle_exchange_action(action, now);
@@ -104,6 +131,16 @@ impl VerwalterDaemon {
             .turn(&self.options.hostname, &self.network, &self.instances, now);
         graphql::notify_subscribers(self, now);
         self.report_health(now);
+        // Only the releases of applications have steps that are shorter than a heartbeat.
+        if self.instances.has_applications() {
+            self.network.announce_report(now.monotonic);
+            if let Err(e) =
+                self.instance_events
+                    .watch(&self.options.lithos, &self.poller, INSTANCE_EVENTS_TOKEN)
+            {
+                log::debug!("cannot watch the instance states of lithos: {e}");
+            }
+        }
     }
 }
 

@@ -12,11 +12,11 @@
 //! | `outgoing_requests` | outgoing HTTP requests and their responses |
 //! | `flags`, `stderr_log` | the command line and logging |
 
-mod api;
-mod deployment;
+pub mod api;
+pub mod deployment;
 mod event_loop;
 pub mod flags;
-mod health;
+pub mod health;
 mod membership;
 mod outgoing_requests;
 mod page;
@@ -30,10 +30,10 @@ use std::time::Duration;
 use self::api::graphql;
 use self::deployment::active_schedule::ActiveScheduleManager;
 use self::deployment::distribution_supervisor::ImageDistributionSupervisor;
-use self::deployment::service_backends::ServiceBackendUpdater;
 use self::flags::{VerwalterDaemonFlag, VerwalterDaemonOptions, TOOL};
 use self::health::daemon_metrics::VerwalterDaemonMetrics;
 use self::health::history::ClusterEventRecorder;
+use self::health::instance_events::InstanceEvents;
 use self::health::instances::InstanceHealthTracker;
 use self::membership::isolation::NodeIsolationProbe;
 use self::membership::network::ClusterProtocolDriver;
@@ -51,12 +51,14 @@ use crate::http::{HttpClient, HttpLimits, HttpRequestId, HttpServer};
 use crate::sys::monotonic;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::applications::templates::service_backends::ServiceBackendUpdater;
 
 const PACKETS_TOKEN: u64 = 1;
 const SIGNALS_TOKEN: u64 = 2;
 const SCHEDULER_TOKEN: u64 = 3;
 const APPLY_TOKEN: u64 = 4;
 const DISTRIBUTION_TOKEN: u64 = 5;
+const INSTANCE_EVENTS_TOKEN: u64 = 6;
 const SERVER_POLLER_ID: u8 = 1;
 const CLIENT_POLLER_ID: u8 = 2;
 /// Interval for polling cantal's node list while cantal fails to respond or the election is unstable.
@@ -69,23 +71,24 @@ const EXIT_STARTUP_FAILED: i32 = 3;
 const EXIT_HTTP_BIND_FAILED: i32 = 81;
 
 /// The state of the verwalter daemon, including all of its file descriptors.
-struct VerwalterDaemon {
-    options: VerwalterDaemonOptions,
+pub struct VerwalterDaemon {
+    pub options: VerwalterDaemonOptions,
     clock: WallAndMonotonicClock,
     poller: EpollPoller,
     signals: SignalPipe,
     server: HttpServer,
     client: HttpClient,
     pending_requests: BTreeMap<HttpRequestId, OutgoingRequestKind>,
-    network: ClusterProtocolDriver,
+    pub network: ClusterProtocolDriver,
     isolation_probe: NodeIsolationProbe,
     scheduling: SchedulerDriver,
     metrics: SchedulerInputMetrics,
     active_schedule: ActiveScheduleManager,
     backends: ServiceBackendUpdater,
-    distribution: ImageDistributionSupervisor,
-    instances: InstanceHealthTracker,
-    history: ClusterEventRecorder,
+    pub distribution: ImageDistributionSupervisor,
+    pub instances: InstanceHealthTracker,
+    instance_events: InstanceEvents,
+    pub history: ClusterEventRecorder,
     /// Time of the next request for cantal's node list.
     next_peer_poll_at: MonotonicTime,
     /// The time at which cantal last returned its node list, or the error of the last request.
@@ -180,7 +183,7 @@ impl VerwalterDaemon {
         })?;
         Ok(VerwalterDaemon {
             distribution: ImageDistributionSupervisor::new(&poller, DISTRIBUTION_TOKEN),
-            backends: ServiceBackendUpdater::new(&options),
+            backends: ServiceBackendUpdater::new(&options.storage, &options.lithos, options.dry_run),
             client: HttpClient::new(&poller, CLIENT_POLLER_ID),
             scheduling: SchedulerDriver::new(&options, &poller, SCHEDULER_TOKEN),
             metrics: SchedulerInputMetrics::default(),
@@ -195,6 +198,7 @@ impl VerwalterDaemon {
             isolation_probe: NodeIsolationProbe::default(),
             active_schedule,
             instances,
+            instance_events: InstanceEvents::default(),
             next_peer_poll_at: now.monotonic,
             cantal: Err("no response yet".into()),
             key_error: None,

@@ -16,9 +16,9 @@ use serde_json::{Map, Value};
 use super::manifest::is_image_name;
 use super::volumes::StatefulContainerConfigPaths;
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::input::ApplicationSettings;
-use crate::verwalter::applications::status::ApplicationStatus;
-use crate::verwalter::applications::variables::NETWORK_ROLE;
+use crate::verwalter::applications::model::input::ApplicationSettings;
+use crate::verwalter::applications::model::status::ApplicationStatus;
+use crate::verwalter::applications::model::variables::NETWORK_ROLE;
 use crate::verwalter::schedule::rollout::RolloutSummary;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -79,6 +79,9 @@ pub struct DaemonToDistributionUpdate {
     /// The reason why the cluster has no leader. `None` if there is one.
     #[serde(rename = "lacks_leader")]
     pub no_leader_reason: Option<String>,
+    /// The number of nodes that must store the release of an application before it is acknowledged.
+    #[serde(default)]
+    pub write_quorum: usize,
     /// A value that changes whenever the configuration files of the distribution process change.
     #[serde(rename = "files")]
     pub files_revision: u64,

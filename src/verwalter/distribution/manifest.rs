@@ -15,13 +15,14 @@ use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::application_release::{decode_processes, TYPED_VARIABLES};
+use super::revisions::ConfigRevisions;
 use super::sandbox::SandboxIdMaps;
 use crate::application::process::ReleaseProcesses;
 use crate::image::description::SHORT_ID_LEN;
 use crate::image::layout::block_digest;
 use crate::secrets::{base64, Ed25519PrivateKey, Ed25519PublicKey};
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::admission::release_rules::{decode_processes, TYPED_VARIABLES};
 
 /// The newest manifest format that this program supports.
 pub const MANIFEST_FORMAT: u64 = 2;
@@ -59,6 +60,13 @@ pub struct ReleaseManifest {
     /// them replaces the configuration directory of the same name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<String>,
+    /// For a configuration or a copy of an earlier release, the newest version that the client has seen. The
+    /// receiving node refuses the deployment if it has received another one since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub based_on: Option<String>,
+    /// For a configuration deployment, the changes up to and including this one. Absent before 0.12.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revisions: Option<ConfigRevisions>,
     /// The UID and GID maps with which the client translated the file owners in the image from container IDs
     /// to host IDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -408,7 +416,7 @@ pub fn is_version_name(name: &str) -> bool {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub mod tests {
     use super::*;
     use crate::secrets::openssh;
     use crate::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY};
@@ -435,6 +443,8 @@ pub(super) mod tests {
                 .cloned()
                 .unwrap(),
             directories: Vec::new(),
+            based_on: None,
+            revisions: None,
             ids: None,
             key: "SHA256:x".into(),
             signed_at_secs: 100,

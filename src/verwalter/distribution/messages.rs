@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::accept::DeployKeyGrants;
-use super::application_sandboxes::ApplicationSettingsByName;
 use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel};
-use super::listing::ConfigDirListing;
 use super::manifest::ReleaseManifest;
+use super::revisions::{ConfigListings, ConfigRevisions};
 use super::sandbox::SandboxIdMaps;
 use super::volumes::StatefulContainerConfigPaths;
-use crate::verwalter::applications::status::ApplicationStatus;
+use crate::verwalter::applications::admission::sandbox_rules::ApplicationSettingsByName;
+use crate::verwalter::applications::model::status::ApplicationStatus;
 use crate::verwalter::schedule::rollout::RolloutSummary;
 
 /// A node's announcement of its releases, images and running versions to its peers.
@@ -30,6 +30,8 @@ pub struct NodeReleaseAnnouncement {
     pub verwalter_version: String,
     /// The node's CPU architecture. Empty if the node runs verwalter 0.10.0.
     pub architecture: String,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub emulated_architectures: BTreeSet<String>,
     /// Applications whose images the node accepts.
     #[serde(rename = "takes")]
     pub accepted_applications: BTreeSet<String>,
@@ -62,6 +64,9 @@ pub struct NodeReleaseAnnouncement {
     /// Whether the node's scheduler and roles (applications) work with its most recently installed
     /// configuration. verwalter 0.10.0 does not send this field.
     pub activation: Option<ConfigActivationReport>,
+    /// The applications with containers on the node that still use an earlier sandbox.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub pending_restarts: BTreeSet<String>,
     /// The state of Caddy. Only a node with applications sends this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy: Option<NodeProxyStatus>,
@@ -71,6 +76,10 @@ pub struct NodeReleaseAnnouncement {
 }
 
 impl NodeReleaseAnnouncement {
+    pub fn has_release(&self, name: &str) -> bool {
+        self.versions.contains_key(name) || self.format_2_versions.contains_key(name)
+    }
+
     /// Returns the name and the tie-breaker of each manifest that the node has.
     pub fn all_versions(&self) -> impl Iterator<Item = (&String, &String)> {
         self.versions.iter().chain(&self.format_2_versions)
@@ -114,12 +123,18 @@ pub struct DeployPreflightResponse {
     /// The CPU architecture of each node that accepts the application, or an empty string if it is unknown.
     /// verwalter 0.10.0 does not send this field.
     pub architectures: BTreeMap<String, String>,
+    /// The architectures that each node emulates. Nodes before 0.12.0 report none.
+    pub emulated_architectures: BTreeMap<String, BTreeSet<String>>,
+    /// Whether the request was signed with a deploy key. Nodes before 0.12.0 do not send this field.
+    pub is_deploy_key: bool,
     /// The UID and GID maps from the application's lithos sandbox file.
     pub ids: SandboxIdMaps,
     /// The newest release of the application that the node has.
     pub newest: Option<ReleaseManifest>,
     /// For a configuration deployment, the current content of each configuration directory.
-    pub directories: BTreeMap<String, Option<ConfigDirListing>>,
+    pub directories: ConfigListings,
+    /// Set for a configuration deployment, unless the node is older than 0.12.0.
+    pub configuration: Option<ActiveConfiguration>,
     /// Maps each deployed configuration directory to the list of all directories that were part of the same
     /// deployment. verwalter 0.10.0 does not send this field.
     pub deployed_together: Option<BTreeMap<String, Vec<String>>>,
@@ -146,6 +161,18 @@ pub fn require_upgrade(nodes: impl IntoIterator<Item = String>) -> Result<(), St
     Err(format!("this command needs verwalter 0.12.0 or later on every node; upgrade {} first, with `verwalter setup`", nodes.join(", ")))
 }
 
+/// The state against which a client checks and plans a configuration deployment.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ActiveConfiguration {
+    pub revisions: ConfigRevisions,
+    pub applications: ApplicationSettingsByName,
+    /// For each application that has a release, the hash of the sandbox settings that containers read at their start.
+    pub startup_fingerprints: BTreeMap<String, u64>,
+    /// The applications with containers that still use an earlier sandbox, on any reachable node.
+    pub pending_restarts: BTreeSet<String>,
+}
+
 /// The releases of an application that a rollback or a restart can repeat.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -156,6 +183,20 @@ pub struct ApplicationReleaseHistory {
     pub available: BTreeSet<String>,
     pub rollout: Option<RolloutSummary>,
     pub status: ApplicationStatus,
+    /// The service of each domain, as in the sandbox.
+    #[serde(default)]
+    pub domains: BTreeMap<String, String>,
+}
+
+impl ApplicationReleaseHistory {
+    /// Returns the newest release that is running its jobs or being rolled out.
+    pub fn release_in_progress(&self) -> Option<&String> {
+        let rolling = self.rollout.as_ref().filter(|rollout| rollout.from != rollout.to);
+        self.status
+            .preparing
+            .as_ref()
+            .or(rolling.map(|rollout| &rollout.to))
+    }
 }
 
 /// A node's response to a manifest upload: the image data that the client still has to send.
@@ -187,6 +228,9 @@ pub struct ReleaseRolloutStatus {
     /// The reason why the cluster has no leader. `None` if there is one.
     #[serde(rename = "lacks_leader")]
     pub no_leader_reason: Option<String>,
+    /// Whether fewer than a majority of the nodes have stored this release of an application, or its images.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_quorum: bool,
     /// The state of the application's rolling update. Set only if the scheduler manages the application's
     /// versions with verwalter's built-in Lua library.
     #[serde(rename = "upgrade")]
@@ -197,6 +241,9 @@ pub struct ReleaseRolloutStatus {
     /// For each node, the revoked deploy keys that the node may still accept. Only set for a configuration
     /// deployment that includes `keys/`. verwalter 0.10.0 does not send this field.
     pub unrevoked_keys: Option<BTreeMap<String, BTreeSet<String>>>,
+    /// For a configuration deployment, the applications with containers that still use an earlier sandbox.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub pending_restarts: BTreeSet<String>,
     /// The digest of the image and variables that the responding node stores under the requested version
     /// name. verwalter 0.10.0 does not send this field.
     pub content: Option<String>,

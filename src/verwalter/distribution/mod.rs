@@ -4,8 +4,6 @@
 //! |---|---|
 //! | `accept`, `sandbox`, `auth` | authorization of deployments, and the directories that receive them |
 //! | `release_variables`, `image_dir` | limits on the variables and the files of a release |
-//! | `application_sandboxes`, `application_release` | validation of an application's sandbox and of its processes |
-//! | `application_secrets`, `application_volumes` | refuse a release with foreign secrets or detached volumes |
 //! | `manifest`, `block_ranges`, `index_delta`, `messages` | wire formats, in addition to `image::description` |
 //! | `reader`, `listing`, `rate_limit` | block reading, directory comparison and rate limiting for client and server |
 //! | `file_times` | modification times for the changed files of a release |
@@ -19,11 +17,6 @@
 //! heartbeats.
 
 pub mod accept;
-pub mod application_release;
-pub mod application_report;
-pub mod application_sandboxes;
-mod application_secrets;
-mod application_volumes;
 pub mod auth;
 pub mod block_ranges;
 pub mod client;
@@ -39,8 +32,9 @@ pub mod process;
 mod rate_limit;
 mod reader;
 pub mod release_variables;
+pub mod revisions;
 pub mod sandbox;
-mod store;
+pub mod store;
 pub mod volumes;
 
 /// Offset from verwalter's port to the port of the distribution process.

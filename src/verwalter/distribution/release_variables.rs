@@ -31,6 +31,9 @@ const RESERVED_VARIABLES: [&str; 10] = [
     "verwalter_version",
 ];
 
+/// A reserved variable that is removed without rejecting the upload, because scripts for 0.10.0 set it as a label.
+pub const IGNORED_VARIABLE: &str = "version";
+
 /// The release variables that map process names to process settings. Templates copy these names and settings
 /// into the file that tells lithos which processes to run.
 const PROCESS_TABLES: [&str; 2] = ["commands", "daemons"];

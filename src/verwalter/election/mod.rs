@@ -49,7 +49,7 @@
 //!     for action in actions {
 //!         let packet = |message| codec.encode(&ElectionPacket {
 //!             id, message, schedule: None, applied: false, errors: 0, services_revision: 0,
-//!             hostname: String::new(), facts: Default::default(),
+//!             hostname: String::new(), is_unsaved: false, facts: Default::default(),
 //!         });
 //!         match action {
 //!             ElectionAction::Persist(durable) => match store(durable) {

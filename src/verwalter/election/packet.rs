@@ -10,6 +10,7 @@ use super::message::{ElectionMessage, ElectionMessageBody};
 use crate::cluster::{ClusterKeyring, MachineId, MAC_LEN};
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::facts::NodeZoneAndCapacity;
+use crate::verwalter::schedule::order::SchedulePosition;
 use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 /// Maximum size of a datagram. Receive into a buffer that is one byte larger to detect oversized datagrams.
@@ -34,6 +35,8 @@ pub struct ElectionPacket {
     /// has computed as the current leader. In other packets, they identify the latest schedule that the
     /// sender has.
     pub schedule: Option<ScheduleIdentityStamp>,
+    /// Whether `schedule` is not on the sender's disk yet. Only a pong has this flag, and none before 0.12.0.
+    pub is_unsaved: bool,
     /// Whether the sender has rendered and applied `schedule`.
     pub applied: bool,
     /// The sender's error count plus the number of its roles (applications) that failed to apply.
@@ -145,7 +148,7 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &ElectionPacket, cluster: &str) 
     e.str("sent")?.u64(sent.as_millis())?;
     match body {
         ElectionMessageBody::Ping { minority } => write_flag(e, "minority", minority)?,
-        ElectionMessageBody::Pong => {}
+        ElectionMessageBody::Pong => write_flag(e, "unsaved", packet.is_unsaved)?,
         ElectionMessageBody::PreVote { cluster_size } => write_number(e, "known", cluster_size)?,
         ElectionMessageBody::PreVoteReply {
             granted,
@@ -171,6 +174,12 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, packet: &ElectionPacket, cluster: &str) 
             .str("origin")?
             .bytes(stamp.origin.as_bytes())?,
     };
+    if let Some(position) = packet.schedule.as_ref().and_then(|stamp| stamp.position) {
+        e.str("position")?
+            .array(2)?
+            .u64(position.epoch)?
+            .u64(position.index)?;
+    }
     write_flag(e, "applied", packet.applied)?;
     write_number(e, "errors", packet.errors)?;
     if packet.services_revision != 0 {
@@ -222,6 +231,8 @@ struct RawElectionPacket<'a> {
     services_revision: u64,
     minority: bool,
     applied: bool,
+    is_unsaved: bool,
+    position: Option<SchedulePosition>,
     granted: Option<bool>,
     target: Option<MachineId>,
     stamp: Option<(UnixTime, &'a str, MachineId)>,
@@ -247,6 +258,8 @@ impl<'a> RawElectionPacket<'a> {
                 "services" => fields.services_revision = d.u64().ok()?,
                 "minority" => fields.minority = d.bool().ok()?,
                 "applied" => fields.applied = d.bool().ok()?,
+                "unsaved" => fields.is_unsaved = d.bool().ok()?,
+                "position" => fields.position = Some(read_position(d)?),
                 "granted" => fields.granted = Some(d.bool().ok()?),
                 "target" => fields.target = Some(read_machine_id(d)?),
                 "schedule" => fields.stamp = read_stamp(d)?,
@@ -292,7 +305,9 @@ impl<'a> RawElectionPacket<'a> {
                 timestamp,
                 hash: hash.to_string(),
                 origin,
+                position: self.position,
             }),
+            is_unsaved: self.is_unsaved && body == ElectionMessageBody::Pong,
             applied: self.applied,
             errors: self.errors,
             services_revision: self.services_revision,
@@ -326,6 +341,11 @@ fn for_each_entry<'a>(
         let key = d.str().ok()?;
         entry(d, key)?;
     }
+}
+
+fn read_position(d: &mut Decoder<'_>) -> Option<SchedulePosition> {
+    let (epoch, index) = d.decode().ok()?;
+    (epoch <= MAX_SAFE_INTEGER).then_some(SchedulePosition { epoch, index })
 }
 
 fn read_machine_id(d: &mut Decoder<'_>) -> Option<MachineId> {

@@ -24,7 +24,7 @@ const CLONE_EXPIRY: Duration = ADDRESS_BINDING_TIMEOUT.saturating_mul(3);
 const MAX_SENDERS: usize = 10_000;
 
 /// Accepts or rejects each incoming election datagram.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct ElectionPacketFilter {
     codec: ElectionPacketCodec,
     senders: BTreeMap<MachineId, SenderAddressBinding>,
@@ -34,7 +34,7 @@ pub struct ElectionPacketFilter {
     warnings: Vec<RejectionWarningThrottle>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct SenderAddressBinding {
     /// The address from which packets with this machine ID are accepted.
     address: IpAddr,
@@ -58,7 +58,7 @@ pub struct DuplicateMachineId {
     pub rejected_address: IpAddr,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct RejectionWarningThrottle {
     reason: ElectionPacketError,
     logged_at: MonotonicTime,

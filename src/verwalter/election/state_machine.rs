@@ -50,6 +50,8 @@ pub enum ElectionEvent<'a> {
     Message(MachineId, ElectionMessage),
     /// There is a new schedule, which the leader announces with an immediate ping.
     Announce,
+    /// The status of this node has changed, which a follower reports by repeating its last pong.
+    Report,
     /// This node cannot perform the leader's duties, such as running the scheduler. If it is the leader and
     /// another node is up, it steps down.
     Resign,
@@ -126,6 +128,7 @@ impl LeaderElectionStateMachine {
             ElectionEvent::Message(from, _) if from == self.settings.id => {}
             ElectionEvent::Message(from, message) => self.on_message(from, message, now, actions),
             ElectionEvent::Announce => self.ping(now, actions),
+            ElectionEvent::Report => self.repeat_pong(actions),
             ElectionEvent::Resign => self.resign(now),
         }
     }
@@ -304,6 +307,30 @@ impl LeaderElectionStateMachine {
                 sent: now,
                 body: ElectionMessageBody::Ping { minority },
             }));
+        }
+    }
+
+    /// The pong echoes the time of the old ping, so it does not extend the leader's lease.
+    fn repeat_pong(&self, actions: &mut Vec<ElectionAction>) {
+        if let (ElectionRole::Follower { .. }, Some(LastAcceptedPing { leader, epoch, sent })) =
+            (&self.role, self.last_ping)
+        {
+            if epoch == self.epoch {
+                let body = ElectionMessageBody::Pong;
+                actions.push(ElectionAction::Send(
+                    leader,
+                    ElectionMessage { epoch, sent, body },
+                ));
+            }
+        }
+    }
+
+    /// Returns the number of nodes that must store a release before it is acknowledged.
+    pub fn write_quorum(&self) -> usize {
+        if self.settings.allow_minority || self.settings.force_leader {
+            1
+        } else {
+            majority(self.members.cluster_size()) as usize
         }
     }
 

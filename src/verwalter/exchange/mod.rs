@@ -7,6 +7,9 @@
 //! that its leader has computed. On the leader, `ScheduleReplicationStateMachine::report` returns which schedule
 //! is active on each node.
 //!
+//! A schedule is *committed* once a quorum has saved it. A new leader runs its scheduler only after it has the
+//! newest schedule of a quorum. Any two quorums share a node, so the leader continues from every committed schedule.
+//!
 //! # Driving the state machine
 //!
 //! ```no_run
@@ -78,8 +81,11 @@ pub use state_machine::{
 /// This covers a ping, its reply and one retry of both. A schedule that is reported later becomes an input of
 /// a later scheduler run.
 const REPORT_WAIT: Duration = Duration::from_millis(600);
-/// Time after which a new leader continues without the schedules that it could not fetch.
+/// Time after which a new leader continues without the schedules that it could not fetch, unless one of
+/// them may be committed.
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time after which a leader resigns if it cannot fetch a schedule that may be committed.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time for which a peer's report stays valid. This tolerates two lost pongs.
 const REPORT_MAX_AGE: Duration = Duration::from_secs(1);
 /// Time without a response after which a request is also sent to another node that has the same schedule.

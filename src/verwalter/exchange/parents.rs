@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::cluster::MachineId;
-use crate::sys::time::UnixTime;
+use crate::verwalter::schedule::order::sort_newest_first;
 use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// Maximum number of parents (earlier schedules) that one scheduler run receives as input. Unless there was a
@@ -20,9 +20,9 @@ pub struct ParentSchedules {
     list: Vec<Rc<ClusterSchedule>>,
     /// The hashes of the earlier schedules that were passed as input to the current scheduler run.
     in_use: Vec<String>,
-    /// For each node that has computed schedules, the timestamp of its newest schedule that the local
+    /// For each node that has computed schedules, the stamp of its newest schedule that the local
     /// scheduler has processed.
-    seen: BTreeMap<MachineId, UnixTime>,
+    seen: BTreeMap<MachineId, ScheduleIdentityStamp>,
 }
 
 impl ParentSchedules {
@@ -39,11 +39,15 @@ impl ParentSchedules {
         let seen = self
             .seen
             .get(&stamp.origin)
-            .is_some_and(|at| *at >= stamp.timestamp);
-        let covers = |s: &ScheduleIdentityStamp| {
-            s.hash == stamp.hash || (s.origin == stamp.origin && s.timestamp >= stamp.timestamp)
-        };
-        !seen && !self.list.iter().any(|s| covers(s.stamp()))
+            .is_some_and(|seen| seen.continues(stamp));
+        !seen && !self.list.iter().any(|s| s.stamp().includes(stamp))
+    }
+
+    /// Returns whether `stamp` identifies a schedule that would become the newest parent by its position.
+    pub fn is_behind(&self, stamp: &ScheduleIdentityStamp) -> bool {
+        stamp.position.is_some()
+            && self.is_new(stamp)
+            && !self.list.iter().any(|s| s.stamp().is_ahead_of(stamp))
     }
 
     /// Adds `schedule` to the input schedules of the next scheduler run, unless the scheduler has already
@@ -52,19 +56,17 @@ impl ParentSchedules {
     pub fn add(&mut self, schedule: Rc<ClusterSchedule>) -> bool {
         let is_new = self.is_new(schedule.stamp());
         if is_new {
-            let origin = schedule.stamp().origin;
-            self.list.retain(|s| s.stamp().origin != origin);
+            let stamp = schedule.stamp();
+            self.list
+                .retain(|s| s.stamp().origin != stamp.origin && s.stamp().hash != stamp.hash);
             self.list.push(schedule);
             self.sort();
         }
         is_new
     }
 
-    /// Sorts the input schedules of the next scheduler run, newest first. Ties are broken by hash, so that
-    /// every leader uses the same order.
     fn sort(&mut self) {
-        let key = |s: &Rc<ClusterSchedule>| (s.stamp().timestamp, s.stamp().hash.clone());
-        self.list.sort_by_key(|s| std::cmp::Reverse(key(s)));
+        sort_newest_first(&mut self.list);
         self.list.truncate(MAX_PARENTS);
     }
 
@@ -84,8 +86,13 @@ impl ParentSchedules {
             .partition(|s| in_use.contains(&s.stamp().hash));
         done.push(result.clone());
         for stamp in done.iter().map(|s| s.stamp()) {
-            let at = self.seen.entry(stamp.origin).or_default();
-            *at = stamp.timestamp.max(*at);
+            if !self
+                .seen
+                .get(&stamp.origin)
+                .is_some_and(|seen| seen.continues(stamp))
+            {
+                self.seen.insert(stamp.origin, stamp.clone());
+            }
         }
         self.list = rest;
         self.list.retain(|s| s.stamp().hash != result.stamp().hash);

@@ -16,11 +16,21 @@ pub struct PeerScheduleReport {
     pub schedule: Option<ScheduleIdentityStamp>,
     /// Whether the peer sent the report as the leader.
     pub is_leader: bool,
+    /// The epoch that the peer has entered, which means that it no longer follows earlier leaders. A pre-vote has none.
+    pub epoch: Option<u64>,
+    /// Whether `schedule` is not on the peer's disk yet.
+    pub is_unsaved: bool,
     /// Whether the peer has applied `schedule`.
     pub applied: bool,
     /// The peer's error count plus the number of its roles (applications) that failed to apply.
     pub errors: u32,
     pub received_at: MonotonicTime,
+}
+
+impl PeerScheduleReport {
+    pub fn saved_schedule(&self) -> Option<&ScheduleIdentityStamp> {
+        self.schedule.as_ref().filter(|_| !self.is_unsaved)
+    }
 }
 
 #[derive(Debug, Clone, Default)]
@@ -51,7 +61,8 @@ impl ScheduleProvidingPeerTable {
     pub fn record_report(&mut self, id: MachineId, report: PeerScheduleReport) -> bool {
         let source = self.0.entry(id).or_default();
         let same = |before: &PeerScheduleReport| {
-            let is_unchanged = (&before.schedule, before.is_leader) == (&report.schedule, report.is_leader);
+            let is_unchanged = (&before.schedule, before.is_leader, before.epoch)
+                == (&report.schedule, report.is_leader, report.epoch);
             is_unchanged && report.received_at < before.received_at + REPORT_MAX_AGE
         };
         let changed = !source.report.as_ref().is_some_and(same);
@@ -61,6 +72,12 @@ impl ScheduleProvidingPeerTable {
 
     pub fn report(&self, id: MachineId) -> Option<&PeerScheduleReport> {
         self.0.get(&id)?.report.as_ref()
+    }
+
+    /// Returns the latest report of each peer that is in `epoch`.
+    pub fn reports_in(&self, epoch: u64) -> impl Iterator<Item = &PeerScheduleReport> {
+        let reports = self.0.values().filter_map(|peer| peer.report.as_ref());
+        reports.filter(move |report| report.epoch == Some(epoch))
     }
 
     /// Returns whether every peer other than `except` has reported at or after `since`.

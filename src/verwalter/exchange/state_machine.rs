@@ -7,11 +7,13 @@ use serde_derive::Serialize;
 use super::parents::ParentSchedules;
 use super::sources::{PeerScheduleReport, ScheduleProvidingPeerTable};
 use super::{
-    ABSENCE_THRESHOLD, COLLECT_TIMEOUT, FETCH_POLL_INTERVAL, REJOIN_GRACE_PERIOD, REPORT_MAX_AGE, REPORT_WAIT,
+    ABSENCE_THRESHOLD, COLLECT_TIMEOUT, FETCH_POLL_INTERVAL, REJOIN_GRACE_PERIOD, REPORT_MAX_AGE,
+    REPORT_WAIT, RESIGN_TIMEOUT,
 };
 use crate::cluster::{MachineId, SeededRng};
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::election::{ElectionMessageBody, ElectionPacket, ElectionStatus};
+use crate::verwalter::election::{majority, ElectionMessageBody, ElectionPacket, ElectionStatus};
+use crate::verwalter::schedule::order::SchedulePosition;
 use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// An input of the state machine that replicates schedules between nodes.
@@ -82,8 +84,8 @@ enum ScheduleReplicationRole {
         /// that node.
         lost_leader: Option<MachineId>,
         collected: bool,
-        /// Whether this node has computed a schedule during this leadership term.
-        computed: bool,
+        /// The number of different schedules that this node has computed in a row during this leadership term.
+        computed: u64,
     },
     Follower {
         epoch: u64,
@@ -100,6 +102,8 @@ pub struct ScheduleReplicationStateMachine {
     sources: ScheduleProvidingPeerTable,
     parents: ParentSchedules,
     role: ScheduleReplicationRole,
+    /// On the leader, the number of nodes that must save a schedule. It is 1 for a minority leader.
+    quorum: usize,
     /// The latest known schedule, regardless of which node computed it.
     last: Option<Rc<ClusterSchedule>>,
     /// The name of this node in schedules.
@@ -126,6 +130,7 @@ impl ScheduleReplicationStateMachine {
             sources: ScheduleProvidingPeerTable::default(),
             parents: ParentSchedules::default(),
             role: ScheduleReplicationRole::None,
+            quorum: 1,
             last,
             hostname: String::new(),
             last_ping_at: None,
@@ -196,7 +201,7 @@ impl ScheduleReplicationStateMachine {
     /// Returns the schedule that the current leader has computed since its election, if this node has that
     /// schedule.
     pub fn stable(&self) -> Option<&Rc<ClusterSchedule>> {
-        let (ScheduleReplicationRole::Leader { computed: true, .. }
+        let (ScheduleReplicationRole::Leader { computed: 1.., .. }
         | ScheduleReplicationRole::Follower { confirmed: true, .. }) = self.role
         else {
             return None;
@@ -212,6 +217,36 @@ impl ScheduleReplicationStateMachine {
             _ => self.last(),
         };
         schedule.map(|s| s.stamp())
+    }
+
+    /// Returns the epoch in which this node is the leader.
+    pub fn leader_epoch(&self) -> Option<u64> {
+        match self.role {
+            ScheduleReplicationRole::Leader { epoch, .. } => Some(epoch),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a quorum has saved the schedule `stamp` of this leader, or a later one. `saved` is the schedule on
+    /// this node's disk.
+    pub fn is_committed(&self, stamp: &ScheduleIdentityStamp, saved: Option<&ScheduleIdentityStamp>) -> bool {
+        let Some((epoch, current)) = self.leader_epoch().zip(self.stamp()) else {
+            return false;
+        };
+        let copies = self
+            .sources
+            .reports_in(epoch)
+            .filter_map(PeerScheduleReport::saved_schedule);
+        copies
+            .chain(saved)
+            .filter(|copy| copy.includes(stamp) || copy.includes(current))
+            .count()
+            >= self.quorum
+    }
+
+    /// Returns whether this leader should make way for a node that has the newest schedule.
+    pub fn should_resign(&self, now: MonotonicTime) -> bool {
+        matches!(self.role, ScheduleReplicationRole::Leader { collected: false, since, .. } if now >= since + RESIGN_TIMEOUT)
     }
 
     /// Returns the latest report of peer `id`: its schedule, whether it has applied that schedule, and its
@@ -248,6 +283,8 @@ impl ScheduleReplicationStateMachine {
     /// Updates from the election `status` whether this node replicates schedules as the leader or as a
     /// follower. Returns whether that has changed.
     fn update_role(&mut self, status: &ElectionStatus, now: MonotonicTime) -> bool {
+        let share = status.partition.filter(|_| !status.minority);
+        self.quorum = share.map_or(1, |share| majority(share.known) as usize);
         let same = match self.role {
             ScheduleReplicationRole::None => !status.is_stable,
             ScheduleReplicationRole::Leader { epoch, .. } => status.is_leader && epoch == status.epoch,
@@ -265,7 +302,7 @@ impl ScheduleReplicationStateMachine {
                 since: now,
                 lost_leader: status.lost,
                 collected: false,
-                computed: false,
+                computed: 0,
             },
             Some(leader) => ScheduleReplicationRole::Follower {
                 epoch,
@@ -281,9 +318,15 @@ impl ScheduleReplicationStateMachine {
     }
 
     fn on_packet(&mut self, packet: &ElectionPacket, now: MonotonicTime) -> bool {
+        let is_pre_vote = matches!(
+            packet.message.body,
+            ElectionMessageBody::PreVote { .. } | ElectionMessageBody::PreVoteReply { .. }
+        );
         let report = PeerScheduleReport {
             schedule: packet.schedule.clone(),
             is_leader: matches!(packet.message.body, ElectionMessageBody::Ping { .. }),
+            epoch: (!is_pre_vote).then_some(packet.message.epoch),
+            is_unsaved: packet.is_unsaved,
             applied: packet.applied,
             errors: packet.errors,
             received_at: now,
@@ -319,9 +362,13 @@ impl ScheduleReplicationStateMachine {
                 let stamp = schedule.stamp();
                 // Also accept a schedule that is newer than the expected one, because the leader may have
                 // computed it since its last ping.
-                let satisfies =
-                    |w: &ScheduleIdentityStamp| w.hash == stamp.hash || stamp.timestamp > w.timestamp;
+                let satisfies = |w: &ScheduleIdentityStamp| w.hash == stamp.hash || stamp.continues(w);
                 let is_expected = stamp.origin == leader && self.announced_by(leader).is_some_and(satisfies);
+                let schedule = self.with_leaders_position(schedule, leader);
+                // A slow response must not replace a schedule that this node has already reported as saved.
+                if self.has_successor_of(schedule.stamp()) {
+                    return is_expected;
+                }
                 if is_expected && self.should_defer(&schedule, now) {
                     self.deferred = Some(schedule);
                 } else if is_expected {
@@ -330,6 +377,29 @@ impl ScheduleReplicationStateMachine {
                 }
                 is_expected
             }
+        }
+    }
+
+    fn has_successor_of(&self, stamp: &ScheduleIdentityStamp) -> bool {
+        self.last
+            .as_ref()
+            .is_some_and(|last| last.stamp().origin == stamp.origin && last.stamp().is_ahead_of(stamp))
+    }
+
+    /// Gives `schedule` the leader's stamp if the leader has announced the same data at another position. With its old
+    /// position, the schedule could lose against an uncommitted one after the next election.
+    fn with_leaders_position(&self, schedule: Rc<ClusterSchedule>, leader: MachineId) -> Rc<ClusterSchedule> {
+        let own = schedule.stamp();
+        let is_own_newer = |announced| own.origin == leader && own.is_ahead_of(announced);
+        match self.announced_by(leader) {
+            Some(announced)
+                if announced.hash == own.hash
+                    && announced.position != own.position
+                    && !is_own_newer(announced) =>
+            {
+                schedule.restamped(announced.clone())
+            }
+            _ => schedule,
         }
     }
 
@@ -360,8 +430,18 @@ impl ScheduleReplicationStateMachine {
     }
 
     fn on_computed(&mut self, schedule: Rc<ClusterSchedule>) {
-        if let ScheduleReplicationRole::Leader { computed, .. } = &mut self.role {
-            *computed = true;
+        if let ScheduleReplicationRole::Leader { computed, epoch, .. } = &mut self.role {
+            let mut stamp = schedule.stamp().clone();
+            let has_changed = self
+                .last
+                .as_ref()
+                .is_none_or(|last| last.stamp().hash != stamp.hash);
+            *computed += u64::from(has_changed || *computed == 0);
+            stamp.position = (self.quorum > 1).then_some(SchedulePosition {
+                epoch: *epoch,
+                index: *computed,
+            });
+            let schedule = schedule.restamped(stamp);
             self.last = Some(schedule.clone());
             self.parents.finish_run(schedule);
         }
@@ -385,6 +465,7 @@ impl ScheduleReplicationStateMachine {
             since,
             lost_leader: lost,
             collected,
+            epoch,
             ..
         } = &mut self.role
         else {
@@ -392,7 +473,17 @@ impl ScheduleReplicationStateMachine {
         };
         let all_reported =
             now >= *since + REPORT_WAIT || self.sources.all_reported_since(*since - REPORT_MAX_AGE, *lost);
-        if !*collected && (all_reported && missing.is_empty() || now >= *since + COLLECT_TIMEOUT) {
+        let is_covered = |report: &&PeerScheduleReport| {
+            !report
+                .schedule
+                .as_ref()
+                .is_some_and(|stamp| self.parents.is_behind(stamp))
+        };
+        let covers_quorum = || 1 + self.sources.reports_in(*epoch).filter(is_covered).count() >= self.quorum;
+        if !*collected
+            && covers_quorum()
+            && (all_reported && missing.is_empty() || now >= *since + COLLECT_TIMEOUT)
+        {
             *collected = true;
             actions.push(ScheduleReplicationAction::ParentsCollected);
         }
@@ -419,11 +510,21 @@ impl ScheduleReplicationStateMachine {
             }
             self.last = Some(early);
         }
-        let have = self.last.as_ref().is_some_and(|s| s.stamp().hash == leader_hash);
+        let position = |last: &Option<Rc<ClusterSchedule>>| last.as_ref()?.stamp().position;
+        let before = position(&self.last);
+        self.last = self
+            .last
+            .take()
+            .map(|last| self.with_leaders_position(last, leader));
+        let has_moved = position(&self.last) != before;
+        let have = self.last.as_ref().is_some_and(|s| s.stamp().hash == leader_hash)
+            || self
+                .announced_by(leader)
+                .is_some_and(|announced| self.has_successor_of(announced));
         let ScheduleReplicationRole::Follower { confirmed, .. } = &mut self.role else {
             return;
         };
-        match (have, *confirmed) {
+        match (have, *confirmed && !has_moved) {
             (true, true) => {}
             (true, false) => self.confirm(actions),
             (false, _) => {

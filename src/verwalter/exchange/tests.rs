@@ -13,6 +13,7 @@ use super::{ABSENCE_THRESHOLD, COLLECT_TIMEOUT, HEDGE_DELAY, REJOIN_GRACE_PERIOD
 use crate::cluster::{MachineId, SeededRng};
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::election::{ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionStatus};
+use crate::verwalter::schedule::order::SchedulePosition;
 use crate::verwalter::schedule::ClusterSchedule;
 
 const START_TIME: MonotonicTime = MonotonicTime::from_millis(10_000);
@@ -90,6 +91,7 @@ impl ScheduleReplicationTestNode {
                 body,
             },
             schedule: schedule.map(|s| s.stamp().clone()),
+            is_unsaved: false,
             applied: false,
             errors: 0,
             services_revision: 0,
@@ -378,4 +380,42 @@ fn reconnected_node_waits_for_a_schedule_that_includes_it() {
         other.step(ScheduleReplicationEvent::Timer),
         [ScheduleReplicationAction::Confirmed(without)]
     );
+}
+
+fn at_position(schedule: &ClusterSchedule, epoch: u64, index: u64) -> Rc<ClusterSchedule> {
+    let mut stamp = schedule.stamp().clone();
+    stamp.position = Some(SchedulePosition { epoch, index });
+    schedule.restamped(stamp)
+}
+
+#[test]
+fn parents_are_ordered_by_epoch_unless_one_has_none() {
+    let (fast_clock, later) = (
+        at_position(&schedule(1, 900), 1, 7),
+        at_position(&schedule(2, 100), 2, 1),
+    );
+    let mut node = ScheduleReplicationTestNode::new(Some(fast_clock.clone()));
+    node.elect(1, 3);
+    node.fetched(id(2), Some(&later));
+    assert_eq!(node.exchange.parents(), [later.clone(), fast_clock.clone()]);
+    node.fetched(id(3), Some(&schedule(3, 500)));
+    assert_eq!(node.exchange.parents(), [fast_clock, schedule(3, 500), later]);
+}
+
+#[test]
+fn follower_saves_a_new_position_and_never_returns_to_an_earlier_one() {
+    let [old, repeated] = [1, 3].map(|epoch| at_position(&schedule(2, 100), epoch, 1));
+    let mut node = ScheduleReplicationTestNode::new(Some(old));
+    node.elect(2, 3);
+    assert_eq!(
+        node.ping(2, &repeated),
+        [ScheduleReplicationAction::Confirmed(repeated.clone())]
+    );
+    let next = at_position(&schedule(2, 50), 3, 2);
+    assert_eq!(
+        node.fetched(id(2), Some(&next)),
+        [ScheduleReplicationAction::Confirmed(next.clone())]
+    );
+    assert_eq!(node.fetched(id(3), Some(&repeated)), []);
+    assert_eq!(node.exchange.stable(), Some(&next));
 }

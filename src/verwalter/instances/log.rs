@@ -14,7 +14,7 @@ use crate::lithos_config::log_markers::{
 };
 use crate::lithos_config::master::LithosDirectories;
 use crate::metrics::instance::InstanceExitCause;
-use crate::verwalter::applications::output_log;
+use crate::verwalter::applications::model::output_log;
 
 /// Number of bytes that are read from the end of a log. Healthy instances keep writing to the same log.
 pub const LOG_TAIL_BYTES: u32 = 512_000;

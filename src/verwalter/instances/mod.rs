@@ -17,7 +17,7 @@ use serde_json::{json, Map, Value};
 use self::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::input::NodeApplicationReport;
+use crate::verwalter::applications::model::input::NodeApplicationReport;
 
 /// The `text` of a `ClusterProblem` for a node that the leader cannot reach. This is the wording that nodes
 /// send to each other.

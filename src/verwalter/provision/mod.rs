@@ -5,6 +5,7 @@
 mod cluster_dir;
 mod firewall;
 pub mod new;
+mod plan;
 pub mod prepare;
 mod sandbox;
 mod server;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
+use super::plan::{ConfigurationPlan, DesiredConfiguration};
 use super::sandbox::{with_application, ReservedHostIds, SandboxAllocation};
 use super::{print_line, read_optional, with_yaml_key, write_file, yaml_list, yaml_string};
 use crate::application::process::is_process_name;
@@ -19,15 +21,20 @@ use crate::config::YamlDocument;
 use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::secrets::openssh;
 use crate::sys::hostnames;
-use crate::verwalter::applications::network_settings::validate_domain;
-use crate::verwalter::applications::variables::NETWORK_ROLE;
+use crate::verwalter::applications::admission::sandbox_rules::{
+    parse_directory, startup_fingerprints, validate_directory, SANDBOXES_DIR,
+};
+use crate::verwalter::applications::client::redeploy::{self, RedeployAction};
+use crate::verwalter::applications::model::network_settings::validate_domain;
+use crate::verwalter::applications::model::variables::NETWORK_ROLE;
 use crate::verwalter::ctl::resolve_addresses;
 use crate::verwalter::distribution::accept::DeployKeyConfig;
-use crate::verwalter::distribution::application_sandboxes::{validate_directory, SANDBOXES_DIR};
-use crate::verwalter::distribution::client::DeployOptions;
+use crate::verwalter::distribution::client::checkout::{ConfigCheckout, ProtectedChanges};
+use crate::verwalter::distribution::client::{check_configuration, DeployOptions};
 use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::{is_application_name, CONFIGURATION};
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
+use crate::verwalter::distribution::revisions::ConfigListings;
 
 const KEYS_DIR: &str = "keys";
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -38,6 +45,9 @@ pub enum NewApplicationOption {
     Data,
     DeployKey,
     NoApply,
+    DryRun,
+    Json,
+    Force,
     Directory,
     To,
     Key,
@@ -49,6 +59,9 @@ pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
         CliOption::new(NewApplicationOption::Data, &["--data"], "Node that stores the volumes (default: the one with the most free disk space)").takes("NODE"),
         CliOption::new(NewApplicationOption::DeployKey, &["--deploy-key"], "Public OpenSSH ed25519 key that may deploy this application; may be repeated").takes("FILE"),
         CliOption::new(NewApplicationOption::NoApply, &["--no-apply"], "Only write the files"),
+        CliOption::new(NewApplicationOption::DryRun, &["--dry-run"], "Only print the plan"),
+        CliOption::new(NewApplicationOption::Json, &["--json"], "Print the plan as JSON, and all other output on stderr"),
+        CliOption::new(NewApplicationOption::Force, &["--force"], "Apply the directory even if that undoes later changes of the cluster's configuration"),
         CliOption::new(NewApplicationOption::Directory, &["--directory"], "The cluster's configuration directory (default ./cluster)").takes("DIR"),
         CliOption::new(NewApplicationOption::To, &["--to"], "Name or address of any node (default: the nodes in cluster/nodes.yaml)").takes("ADDRESS"),
         CliOption::new(NewApplicationOption::Key, &["--key"], "An owner's private key (default: the one that cluster/nodes.yaml names)").takes("FILE"),
@@ -69,6 +82,7 @@ pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
                 ("0", "The files were written and, without --no-apply, are active on the nodes."),
                 ("1", "The settings conflict with the cluster's, or no node is reachable."),
                 ("2", "Invalid usage."),
+                ("10", "The services failed to restart with the changed sandbox."),
                 ("11", "The configuration is not active on all nodes."),
             ],
         )],
@@ -95,6 +109,12 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
         Ok(domains) => domains,
         Err(reason) => return Ok(TOOL.usage_error(&reason)),
     };
+    let applies = !parsed.has(NewApplicationOption::NoApply);
+    if !applies && (parsed.has(NewApplicationOption::DryRun) || parsed.has(NewApplicationOption::Json)) {
+        return Ok(
+            TOOL.usage_error("--no-apply makes no plan, so it cannot be used with --dry-run or --json")
+        );
+    }
     let directory = Path::new(
         parsed
             .last(NewApplicationOption::Directory)
@@ -111,6 +131,7 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
     if let Some(path) = parsed.last(NewApplicationOption::Key) {
         inventory.set_owner_key(path)?;
     }
+    parse_directory(&directory.join(SANDBOXES_DIR))?;
     let data = parsed.last(NewApplicationOption::Data);
     let mut host_ids = ReservedHostIds::read(directory)?;
     let reserved_count = host_ids.applications.len();
@@ -139,13 +160,42 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
     if addresses.is_empty() {
         addresses = inventory.addresses();
     }
-    let applies = !parsed.has(NewApplicationOption::NoApply);
+    let mut deployment = DeployOptions {
+        path: directory.into(),
+        application: CONFIGURATION.into(),
+        wait: APPLY_TIMEOUT,
+        is_partial: true,
+        protected_changes: if parsed.has(NewApplicationOption::Force) {
+            ProtectedChanges::None
+        } else {
+            ProtectedChanges::All
+        },
+        restarted_application: Some(name.into()),
+        ..DeployOptions::default()
+    };
     if applies {
-        check_against_cluster(
-            directory,
-            &files,
-            &fetch_configuration(&addresses, &inventory.load_owner_key()?)?,
+        let cluster = fetch_configuration(&addresses, &inventory.load_owner_key()?)?;
+        let desired = desired_configuration(directory, name, &files, &cluster)?;
+        check_against_cluster(directory, &desired.listings, &cluster)?;
+        check_configuration(&deployment, &cluster)?;
+        let checkout = ConfigCheckout::open(directory)?;
+        let revisions = cluster
+            .configuration
+            .as_ref()
+            .map(|active| active.revisions.clone())
+            .unwrap_or_default();
+        checkout.check(&desired.listings, &revisions, deployment.protected_changes)?;
+        print_plan(
+            &ConfigurationPlan::new(name, &desired, &cluster),
+            parsed.has(NewApplicationOption::Json),
         )?;
+        if parsed.has(NewApplicationOption::DryRun) {
+            return Ok(0);
+        }
+        // The directory is up to date, so the following edits must not count as conflicts.
+        if !parsed.has(NewApplicationOption::Force) {
+            checkout.advance(&revisions);
+        }
     }
     if host_ids.applications.len() > reserved_count {
         host_ids.write(directory)?;
@@ -165,26 +215,96 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
         print_line(&format!("To apply the configuration, run: verwalter new {name}"));
         return Ok(0);
     }
-    let deployment = DeployOptions {
-        path: directory.into(),
-        application: CONFIGURATION.into(),
-        addresses: addresses
-            .iter()
-            .flat_map(|address| resolve_addresses(address))
-            .flatten()
-            .collect(),
-        key: inventory.owner_key_path()?,
-        wait: APPLY_TIMEOUT,
-        is_partial: true,
-        ..DeployOptions::default()
-    };
+    deployment.addresses = addresses
+        .iter()
+        .flat_map(|address| resolve_addresses(address))
+        .flatten()
+        .collect();
+    deployment.key = inventory.owner_key_path()?;
     let code = deployment.run()?;
-    if code == 0 {
-        print_line(&format!(
-            "Next, deploy it from its project directory: vagga --on {name} _deploy"
+    if code != 0 {
+        return Ok(code);
+    }
+    let cluster = fetch_configuration(&addresses, &inventory.load_owner_key()?)?;
+    if cluster
+        .configuration
+        .is_some_and(|active| active.pending_restarts.contains(name))
+    {
+        return restart_services(name, deployment);
+    }
+    print_line(&format!(
+        "Next, deploy it from its project directory: vagga --on {name} _deploy"
+    ));
+    Ok(0)
+}
+
+/// Makes the application's containers use its changed sandbox, which lithos reads only at their start.
+fn restart_services(name: &str, deployment: DeployOptions) -> Result<i32, String> {
+    let options = DeployOptions {
+        application: name.into(),
+        ..deployment
+    };
+    let result = redeploy::run(&options, RedeployAction::Restart(None));
+    if result == Ok(0) {
+        print_line(&format!("applied: {name} runs with the changed sandbox"));
+    } else {
+        print_stderr(&format!(
+            "the sandbox of {name} is installed, but not all services have restarted with it; fix the error \
+             or undo the change, and run `verwalter new {name}` again\n"
         ));
     }
-    Ok(code)
+    result
+}
+
+/// Prints the plan. After a JSON plan, stdout is redirected to stderr, so that it holds only that document.
+fn print_plan(plan: &ConfigurationPlan, is_json: bool) -> Result<(), String> {
+    if !is_json {
+        print_line(&plan.text());
+        return Ok(());
+    }
+    print_line(&format!("{:#}", serde_json::json!(plan)));
+    nix::unistd::dup2_stdout(std::io::stderr().as_fd()).map_err(|e| format!("cannot redirect stdout: {e}"))
+}
+
+/// Reads the directories that the cluster accepts. The first of `pending` is the sandbox of `application`.
+fn desired_configuration(
+    directory: &Path,
+    application: &str,
+    pending: &[PendingClusterFile],
+    cluster: &DeployPreflightResponse,
+) -> Result<DesiredConfiguration, String> {
+    let mut listings = ConfigListings::new();
+    for name in cluster.directories.keys() {
+        let dir = directory.join(name);
+        let will_exist = pending.iter().any(|file| file.path.starts_with(&dir));
+        listings.insert(
+            name.clone(),
+            listing::from_directory(&dir)?.or(will_exist.then(BTreeMap::new)),
+        );
+    }
+    let mut edited_files = Vec::new();
+    for file in pending {
+        if read_optional(&file.path)?.as_ref() != Some(&file.text) {
+            edited_files.extend(
+                file.path
+                    .strip_prefix(directory)
+                    .map(|path| path.display().to_string()),
+            );
+        }
+    }
+    let sandboxes = directory.join(SANDBOXES_DIR);
+    let mut applications = validate_directory(&sandboxes)?;
+    let document = YamlDocument::parse(application, &pending[0].text);
+    if let Some(config) = SandboxApplicationConfig::read(&document, &pending[0].path)? {
+        let settings = applications.entry(application.into()).or_default();
+        (settings.domains, settings.data) = (config.domains, config.data);
+    }
+    Ok(DesiredConfiguration {
+        listings,
+        applications,
+        startup_fingerprints: startup_fingerprints(&sandboxes),
+        edited_files,
+    })
 }
 
 fn check_name(name: &str) -> Result<(), String> {
@@ -375,24 +495,19 @@ fn key_file(directory: &Path, source: &Path, application: &str) -> Result<Pendin
     })
 }
 
-/// Fails if applying `directory` would remove a file from the nodes, and warns about files that it would replace.
-/// Another owner may have deployed them.
+/// Fails if applying `directory` would remove a file from the nodes. Warns about files that it would replace,
+/// if no revision shows whether another owner has deployed them.
 fn check_against_cluster(
     directory: &Path,
-    pending: &[PendingClusterFile],
+    listings: &ConfigListings,
     cluster: &DeployPreflightResponse,
 ) -> Result<(), String> {
     let (mut missing, mut replaced) = (Vec::new(), Vec::new());
     for (name, active) in &cluster.directories {
-        let local = listing::from_directory(&directory.join(name))?;
         // A directory that does not exist is not sent, so the nodes keep theirs.
-        if local.is_none()
-            && !pending
-                .iter()
-                .any(|file| file.path.starts_with(directory.join(name)))
-        {
+        let Some(Some(local)) = listings.get(name) else {
             continue;
-        }
+        };
         let files = active
             .iter()
             .flatten()
@@ -400,13 +515,14 @@ fn check_against_cluster(
         for (file, summary) in files {
             // The first word is the mode, which depends on the umask of the checkout.
             let content = |summary: &String| summary.split_once(' ').map(|(_, content)| content.to_string());
-            match local.as_ref().and_then(|local| local.get(file)) {
+            match local.get(file) {
                 None => missing.push(format!("{name}/{file}")),
                 Some(own) if content(own) != content(summary) => replaced.push(format!("{name}/{file}")),
                 Some(_) => {}
             }
         }
     }
+    let has_revision = cluster.configuration.is_some() && ConfigCheckout::open(directory)?.base.is_some();
     let (node, directory) = (&cluster.node, directory.display());
     if !missing.is_empty() {
         return Err(format!(
@@ -416,7 +532,7 @@ fn check_against_cluster(
             missing.join(", ")
         ));
     }
-    if !replaced.is_empty() {
+    if !replaced.is_empty() && !has_revision {
         print_stderr(&format!(
             "Warning: {node} has another version of {}, which will be replaced by the version in the \
              directory \"{directory}\"\n",

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use super::{print_line, read_optional, write_file};
 use crate::cli::output::print_stderr;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
-use crate::verwalter::applications::programs::{
+use crate::verwalter::applications::node::programs::{
     PackagedProgram, CADDY, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
 

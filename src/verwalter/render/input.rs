@@ -11,7 +11,7 @@ use super::flags::VerwalterRenderFlag;
 use super::{exit, render_error, RoleRenderError, VERSION};
 use crate::cli::ParsedArgs;
 use crate::config::document::normalize_relative;
-use crate::verwalter::applications::variables::{NETWORK_ROLE, NETWORK_TEMPLATE};
+use crate::verwalter::applications::model::variables::{NETWORK_ROLE, NETWORK_TEMPLATE};
 use crate::verwalter::logs::is_role_name;
 
 /// The maximum size of a variables file, which may include the whole schedule.

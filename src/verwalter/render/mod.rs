@@ -5,8 +5,7 @@
 //! `run` applies the changes to the node. A failure before `run` leaves the node unchanged, which the exit
 //! code indicates (see [`exit`]).
 
-pub mod builtin;
-mod commands;
+pub mod commands;
 pub mod exit;
 mod expand;
 pub mod flags;
@@ -15,7 +14,7 @@ mod prepare;
 mod process;
 mod render_file;
 pub mod report;
-mod run;
+pub mod run;
 
 use std::collections::BTreeMap;
 use std::env;
@@ -25,7 +24,6 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use self::builtin::{BuiltinRenderSteps, BuiltinTemplate};
 use self::flags::{VerwalterRenderFlag, TOOL};
 use self::input::RoleRenderParams;
 use self::process::RenderCommandRunner;
@@ -36,6 +34,8 @@ use super::logs::{DeploymentLogStream, DeploymentLogWriter};
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
 use crate::sys::fs::{try_lock_file, FileLock, LockedTempDir};
+use crate::verwalter::applications::templates;
+use crate::verwalter::applications::templates::{BuiltinRenderSteps, BuiltinTemplate};
 
 /// The renderer's version, in the format of the `verwalter_version` template variable.
 pub const VERSION: &str = concat!("v", env!("CARGO_PKG_VERSION"));
@@ -48,8 +48,8 @@ const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// A fatal error of `verwalter_render`, with the exit code that reports it.
 #[derive(Debug)]
 pub struct RoleRenderError {
-    code: i32,
-    message: String,
+    pub code: i32,
+    pub message: String,
 }
 
 fn render_error<T>(code: i32, message: impl Into<String>) -> Result<T, RoleRenderError> {
@@ -157,7 +157,7 @@ fn render(parsed: &ParsedArgs<VerwalterRenderFlag>) -> Result<(), RoleRenderErro
             scratch_dir,
         };
         if is_restore {
-            return builtin::restore_network(&mut steps);
+            return templates::restore_network(&mut steps);
         }
         let action = String::from("builtin");
         steps

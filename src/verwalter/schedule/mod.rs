@@ -7,12 +7,16 @@ pub mod backup;
 pub mod canonical;
 pub mod diff;
 pub mod disk;
+pub mod order;
 pub mod rollback;
 pub mod rollout;
+
+use std::rc::Rc;
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use self::order::SchedulePosition;
 use crate::cluster::MachineId;
 use crate::sys::time::UnixTime;
 
@@ -32,6 +36,8 @@ pub struct ScheduleIdentityStamp {
     pub hash: String,
     /// The leader that computed the schedule.
     pub origin: MachineId,
+    #[serde(skip)]
+    pub position: Option<SchedulePosition>,
 }
 
 /// A cluster schedule with its identifying metadata: timestamp, hash and the leader that computed it. The
@@ -39,10 +45,10 @@ pub struct ScheduleIdentityStamp {
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterSchedule {
     stamp: ScheduleIdentityStamp,
-    data: Map<String, Value>,
+    data: Rc<Map<String, Value>>,
     /// The schedule's data as [`canonical`] JSON. The text is cached because several callers need it, and
     /// serializing megabytes again would delay election heartbeats too much.
-    text: String,
+    text: Rc<str>,
 }
 
 /// The JSON wrapper in which a schedule is sent and stored. It holds the schedule's data, timestamp, hash and
@@ -53,6 +59,7 @@ struct ScheduleEnvelope {
     hash: String,
     data: Map<String, Value>,
     origin: MachineId,
+    position: Option<SchedulePosition>,
 }
 
 impl ClusterSchedule {
@@ -65,10 +72,20 @@ impl ClusterSchedule {
                 timestamp,
                 hash: canonical::hash(&text),
                 origin,
+                position: None,
             },
-            data,
-            text,
+            data: Rc::new(data),
+            text: text.into(),
         }
+    }
+
+    /// Returns the same data with the timestamp, origin and position of `stamp`.
+    pub fn restamped(&self, stamp: ScheduleIdentityStamp) -> Rc<ClusterSchedule> {
+        let hash = self.stamp.hash.clone();
+        Rc::new(ClusterSchedule {
+            stamp: ScheduleIdentityStamp { hash, ..stamp },
+            ..self.clone()
+        })
     }
 
     /// Parses a serialized schedule with its timestamp, hash and origin, and verifies that the data matches
@@ -91,7 +108,8 @@ impl ClusterSchedule {
         }
         let envelope: ScheduleEnvelope =
             serde_json::from_slice(bytes).map_err(|e| format!("invalid schedule: {e}"))?;
-        let schedule = ClusterSchedule::new(envelope.data, envelope.timestamp, envelope.origin);
+        let mut schedule = ClusterSchedule::new(envelope.data, envelope.timestamp, envelope.origin);
+        schedule.stamp.position = envelope.position;
         if schedule.stamp.hash != envelope.hash {
             let (actual, declared) = (&schedule.stamp.hash, truncate_hash(&envelope.hash));
             return Err(format!(
@@ -124,10 +142,14 @@ impl ClusterSchedule {
             timestamp,
             hash,
             origin,
+            position,
         } = &self.stamp;
+        let position = position.map_or(String::new(), |SchedulePosition { epoch, index }| {
+            format!(r#","position":{{"epoch":{epoch},"index":{index}}}"#)
+        });
         let data = &self.text;
         let timestamp = timestamp.as_millis();
-        format!(r#"{{"timestamp":{timestamp},"hash":"{hash}","data":{data},"origin":"{origin}"}}"#)
+        format!(r#"{{"timestamp":{timestamp},"hash":"{hash}","data":{data},"origin":"{origin}"{position}}}"#)
     }
 }
 
@@ -177,6 +199,12 @@ mod tests {
         let value: Value = serde_json::from_str(&text).unwrap();
         let pretty = serde_json::to_string_pretty(&value).unwrap();
         assert_eq!(ClusterSchedule::read(pretty.as_bytes()).unwrap(), schedule);
+        let mut positioned = schedule;
+        positioned.stamp.position = Some(SchedulePosition { epoch: 2, index: 5 });
+        assert_eq!(
+            ClusterSchedule::read(positioned.to_json().as_bytes()),
+            Ok(positioned)
+        );
     }
 
     #[test]

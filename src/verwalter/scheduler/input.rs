@@ -26,10 +26,11 @@ use serde_json::{Map, Value};
 use super::super::schedule::{canonical, ClusterSchedule, ScheduleIdentityStamp};
 use crate::cluster::MachineId;
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::input::NodeApplicationReport;
+use crate::verwalter::applications::model::input::NodeApplicationReport;
 use crate::verwalter::distribution::ipc::DeployedReleaseCatalog;
 use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::instances::roles::NodeRoleHealthFields;
+use crate::verwalter::schedule::order::sort_newest_first;
 
 /// The state of the cluster at the start of a scheduler run.
 #[derive(Debug, Clone)]
@@ -163,7 +164,7 @@ impl SchedulerClusterSnapshot {
     /// metadata.
     pub fn to_json(&self, actions: &BTreeMap<u64, Value>, runtime: &str) -> String {
         let mut parents: Vec<&ClusterSchedule> = self.parents.iter().map(Rc::as_ref).collect();
-        parents.sort_by(|a, b| newest_first(a.stamp(), b.stamp()));
+        sort_newest_first(&mut parents);
         let mut text = canonical::to_json(&SchedulerSnapshotJson {
             now: self.now,
             current_host: &self.current_host,
@@ -225,10 +226,6 @@ impl SchedulerClusterSnapshot {
         let rest = runtime.get(values.byte_offset()..).unwrap_or_default();
         (canonical::to_json(&tree) + rest).into()
     }
-}
-
-fn newest_first(a: &ScheduleIdentityStamp, b: &ScheduleIdentityStamp) -> std::cmp::Ordering {
-    (b.timestamp, &b.hash, b.origin).cmp(&(a.timestamp, &a.hash, a.origin))
 }
 
 #[cfg(test)]

@@ -71,13 +71,15 @@ use self::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use self::status::SchedulerDiagnostics;
 use self::timing::SchedulerTimers;
 use self::worker::SchedulerRunReport;
-use super::applications::status::{has_application_state, next_command_time};
 use super::error_subject::FailingDaemonComponent;
 use super::schedule::ClusterSchedule;
 use crate::cluster::MachineId;
 use crate::sys::inotify::InotifyWatcher;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::applications::model::status::{
+    has_application_state, has_release_in_progress, next_command_time,
+};
 
 pub use self::input::{SchedulerClusterSnapshot, SchedulerSnapshotPeer};
 pub use self::one_shot::OneShotSchedulerWorker;
@@ -564,7 +566,14 @@ impl SchedulerRunner {
         let changed = *hash != self.status.hash;
         self.status.hash.clone_from(hash);
         let run_again = self.actions.record_success(&run.submitted_actions);
+        let has_newer_input = self.timing.run_at().is_some();
         self.timing.record_success(now, changed);
+        if has_release_in_progress(schedule.data()) {
+            self.timing.follow_release(self.status.stats.last_duration);
+        }
+        if has_newer_input {
+            self.timing.request_batched_run(now);
+        }
         if has_application_state(schedule.data()) {
             let next_command = next_command_time(schedule.data()).map(|at| at.duration_since(run.timestamp));
             self.timing.follow_closely(now, next_command);

@@ -14,10 +14,12 @@ use crate::verwalter::runtime::cache::REMOVAL_DELAY;
 pub const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum interval between two runs.
 pub const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// The minimum interval between two runs, regardless of the trigger.
+/// The minimum interval between two runs, unless a release is in progress.
 pub const MIN_RUN_GAP: Duration = Duration::from_millis(200);
 /// The minimum interval between two runs that [`SchedulerTimers::follow_closely`] requests.
 const MIN_FOLLOW_UP_INTERVAL: Duration = Duration::from_millis(400);
+/// The minimum interval between two runs during the release of an application.
+const MIN_RELEASE_RUN_GAP: Duration = Duration::from_millis(15);
 /// The minimum time between a scheduler run and the next run that a node's status report triggers. All nodes
 /// send a report after each new schedule, so one run should cover many reports.
 pub const REPORT_BATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,6 +45,8 @@ pub struct SchedulerTimers {
     /// The time of the last run that changed the schedule.
     schedule_changed_at: MonotonicTime,
     interval: Duration,
+    /// The shorter gap between runs that applies during a release.
+    release_gap: Option<Duration>,
     /// The times of the first and the last file change since the last reload.
     changed: Option<(MonotonicTime, MonotonicTime)>,
     reload_retry_at: Option<MonotonicTime>,
@@ -51,13 +55,23 @@ pub struct SchedulerTimers {
 impl SchedulerTimers {
     /// Requests a run as soon as the minimum gap between runs allows.
     pub fn request_run(&mut self, now: MonotonicTime) {
-        self.run_after(MIN_RUN_GAP, now);
+        self.run_after(self.shortened(MIN_RUN_GAP), now);
     }
 
     /// Requests a scheduler run because a node has reported a status change. Reports that arrive close
     /// together share one run.
     pub fn request_batched_run(&mut self, now: MonotonicTime) {
-        self.run_after(REPORT_BATCH_INTERVAL, now);
+        self.run_after(self.shortened(REPORT_BATCH_INTERVAL), now);
+    }
+
+    /// Shortens the gap before the next run, because a release waits for it. The gap grows with `run_time`, so that
+    /// the scheduler of a large cluster does not run continuously.
+    pub fn follow_release(&mut self, run_time: Duration) {
+        self.release_gap = Some((run_time * 2).max(MIN_RELEASE_RUN_GAP));
+    }
+
+    fn shortened(&self, gap: Duration) -> Duration {
+        self.release_gap.map_or(gap, |shorter| shorter.min(gap))
     }
 
     fn run_after(&mut self, min_gap: Duration, now: MonotonicTime) {
@@ -83,8 +97,10 @@ impl SchedulerTimers {
     /// scheduled command is due.
     pub fn follow_closely(&mut self, now: MonotonicTime, next_command: Option<Duration>) {
         let delay = now.duration_since(self.schedule_changed_at) / 4;
-        let delay = delay.min(next_command.unwrap_or(MAX_INTERVAL));
-        self.run_after(delay.max(MIN_FOLLOW_UP_INTERVAL), now);
+        let delay = delay
+            .max(MIN_FOLLOW_UP_INTERVAL)
+            .min(next_command.unwrap_or(MAX_INTERVAL));
+        self.run_after(delay.max(self.shortened(MIN_FOLLOW_UP_INTERVAL)), now);
     }
 
     /// Schedules a retry with exponential backoff after a run or a reload has failed.
@@ -94,7 +110,7 @@ impl SchedulerTimers {
     }
 
     fn schedule_next_run(&mut self, now: MonotonicTime) {
-        self.last_finished_at = Some(now);
+        (self.last_finished_at, self.release_gap) = (Some(now), None);
         self.next_run_at = Some(now + self.interval);
     }
 
@@ -180,6 +196,25 @@ mod tests {
         ] {
             timing.record_success(at(now), changed);
             timing.follow_closely(at(now), next_command.map(Duration::from_secs));
+            assert_eq!(timing.run_at(), Some(at(expected)));
+        }
+    }
+
+    #[test]
+    fn reports_are_not_batched_during_a_release() {
+        let mut timing = SchedulerTimers::default();
+        for (run_millis, expected) in [
+            (Some(1), 1015),
+            (Some(100), 1200),
+            (Some(900), 2000),
+            (Some(1), 1015),
+            (None, 2000),
+        ] {
+            timing.record_success(at(1000), true);
+            if let Some(millis) = run_millis {
+                timing.follow_release(Duration::from_millis(millis));
+            }
+            timing.request_batched_run(at(1000));
             assert_eq!(timing.run_at(), Some(at(expected)));
         }
     }

@@ -349,6 +349,7 @@ impl ConfigFilesReader<'_> {
             surge_instances: (entry.instances..entry.instances + surge)
                 .map(build_instance)
                 .collect::<Result<_, String>>()?,
+            keeps_surge: entry.keep_surge && surge > 0,
             max_unavailable: rolling.then_some(entry.max_unavailable as usize),
             instances,
             ..without_instances(sandbox_name, entry)

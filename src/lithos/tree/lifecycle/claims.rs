@@ -201,16 +201,19 @@ impl ContainerSupervisionStateMachine {
             .filter(|(key, group)| !self.is_job_up_to_date(key, group))
             .filter_map(|(key, group)| Some((key, group, group.entry()?)));
         let all = entries.flat_map(|(key, group, entry)| {
-            (0..).zip(&entry.instances).filter_map(move |(index, instance)| {
-                let slot = group.slots.get(&index);
-                let is_absent = slot.is_none_or(|slot| slot.json().is_none());
-                if !is_absent {
-                    return None;
-                }
-                let blocker = find_unready_dependency(&self.groups, key, entry)
-                    .or_else(|| find_blocker(&self.groups, key, instance, slot));
-                Some((instance.name.clone(), blocker?))
-            })
+            group
+                .configured_instances()
+                .into_iter()
+                .filter_map(move |(index, instance)| {
+                    let slot = group.slots.get(&index);
+                    let is_absent = slot.is_none_or(|slot| slot.json().is_none());
+                    if !is_absent {
+                        return None;
+                    }
+                    let blocker = find_unready_dependency(&self.groups, key, entry)
+                        .or_else(|| find_blocker(&self.groups, key, instance, slot));
+                    Some((instance.name.clone(), blocker?))
+                })
         });
         all.collect()
     }

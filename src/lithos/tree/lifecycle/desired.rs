@@ -143,6 +143,9 @@ pub struct DesiredDaemonConfig {
     #[serde(default)]
     #[serde(rename = "spares")]
     pub surge_instances: Vec<DesiredContainerInstance>,
+    /// Whether a surge instance can take the place of a regular one (`keep-surge`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_surge: bool,
     /// The number of instances that may be unavailable during a rolling update. `None` replaces all instances
     /// at once.
     #[serde(default)]

@@ -57,6 +57,22 @@ impl DaemonInstanceGroup {
         }
     }
 
+    /// Returns the configured instances by index. With `keep-surge`, the indexes of existing instances are preferred.
+    pub fn configured_instances(&self) -> BTreeMap<u32, &DesiredContainerInstance> {
+        let Some(entry) = self.entry() else {
+            return BTreeMap::new();
+        };
+        let mut all = Vec::from_iter((0..).zip(entry.all_instances()));
+        if entry.keeps_surge {
+            all.sort_by_key(|(index, _)| {
+                self.slots
+                    .get(index)
+                    .is_none_or(SupervisedContainerInstance::is_stopping)
+            });
+        }
+        all.into_iter().take(entry.instances.len()).collect()
+    }
+
     /// Returns the `SANDBOX/PROCESS` keys of the daemons that the entry lists under `after`.
     pub fn dependencies(&self) -> &[String] {
         self.entry()
@@ -160,8 +176,12 @@ impl DaemonInstanceGroup {
         };
         // Check only the range of instance indexes instead of iterating over all instances. This code runs
         // for every event, and there may be thousands of containers.
-        if self.slots.range(plan.target_count..).next().is_some() {
-            self.retire(|index| index >= plan.target_count, key, actions);
+        if self.slots.range(plan.target_count..).next().is_some() || !plan.vacant.is_empty() {
+            self.retire(
+                |index| index >= plan.target_count || plan.vacant.contains(&index),
+                key,
+                actions,
+            );
         }
         for index in plan.replace {
             if self
@@ -173,7 +193,7 @@ impl DaemonInstanceGroup {
             }
         }
         if self.slots.range(..plan.target_count).count() < plan.target_count as usize {
-            for index in 0..plan.target_count {
+            for index in (0..plan.target_count).filter(|index| !plan.vacant.contains(index)) {
                 self.slots
                     .entry(index)
                     .or_insert_with(|| SupervisedContainerInstance::waiting(now));

@@ -23,10 +23,9 @@ impl ContainerSupervisionStateMachine {
     pub fn preview(&self) -> BTreeMap<String, ContainerReloadAction> {
         let mut actions = BTreeMap::new();
         for (key, group) in &self.groups {
+            let configured = group.configured_instances();
             for (index, slot) in &group.slots {
-                let desired = group
-                    .entry()
-                    .and_then(|entry| entry.instances.get(*index as usize));
+                let desired = configured.get(index);
                 let action = match (&group.desired, slot.json(), desired) {
                     (DesiredDaemonConfigStatus::Unknown, _, _) => ContainerReloadAction::Keep,
                     (_, None, Some(_)) => ContainerReloadAction::Start,
@@ -41,7 +40,7 @@ impl ContainerSupervisionStateMachine {
             if self.is_job_up_to_date(key, group) {
                 continue;
             }
-            for instance in group.entry().iter().flat_map(|entry| &entry.instances) {
+            for instance in configured.values() {
                 actions
                     .entry(instance.name.clone())
                     .or_insert(ContainerReloadAction::Start);

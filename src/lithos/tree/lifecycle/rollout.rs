@@ -1,7 +1,7 @@
 //! Plans rolling updates. For one service (processes file entry), it decides how many containers should exist
 //! and which outdated containers may stop now. This module performs no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::desired::DesiredDaemonConfig;
 use super::slot::SupervisedContainerInstance;
@@ -14,6 +14,8 @@ pub struct RollingUpdateStep {
     pub target_count: u32,
     /// The indexes of the containers to stop, so that they restart with the current configuration.
     pub replace: Vec<u32>,
+    /// The indexes below `target_count` that must have no container.
+    pub vacant: BTreeSet<u32>,
 }
 
 /// Plans the next step of the rolling update of the processes file entry `entry`. `slots` holds the state of
@@ -30,18 +32,53 @@ pub fn plan(
         .collect();
     let rolling = entry.max_unavailable.is_some();
     let mut target_count = regular;
-    if rolling && needs_surge_instances(entry, slots, &outdated) {
+    if entry.keeps_surge || rolling && needs_surge_instances(entry, slots, &outdated) {
         target_count += to_u32_count(entry.surge_instances.len());
     }
     let outdated = outdated.into_iter().filter(|index| *index < target_count);
+    let vacant = vacant_indexes(entry, slots);
     let replace = match entry.max_unavailable {
         None => outdated.collect(),
-        Some(max_unavailable) => select_batch(entry, slots, outdated, target_count, max_unavailable),
+        Some(max_unavailable) => select_batch(
+            entry,
+            slots,
+            outdated,
+            |index| index < target_count && !vacant.contains(&index),
+            max_unavailable,
+        ),
     };
     RollingUpdateStep {
         target_count,
         replace,
+        vacant,
     }
+}
+
+/// With `keep-surge`, returns the indexes that hold no outdated container and are not needed for a current one.
+/// The result depends only on the containers, so a restarted supervisor makes the same choice.
+fn vacant_indexes(
+    entry: &DesiredDaemonConfig,
+    slots: &BTreeMap<u32, SupervisedContainerInstance>,
+) -> BTreeSet<u32> {
+    if !entry.keeps_surge {
+        return BTreeSet::new();
+    }
+    let rank = |index: u32| match slots.get(&index) {
+        Some(slot) if slot.is_stopping() || is_outdated(entry, index, slot) => None,
+        Some(slot) if slot.is_available() => Some(0),
+        Some(slot) if slot.json().is_some() => Some(1),
+        // A crashed instance keeps its index, and with it its restart delay and its exit history.
+        Some(slot) if !slot.history.is_empty() => Some(2),
+        Some(_) => Some(3),
+        None => Some(4),
+    };
+    let indexes = 0..to_u32_count(entry.all_instances().count());
+    let ranked = BTreeSet::from_iter(indexes.filter_map(|index| Some((rank(index)?, index))));
+    ranked
+        .into_iter()
+        .skip(entry.instances.len())
+        .map(|(_, index)| index)
+        .collect()
 }
 
 fn to_u32_count(n: usize) -> u32 {
@@ -78,13 +115,13 @@ fn needs_surge_instances(
 /// Selects the outdated instances that a rolling update may stop now.
 ///
 /// Outdated instances that are not ready, or are already stopping, are always selected. Ready instances are
-/// selected only while enough other instances remain available. Instances whose index is `target_count` or
-/// higher do not count as available, because they are being stopped.
+/// selected only while enough other instances remain available. Instances that `is_wanted` rejects
+/// do not count as available, because they are being stopped.
 fn select_batch(
     entry: &DesiredDaemonConfig,
     slots: &BTreeMap<u32, SupervisedContainerInstance>,
     outdated: impl Iterator<Item = u32>,
-    target_count: u32,
+    is_wanted: impl Fn(u32) -> bool,
     max_unavailable: usize,
 ) -> Vec<u32> {
     // If the rolling update may not start extra (surge) instances, at least one instance must be allowed to
@@ -96,8 +133,8 @@ fn select_batch(
     };
     let min_available = entry.instances.len().saturating_sub(max_unavailable);
     let available = slots
-        .range(..target_count)
-        .filter(|(_, slot)| slot.is_available());
+        .iter()
+        .filter(|(index, slot)| is_wanted(**index) && slot.is_available());
     let mut available_count = available.count();
     let mut chosen = Vec::new();
     for (index, slot) in outdated.filter_map(|index| Some((index, slots.get(&index)?))) {
@@ -157,6 +194,66 @@ mod tests {
         lifecycle.handle("app/web.0", ContainerLifecycleEvent::Started(9), at(10_000));
         let next = lifecycle.handle("app/web.0", ContainerLifecycleEvent::Ready(true), at(10_000));
         (lifecycle, next)
+    }
+
+    fn entry_with_kept_surge(json: &str, count: u32) -> DesiredDaemonConfig {
+        let mut entry = entry(json, count + 1);
+        entry.surge_instances = entry.instances.split_off(count as usize);
+        (entry.keeps_surge, entry.max_unavailable) = (true, Some(0));
+        entry
+    }
+
+    #[test]
+    fn kept_surge_starts_each_instance_once_and_loses_no_capacity() {
+        for count in 1..=3 {
+            let mut lifecycle = running_lifecycle(entry_with_kept_surge("a", count));
+            for (json, now) in [("b", at(10_000)), ("c", at(20_000)), ("d", at(30_000))] {
+                let config = config_with(Some(ConfigReadResult::Good(entry_with_kept_surge(json, count))));
+                let (mut actions, mut starts) = (lifecycle.configure(&config, now), 0);
+                while let Some(action) = actions.pop() {
+                    assert!(
+                        lifecycle.slots().filter(|(.., slot)| slot.is_serving()).count() >= count as usize
+                    );
+                    let (name, event) = match action {
+                        ContainerSupervisorAction::Start(instance) => {
+                            starts += 1;
+                            (instance.name, ContainerLifecycleEvent::Started(9))
+                        }
+                        ContainerSupervisorAction::Stop(name) => (
+                            name,
+                            ContainerLifecycleEvent::Exited(ContainerExitDetails::FAILURE),
+                        ),
+                        _ => continue,
+                    };
+                    actions.extend(lifecycle.handle(&name, event, now));
+                }
+                assert_eq!(starts, count);
+                assert_eq!(
+                    Vec::from_iter(lifecycle.slots().map(|(.., slot)| slot.json())),
+                    vec![Some(json); count as usize]
+                );
+                assert_eq!(lifecycle.preview().len(), count as usize);
+            }
+        }
+    }
+
+    #[test]
+    fn kept_surge_instance_that_crashes_is_not_replaced_by_a_fresh_one() {
+        let mut lifecycle = running_lifecycle(entry_with_kept_surge("a", 1));
+        let config = config_with(Some(ConfigReadResult::Good(entry_with_kept_surge("b", 1))));
+        lifecycle.configure(&config, at(10_000));
+        lifecycle.handle("app/web.1", ContainerLifecycleEvent::Started(9), at(10_000));
+        for name in ["app/web.1", "app/web.0"] {
+            lifecycle.handle(
+                name,
+                ContainerLifecycleEvent::Exited(ContainerExitDetails::FAILURE),
+                at(10_001),
+            );
+        }
+        let statuses = lifecycle
+            .instance_statuses()
+            .map(|(_, index, (status, _))| (index, status.restarts));
+        assert_eq!(Vec::from_iter(statuses), [(1, 1)]);
     }
 
     #[test]

@@ -40,7 +40,16 @@ pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(|project, globals, parsed| forward(&ROLLBACK, project, globals, parsed)),
 )
 .examples(&["vagga --on shop _rollback", "vagga --on shop _rollback v11"])
-.flags(&[WAIT, DETACH_VOLUME])
+.flags(&[
+    WAIT,
+    DETACH_VOLUME,
+    flag(
+        &["--downgrade-data-stores"],
+        "Also restore the older images of databases and other data stores",
+    ),
+    DRY_RUN,
+    PLAN_JSON,
+])
 .positionals(&[optional(
     "version",
     "Release to restore (default: the previous one)",
@@ -57,6 +66,19 @@ const DETACH_VOLUME: VaggaCliOptionSpec = flag(
     "Confirm that the release detaches this volume, whose data stays on disk; may be repeated",
 )
 .takes("NAME");
+
+const DRY_RUN: VaggaCliOptionSpec = flag(&["--dry-run"], "Print the plan without changing the application");
+const PLAN_JSON: VaggaCliOptionSpec = flag(&["--json"], "With --dry-run, print the plan as JSON");
+
+const CANCEL: BuiltinCommand = BuiltinCommand::new(
+    "_cancel",
+    "Cancel the release in progress, or stop a running job",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&CANCEL, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _cancel", "vagga --on shop _cancel report"])
+.flags(&[WAIT])
+.positionals(&[optional("job", "Job or scheduled command to stop")])
+.overridable();
 
 const PS: BuiltinCommand = BuiltinCommand::new(
     "_ps",
@@ -178,6 +200,12 @@ const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     deploy::WAIT,
     deploy::RATE,
     DETACH_VOLUME,
+    flag(
+        &["--skip-jobs"],
+        "Roll out without running the jobs, such as migrations",
+    ),
+    DRY_RUN,
+    PLAN_JSON,
 ]);
 
 /// The built-in commands as they work with `--on`.
@@ -193,6 +221,7 @@ pub const WITH_ON: &[BuiltinCommand] = &[
     RESTART,
     RELEASES,
     ROLLBACK,
+    CANCEL,
 ];
 
 /// Runs a command line that has the option `--on`.
@@ -293,6 +322,11 @@ fn deploy_application(
     parsed: &ParsedVaggaArgs,
 ) -> Result<u8, VaggaError> {
     let application = application(globals, DEPLOY.name)?;
+    if parsed.has(PLAN_JSON.key) && !parsed.has(DRY_RUN.key) {
+        return Err(VaggaError::new("--json requires --dry-run")
+            .with_exit(exit::USAGE)
+            .with_hint("add --dry-run, or remove --json"));
+    }
     let verwalter = VerwalterInvocation::new(&project.settings)?;
     let options = given_options(&DEPLOY, parsed)
         .into_iter()

@@ -55,7 +55,7 @@ pub(super) const SIGN_KEY: VaggaCliOptionSpec = flag(
 .once();
 pub(super) const WAIT: VaggaCliOptionSpec = flag(
     &["--wait"],
-    "How long to wait for the rollout (default: 15m); 0 waits only until a second node has the image",
+    "How long to wait for the rollout (default: 15m); 0 waits only until the image is replicated",
 )
 .takes("DURATION")
 .once();

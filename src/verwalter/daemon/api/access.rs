@@ -16,7 +16,7 @@ use serde_json::{json, Map, Value};
 use super::routes::VerwalterEndpoint;
 use crate::cluster::{auth, read_access, ClockReading};
 use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
-use crate::verwalter::applications::status::has_application_state;
+use crate::verwalter::applications::model::status::has_application_state;
 use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::error_subject::FailingDaemonComponent;
 use crate::verwalter::schedule::ClusterSchedule;

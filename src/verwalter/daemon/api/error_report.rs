@@ -3,12 +3,13 @@
 //! Most errors appear in the status of every node. Only one node reports such an error, so that the operator
 //! receives one notification.
 
-use serde_json::json;
+use serde_json::{json, Map, Value};
 
 use super::access::SENSITIVE_ERRORS;
 use super::status::status_errors;
 use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind, REPORT_PATH};
 use crate::cluster::{api_client, ClockReading};
+use crate::verwalter::applications::model::status::ApplicationStatus;
 use crate::verwalter::daemon::outgoing_requests::OutgoingRequestKind;
 use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::instances::ClusterProblemKind;
@@ -100,7 +101,11 @@ impl VerwalterDaemon {
             let mut problems = schedule.into_iter().flat_map(roles::problems);
             subject == "schedule" || problems.any(|(name, _)| name == subject)
         };
-        let (mut report, mut report_bytes) = (Vec::new(), 0);
+        let mut report = schedule
+            .filter(|_| reports_cluster_errors)
+            .map(rollback_alerts)
+            .unwrap_or_default();
+        let mut report_bytes = json!(report).to_string().len();
         for (subject, text) in status_errors(self, now) {
             let component = local_errors.keys().find(|component| component.name() == subject);
             let problem = self
@@ -141,4 +146,26 @@ impl VerwalterDaemon {
         }
         report
     }
+}
+
+fn rollback_alerts(schedule: &Map<String, Value>) -> Vec<ReportedStatusError> {
+    let mut alerts = Vec::new();
+    for (application, status) in ApplicationStatus::all(schedule) {
+        for version in &status.recent_rollbacks {
+            let reason = status
+                .results
+                .get(version)
+                .and_then(|result| result.reason.as_deref());
+            alerts.push(ReportedStatusError {
+                subject: format!("{application}/{version}"),
+                text: format!(
+                    "{application} {version} was rolled back: {}",
+                    reason.unwrap_or("it has been retried since")
+                ),
+                kind: StatusErrorKind::RolledBack,
+                node: None,
+            });
+        }
+    }
+    alerts
 }

@@ -4,9 +4,6 @@
 //! `--require-login`, any client may read the rest, except web pages from other origins.
 
 mod access;
-mod application_logs;
-mod application_releases;
-mod applications;
 mod charts;
 pub mod error_report;
 mod files;
@@ -33,6 +30,9 @@ use crate::http::{
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::poller::EpollEventBuffer;
+use crate::verwalter::applications::web::logs;
+use crate::verwalter::applications::web::overview;
+use crate::verwalter::applications::web::releases;
 use crate::verwalter::distribution::manifest::is_application_name;
 use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::reader::{self, RequestedLogStream};
@@ -155,24 +155,22 @@ fn dispatch(
             }
         }
         VerwalterEndpoint::Instances => HttpResponse::from_cached(daemon.instances.report_response()),
-        VerwalterEndpoint::Applications => HttpResponse::json(&applications::describe_all(
+        VerwalterEndpoint::Applications => HttpResponse::json(&overview::describe_all(
             daemon,
             query_parameter(request, "name"),
             now,
         )),
-        VerwalterEndpoint::ApplicationLog => application_logs::read(application_name(matched)?, request)?,
-        VerwalterEndpoint::ApplicationFailure => {
-            application_logs::failure(daemon, application_name(matched)?)
-        }
+        VerwalterEndpoint::ApplicationLog => logs::read(application_name(matched)?, request)?,
+        VerwalterEndpoint::ApplicationFailure => logs::failure(daemon, application_name(matched)?),
         VerwalterEndpoint::ApplicationReleases => {
-            let call = application_releases::list_request(daemon, application_name(matched)?)?;
+            let call = releases::list_request(daemon, application_name(matched)?)?;
             return daemon.relay(call, client).map(|()| None);
         }
         VerwalterEndpoint::ApplicationRollback | VerwalterEndpoint::ApplicationRestart => {
             let is_rollback = *matched.handler == VerwalterEndpoint::ApplicationRollback;
             let action = if is_rollback { "rollback" } else { "restart" };
             let application = application_name(matched)?;
-            let call = application_releases::redeploy_request(daemon, application, action, request, now)?;
+            let call = releases::redeploy_request(daemon, application, action, request, now)?;
             return daemon.forward(call, client).map(|()| None);
         }
         VerwalterEndpoint::SchedulerOutput => HttpResponse::text(200, daemon.scheduling.log()),
@@ -243,7 +241,7 @@ fn dispatch(
             restored.map_err(|reason| not_found(&reason))
         })?,
         VerwalterEndpoint::Rollback => {
-            run_action(daemon, |daemon| roll_back(daemon, matched.param("name"), now))?
+            return roll_back(daemon, client, matched.param("name"), now).map(|()| None)
         }
         // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
         _ => page::page_for_path(&request.path),
@@ -262,7 +260,7 @@ fn application_name<'a>(matched: &HttpRouteMatch<'a, VerwalterEndpoint>) -> Resu
 }
 
 /// Returns a parameter of the query string, without percent-decoding.
-fn query_parameter<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
+pub fn query_parameter<'a>(request: &'a HttpRequest, name: &str) -> Option<&'a str> {
     let mut pairs = request.query.split('&');
     pairs.find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
@@ -275,9 +273,14 @@ fn run_action(
     action(daemon).map(|()| HttpResponse::json(&"ok"))
 }
 
-fn roll_back(daemon: &mut VerwalterDaemon, name: &str, now: ClockReading) -> Result<(), HttpResponse> {
+fn roll_back(
+    daemon: &mut VerwalterDaemon,
+    client: HttpConnectionId,
+    name: &str,
+    now: ClockReading,
+) -> Result<(), HttpResponse> {
     let earlier = backup::read(&daemon.options.storage, name).map_err(|reason| not_found(&reason))?;
-    let done = daemon.roll_back(&earlier, now);
+    let done = daemon.roll_back(&earlier, client, now);
     done.map_err(|reason| HttpResponse::error(503, reason))?;
     let text = format!("an operator rolled the schedule back to {name}");
     daemon.history.add(now.wall, &text);

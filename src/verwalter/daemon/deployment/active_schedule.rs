@@ -19,7 +19,7 @@ use crate::verwalter::apply::{
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
 use crate::verwalter::roles;
-use crate::verwalter::schedule::{backup, disk, ClusterSchedule};
+use crate::verwalter::schedule::{backup, disk, ClusterSchedule, ScheduleIdentityStamp};
 
 /// Delay before retrying to save a schedule.
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,6 +42,10 @@ pub struct ActiveScheduleManager {
     /// Whether the daemon has learned which images are complete on this node. No new schedule is applied
     /// until then.
     has_image_status: bool,
+    /// The stamp of the latest adopted schedule. Its position can change without its data.
+    adopted: Option<ScheduleIdentityStamp>,
+    pending_save: Option<Rc<ClusterSchedule>>,
+    newly_saved: Option<ScheduleIdentityStamp>,
     unsaved: Option<UnsavedSchedule>,
     query_module: WasmQueryModule,
     /// The roles (applications) that the operator's `query.wasm` module has derived from the active schedule,
@@ -91,6 +95,9 @@ impl ActiveScheduleManager {
             hash: None,
             pending: None,
             has_image_status: false,
+            adopted: None,
+            pending_save: None,
+            newly_saved: None,
             unsaved: None,
             query_module: WasmQueryModule::new(&options.config, &options.hostname, poller, token),
             query_result: None,
@@ -102,6 +109,10 @@ impl ActiveScheduleManager {
     ///
     /// `scheduler_log` is the scheduler's output if the scheduler ran on this node.
     pub fn adopt(&mut self, schedule: &Rc<ClusterSchedule>, scheduler_log: Option<String>) {
+        let previous = self.adopted.replace(schedule.stamp().clone());
+        if !previous.is_some_and(|previous| previous.is_equivalent(schedule.stamp())) {
+            self.pending_save = Some(Rc::clone(schedule));
+        }
         let hash = &schedule.stamp().hash;
         if self.hash.as_ref() != Some(hash) {
             self.hash = Some(hash.clone());
@@ -109,16 +120,9 @@ impl ActiveScheduleManager {
         }
     }
 
-    fn start_applying(
-        &mut self,
-        schedule: &Rc<ClusterSchedule>,
-        scheduler_log: Option<String>,
-        now: MonotonicTime,
-    ) {
-        if !self.dry_run {
-            self.save(schedule, now);
-        }
-        self.find_roles(schedule, scheduler_log, now);
+    /// Returns the schedule that has reached the disk since the last call.
+    pub fn take_saved(&mut self) -> Option<ScheduleIdentityStamp> {
+        self.newly_saved.take()
     }
 
     fn find_roles(
@@ -178,8 +182,14 @@ impl ActiveScheduleManager {
     }
 
     fn save(&mut self, schedule: &Rc<ClusterSchedule>, now: MonotonicTime) {
-        let stored = disk::store(&self.storage, schedule)
-            .and_then(|()| backup::rotate(&self.storage, schedule, UtcDateTime::now()));
+        if self.dry_run {
+            self.newly_saved = Some(schedule.stamp().clone());
+            return;
+        }
+        let stored = disk::store(&self.storage, schedule).and_then(|()| {
+            self.newly_saved = Some(schedule.stamp().clone());
+            backup::rotate(&self.storage, schedule, UtcDateTime::now())
+        });
         let before = self.unsaved.take().map(|unsaved| unsaved.error);
         if let Err(reason) = stored {
             if before.as_ref() != Some(&reason) {
@@ -257,8 +267,11 @@ impl ActiveScheduleManager {
     /// advances template rendering. Returns the responses to the HTTP requests that were passed to
     /// `submit_query`.
     pub fn turn(&mut self, now: MonotonicTime) -> Vec<(HttpConnectionId, HttpResponse)> {
+        if let Some(schedule) = self.pending_save.take_if(|_| self.has_image_status) {
+            self.save(&schedule, now);
+        }
         if let Some((schedule, scheduler_log)) = self.pending.take_if(|_| self.has_image_status) {
-            self.start_applying(&schedule, scheduler_log, now);
+            self.find_roles(&schedule, scheduler_log, now);
         }
         let mut responses = Vec::new();
         while let Some(result) = self.query_module.next_result(now) {
@@ -284,7 +297,7 @@ impl ActiveScheduleManager {
 
     /// Returns the time at which `turn` must be called even if no event occurs.
     pub fn deadline(&self, now: MonotonicTime) -> Option<MonotonicTime> {
-        let pending = if self.pending.is_some() && self.has_image_status {
+        let pending = if self.pending_save.is_some() && self.has_image_status {
             Some(now)
         } else {
             None
@@ -401,7 +414,9 @@ mod tests {
         manager.set_images(Some(&BTreeMap::new()), now);
         assert_eq!(disk::load(&options.storage), Ok(None));
         assert!(manager.deadline(now) == Some(now) && !manager.is_settled());
+        assert_eq!(manager.take_saved(), None);
         manager.turn(now);
+        assert_eq!(manager.take_saved().as_ref(), Some(schedule.stamp()));
         assert_eq!(disk::load(&options.storage).unwrap().as_ref(), Some(&*schedule));
         assert!(manager.is_settled());
     }

@@ -22,8 +22,9 @@ use crate::metrics::instance::InstanceExitCause;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::status::ApplicationStatus;
-use crate::verwalter::applications::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
+use crate::verwalter::applications::model::status::ApplicationStatus;
+use crate::verwalter::applications::model::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
+use crate::verwalter::applications::templates::served_domains;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::daemon::health::instances::InstanceHealthTracker;
@@ -38,7 +39,6 @@ use crate::verwalter::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
 use crate::verwalter::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::instances::state::ReportedInstanceExitCause;
 use crate::verwalter::instances::{self, instance_problems, InstancesByRole, ServiceInstanceStatus};
-use crate::verwalter::render::builtin::served_domains;
 use crate::verwalter::schedule::disk;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
@@ -452,6 +452,7 @@ fn collect_inputs(
             .map(|schedule| schedule.stamp().hash.clone())
             .unwrap_or_default(),
         no_leader_reason: network.no_leader_error(now),
+        write_quorum: network.election().write_quorum(),
         files_revision: 0,
         activation: ConfigActivationReport::default(),
         proxy: None,

@@ -4,11 +4,10 @@ mod activation;
 pub mod active_schedule;
 pub mod distribution_supervisor;
 mod query_module;
-pub mod service_backends;
 
 use super::VerwalterDaemon;
 use crate::cluster::ClockReading;
-use crate::verwalter::applications::variables::NETWORK_ROLE;
+use crate::verwalter::applications::model::variables::NETWORK_ROLE;
 
 impl VerwalterDaemon {
     /// Passes the results of the network role to the load balancer, and repairs a damaged network.

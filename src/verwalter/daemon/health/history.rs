@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::instances::InstanceHealthTracker;
 use crate::cluster::ClockReading;
 use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::status::recent_changes;
+use crate::verwalter::applications::model::status::recent_changes;
 use crate::verwalter::daemon::membership::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
 use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::applications::ApplicationReportCollector;
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::input::NodeApplicationReport;
+use crate::verwalter::applications::model::input::NodeApplicationReport;
+use crate::verwalter::applications::node::health_report::ApplicationReportCollector;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
 use crate::verwalter::daemon::TIMER_SLACK;
@@ -211,6 +211,14 @@ impl InstanceHealthTracker {
         if std::mem::replace(&mut self.has_applications, has_applications) != has_applications {
             self.next_scan_at = now.monotonic;
         }
+    }
+
+    pub fn has_applications(&self) -> bool {
+        self.has_applications
+    }
+
+    pub fn request_scan(&mut self, now: ClockReading) {
+        self.next_scan_at = now.monotonic;
     }
 
     /// Returns the application report of the peer `id`, or of this node if `id` is `None`.
@@ -481,7 +489,9 @@ impl InstanceHealthTracker {
                     .peer_reports
                     .get(&id)
                     .map(|(_, previous_report)| (&previous_report.roles, &previous_report.applications));
-                self.has_role_changes |= previous != Some((&report.roles, &report.applications));
+                // A node counts as applied only with its latest report, for which a release may be waiting.
+                self.has_role_changes |=
+                    self.has_applications || previous != Some((&report.roles, &report.applications));
                 self.peer_reports
                     .insert(id, (expected.unwrap_or_default(), report));
                 self.pending_fetches.remove(&id);

@@ -1,8 +1,8 @@
 //! Tracks the health of instances and nodes, records cluster events and publishes the daemon's metrics.
 
-pub mod applications;
 pub mod daemon_metrics;
 pub mod history;
+pub mod instance_events;
 pub mod instances;
 mod local_node;
 mod missing_instances;

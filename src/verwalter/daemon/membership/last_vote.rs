@@ -9,7 +9,7 @@ use crate::verwalter::election::PersistedElectionVote;
 
 /// Manages the file that stores this node's last election vote. If a write fails, the vote is kept in memory
 /// for a retry.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ElectionVoteFile {
     file: PathBuf,
     /// The vote that could not be saved, with the error message.

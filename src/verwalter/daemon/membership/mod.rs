@@ -1,5 +1,7 @@
 //! Cluster membership: discovers the other nodes, runs the leader election and replicates schedules.
 
+mod election_io;
+mod heartbeat_thread;
 pub mod isolation;
 mod last_vote;
 pub mod network;

@@ -1,32 +1,31 @@
 //! The UDP socket on which this node runs the leader election and announces schedules to its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::rc::Rc;
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
 
+use super::election_io::{peer_address, ElectionIo, ReceivedPacket};
+use super::heartbeat_thread::HeartbeatThread;
 use super::last_vote::ElectionVoteFile;
 use super::peers::{CantalPeerList, ClusterPeerTable, DiscoveredPeer};
-use crate::cluster::{ClusterKeyring, MachineId, SeededRng, PORT_CHECK_PAYLOAD};
+use crate::cluster::{ClusterKeyring, MachineId, SeededRng};
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::random;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::election::{
-    ElectionAction, ElectionEvent, ElectionPacket, ElectionPacketCodec, ElectionPacketFilter,
-    ElectionSettings, ElectionStatus, LeaderElectionStateMachine, LeaderReachableClusterShare,
-    PersistedElectionVote, MAX_PACKET_BYTES,
+    ElectionEvent, ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus,
+    LeaderElectionStateMachine, LeaderReachableClusterShare, PersistedElectionVote,
 };
 use crate::verwalter::exchange::{self, ScheduleReplicationStateMachine};
 use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
-use crate::verwalter::schedule::ClusterSchedule;
+use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
-/// Maximum number of packets to read per event loop iteration, so that other work is not starved.
-const MAX_PACKETS_PER_POLL: usize = 1000;
 /// Size of the UDP socket's receive buffer. All nodes reply to the leader's ping at once, and even the
 /// shortest reply occupies about 800 bytes of the buffer. The kernel's default buffer would overflow at about
 /// 250 nodes.
@@ -64,6 +63,7 @@ pub struct ClusterProtocolDriver {
     /// The name of this node in schedules.
     hostname: String,
     socket: UdpSocket,
+    heartbeat_thread: HeartbeatThread,
     codec: ElectionPacketCodec,
     gate: ElectionPacketFilter,
     election: LeaderElectionStateMachine,
@@ -77,6 +77,10 @@ pub struct ClusterProtocolDriver {
     legacy_peers: BTreeSet<MachineId>,
     last_vote: ElectionVoteFile,
     local_report: NodeStatusReport,
+    /// Whether `local_report` or `saved_schedule` has changed since the last call of `announce_report`.
+    has_new_report: bool,
+    /// The schedule on this node's disk.
+    saved_schedule: Option<ScheduleIdentityStamp>,
     /// Time of each peer's latest packet.
     last_seen_at: BTreeMap<MachineId, MonotonicTime>,
     /// Time since which the cluster has had no leader.
@@ -119,13 +123,22 @@ impl ClusterProtocolDriver {
             .add(&socket, token, EpollInterest::Read)
             .map_err(socket_error)?;
         let last_vote = ElectionVoteFile::new(&options.storage);
-        let durable = last_vote.load().unwrap_or_else(|e| {
+        let mut durable = last_vote.load().unwrap_or_else(|e| {
             log::error!(
                 "{e}; starting without the saved election vote; the next vote replaces the file, so no \
                  action is needed unless this repeats"
             );
             PersistedElectionVote::default()
         });
+        let saved_stamp = saved_schedule.as_ref().map(|schedule| schedule.stamp().clone());
+        // Epochs order the schedules, so they must not start again if the vote file was deleted.
+        if let Some(position) = saved_stamp
+            .as_ref()
+            .and_then(|stamp| stamp.position)
+            .filter(|position| position.epoch > durable.epoch)
+        {
+            (durable.epoch, durable.vote) = (position.epoch, None);
+        }
         let seed = random::bytes().map_err(|e| {
             format!(
                 "cannot generate random numbers: {e}; verwalter cannot start, so check that no seccomp \
@@ -145,6 +158,8 @@ impl ClusterProtocolDriver {
         Ok(ClusterProtocolDriver {
             id: options.id,
             hostname: options.hostname.clone(),
+            heartbeat_thread: HeartbeatThread::start(&socket)
+                .map_err(|e| format!("cannot start the heartbeat thread: {e}; check the process limit"))?,
             socket,
             gate: ElectionPacketFilter::new(codec.clone()),
             codec,
@@ -156,7 +171,9 @@ impl ClusterProtocolDriver {
             source_addresses: BTreeMap::new(),
             legacy_peers: BTreeSet::new(),
             last_vote,
+            saved_schedule: saved_stamp,
             local_report: NodeStatusReport::default(),
+            has_new_report: false,
             last_seen_at: BTreeMap::new(),
             leaderless_since: Some(now),
             service_revisions: BTreeMap::new(),
@@ -243,7 +260,19 @@ impl ClusterProtocolDriver {
     /// Sets the status that this node includes in its election packets.
     pub fn set_local_report(&mut self, report: NodeStatusReport) {
         self.progressed |= report.shows_progress_since(self.local_report);
+        self.has_new_report |= report != self.local_report;
         self.local_report = report;
+    }
+
+    /// Sends a follower's changed status to the leader without waiting for the next heartbeat.
+    pub fn announce_report(&mut self, now: MonotonicTime) {
+        if std::mem::take(&mut self.has_new_report) {
+            self.step_election(ElectionEvent::Report, now);
+        }
+    }
+
+    pub fn has_progress(&self) -> bool {
+        self.progressed
     }
 
     /// Returns whether any node has applied its schedule or changed its error count since the last call.
@@ -329,8 +358,7 @@ impl ClusterProtocolDriver {
 
     /// Returns the address of the verwalter daemon on node `id`.
     pub fn address(&self, id: MachineId) -> Option<SocketAddr> {
-        let known = self.peers().get(&id).and_then(|peer| peer.address);
-        known.or_else(|| self.source_addresses.get(&id).copied())
+        peer_address(self.peers(), &self.source_addresses, id)
     }
 
     /// Returns the time at which `poll` must be called even if no packet arrives.
@@ -340,30 +368,31 @@ impl ClusterProtocolDriver {
 
     /// Reads and handles the packets that are waiting on the socket.
     pub fn receive(&mut self, now: MonotonicTime) {
-        // One extra byte, so that an oversized packet is not truncated to a valid length.
-        let mut buffer = [0; MAX_PACKET_BYTES + 1];
-        for _ in 0..MAX_PACKETS_PER_POLL {
-            let (size, from) = match self.socket.recv_from(&mut buffer) {
-                Ok(received) => received,
-                Err(e) if e.kind() == ErrorKind::WouldBlock => return,
-                // An ICMP error for one of our packets: nothing is listening at its destination.
-                Err(_) => continue,
-            };
-            let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-            let datagram = buffer.get(..size).unwrap_or_default();
-            if datagram == PORT_CHECK_PAYLOAD {
-                continue;
-            }
-            match self.gate.accept(datagram, from.ip(), now) {
-                Ok(packet) => self.handle_packet(&packet, from, now),
-                Err(warning) => warning.iter().for_each(|text| log::warn!("{text}")),
-            }
+        for received in self.election_io().receive(now) {
+            self.handle_packet(&received);
         }
     }
 
-    fn handle_packet(&mut self, packet: &ElectionPacket, from: SocketAddr, now: MonotonicTime) {
+    /// Runs `work`, which may wait for the disk, without interrupting the heartbeats.
+    pub fn with_heartbeats<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        let (result, packets) = self.heartbeat_thread.clone().run_during(self.election_io(), work);
+        packets.iter().for_each(|received| self.handle_packet(received));
+        result
+    }
+
+    /// Records that the schedule `stamp` is on this node's disk.
+    pub fn on_schedule_saved(&mut self, stamp: ScheduleIdentityStamp) {
+        (self.saved_schedule, self.has_new_report) = (Some(stamp), true);
+    }
+
+    /// Returns whether a quorum has saved the schedule `stamp` of this leader, or a later one.
+    pub fn is_committed(&self, stamp: &ScheduleIdentityStamp) -> bool {
+        self.exchange.is_committed(stamp, self.saved_schedule.as_ref())
+    }
+
+    fn handle_packet(&mut self, received: &ReceivedPacket) {
+        let (packet, now) = (&received.packet, received.at);
         if self.peers().contains_key(&packet.id) {
-            self.source_addresses.insert(packet.id, from);
             self.last_seen_at.insert(packet.id, now);
             self.peers.set_hostname(packet.id, &packet.hostname);
             if self.facts.get(&packet.id) != Some(&packet.facts) {
@@ -377,8 +406,13 @@ impl ClusterProtocolDriver {
                 self.legacy_peers.remove(&packet.id)
             };
         }
-        self.step_election(ElectionEvent::Message(packet.id, packet.message), now);
-        if self.election.is_fresh_message(packet.id, &packet.message) {
+        if received.is_fresh {
+            // Jobs and singletons wait until a quorum has saved the schedule.
+            self.progressed |= !packet.is_unsaved
+                && self
+                    .exchange
+                    .report(packet.id)
+                    .is_some_and(|report| report.is_unsaved);
             let make_report = |applied, errors| NodeStatusReport {
                 applied,
                 errors,
@@ -443,7 +477,7 @@ impl ClusterProtocolDriver {
     /// Publishes a schedule that the local scheduler has computed. If the schedule's hash has changed, the
     /// peers are notified immediately.
     pub fn on_schedule_computed(&mut self, schedule: Rc<ClusterSchedule>, now: MonotonicTime) {
-        let hash = |stamp: &crate::verwalter::schedule::ScheduleIdentityStamp| stamp.hash.clone();
+        let hash = |stamp: &ScheduleIdentityStamp| stamp.hash.clone();
         let before = self.exchange.stamp().map(hash);
         self.step_exchange(exchange::ScheduleReplicationEvent::Computed(schedule), now);
         if self.exchange.stamp().map(hash) != before {
@@ -482,6 +516,10 @@ impl ClusterProtocolDriver {
     /// Runs the timers of the leader election and of schedule replication. Returns the resulting election
     /// state, or `None` if there is no leader.
     fn tick(&mut self, now: MonotonicTime) -> Option<ElectionChangeDetectionKey> {
+        if self.exchange.should_resign(now) && self.status().is_leader {
+            log::error!("stepping down as the leader: cannot fetch the newest schedule; check that the nodes can reach each other over TCP");
+            self.resign(now);
+        }
         self.step_election(ElectionEvent::Timer, now);
         let status = self.status();
         self.leaderless_since = (!status.is_stable).then(|| self.leaderless_since.unwrap_or(now));
@@ -501,43 +539,25 @@ impl ClusterProtocolDriver {
     }
 
     fn step_election(&mut self, event: ElectionEvent<'_>, now: MonotonicTime) {
-        let mut actions = Vec::new();
-        self.election.step(event, now, &mut actions);
-        for action in actions {
-            match action {
-                ElectionAction::Persist(durable) => {
-                    self.last_vote.store(durable);
-                    // If this node's vote could not be saved to disk, do not send the remaining election
-                    // messages. They are only safe to send once the vote is durable.
-                    if let Some(e) = self.last_vote.error() {
-                        return log::error!("{e}");
-                    }
-                }
-                ElectionAction::Send(to, message) => self.send(&[to], message),
-                ElectionAction::Broadcast(message) => {
-                    let all: Vec<_> = self.election.members().iter().map(|m| m.id).collect();
-                    self.send(&all, message);
-                }
-            }
-        }
+        self.election_io().step(event, now);
     }
 
-    fn send(&self, to: &[MachineId], message: crate::verwalter::election::ElectionMessage) {
-        let bytes = self.codec.encode(&ElectionPacket {
+    fn election_io(&mut self) -> ElectionIo<'_> {
+        ElectionIo {
+            election: &mut self.election,
+            last_vote: &mut self.last_vote,
+            gate: &mut self.gate,
+            socket: &self.socket,
+            codec: &self.codec,
+            peers: self.peers.all(),
+            source_addresses: &mut self.source_addresses,
             id: self.id,
-            message,
-            schedule: self.exchange.stamp().cloned(),
-            applied: self.local_report.applied,
-            errors: self.local_report.errors,
-            services_revision: self.local_report.services_revision,
-            hostname: self.hostname.clone(),
-            facts: self.facts(self.id),
-        });
-        for address in to.iter().filter_map(|id| self.address(*id)) {
-            // Only log a send error, because the election protocol tolerates packet loss.
-            if let Err(e) = self.socket.send_to(&bytes, address) {
-                log::debug!("{address}: {e}");
-            }
+            hostname: &self.hostname,
+            facts: self.facts.get(&self.id),
+            report: self.local_report,
+            schedule: self.exchange.last().map(|schedule| schedule.stamp()),
+            computed_in: self.exchange.stable().and(self.exchange.leader_epoch()),
+            saved_schedule: self.saved_schedule.as_ref(),
         }
     }
 }

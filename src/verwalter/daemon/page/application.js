@@ -70,6 +70,7 @@ function problems() {
 
 function rolloutProgress() {
   const { application } = state, { rollout } = application, version = incomingVersion(application);
+  if (application.status.newest?.phase === "stabilizing") return notice("busy", `Checking that ${rollout.to} stays ready`);
   if (!version) return null;
   if (application.status.preparing) return notice("busy", `Preparing ${version}: its jobs run before the rollout`);
   const nodes = Object.keys(application.nodes).filter(node => Object.keys(application.nodes[node].scheduled).length);

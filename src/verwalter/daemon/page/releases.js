@@ -121,12 +121,14 @@ export class ReleaseHistory {
 
   #row(release, application) {
     const { mark, text, reason } = resultOf(release, application);
-    const kind = release.rollback_of ? `Rollback to ${release.rollback_of}` : release.restart_of ? "Restart" : "Deployment";
+    const repetition = release.is_cancellation ? "Cancellation" : "Restart";
+    const kind = release.rollback_of ? `Rollback to ${release.rollback_of}` : release.restart_of ? repetition : "Deployment";
     const isActive = [application.rollout.to, incomingVersion(application)].includes(release.version);
     return el("tr", {},
       el("td", {}, el("code", { class: "name" }, release.version), el("div", { class: "quiet" }, `${kind} by ${release.key}`)),
       el("td", {}, pill(mark, text), reason ? el("div", { class: "quiet" }, reason) : null),
-      el("td", {}, el("code", { title: release.commit }, shortCommit(release) ?? "–"), release.dirty ? el("span", { class: "badge" }, "dirty") : null),
+      el("td", {}, el("code", { title: release.commit }, shortCommit(release) ?? "–"), release.dirty ? el("span", { class: "badge" }, "dirty") : null,
+        release.commit_subject ? el("div", { class: "quiet" }, release.commit_subject) : null),
       el("td", {}, this.#authorOf(release) ?? "–"),
       el("td", { class: "quiet" }, relativeTime(release.time)),
       el("td", {}, el("div", { class: "actions" }, isActive ? null : this.rollbackButton(release))));

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use crate::cluster::ClockReading;
-use crate::http::HttpResponse;
-use crate::verwalter::applications::status::has_application_state;
+use crate::http::{HttpConnectionId, HttpResponse};
+use crate::verwalter::applications::model::status::has_application_state;
 use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::schedule::{rollback, ClusterSchedule};
 
@@ -13,10 +13,13 @@ impl VerwalterDaemon {
     /// lost the leadership, clients that wait for the scheduler receive an error.
     pub fn sync_leader_epoch(&mut self) {
         let status = self.network.status();
-        for id in self
-            .scheduling
-            .set_epoch(status.is_leader.then_some(status.epoch))
-        {
+        let epoch = status.is_leader.then_some(status.epoch);
+        if epoch != self.scheduling.epoch {
+            for (id, response) in self.scheduling.commits.cancel() {
+                self.server.respond(id, response);
+            }
+        }
+        for id in self.scheduling.set_epoch(epoch) {
             let response = HttpResponse::error(
                 503,
                 "this node is no longer the leader; send the request to the new leader (`verwalter \
@@ -29,6 +32,10 @@ impl VerwalterDaemon {
     /// Advances the scheduler and publishes the schedule that it produces. `is_readable` means that the
     /// scheduler process has output.
     pub fn advance_scheduler(&mut self, is_readable: bool, now: ClockReading) {
+        let is_committed = |stamp: &_| self.network.is_committed(stamp);
+        for (id, response) in self.scheduling.commits.poll(is_committed, now.monotonic) {
+            self.server.respond(id, response);
+        }
         let has_applications = !self.distribution.deployments().applications.is_empty();
         let had_applications = self
             .network
@@ -59,23 +66,42 @@ impl VerwalterDaemon {
             self.server.respond(id, response);
         }
         if let Some(schedule) = output.schedule {
-            self.publish_schedule(&schedule, now);
+            self.publish_schedule(schedule, output.acknowledgements, now);
         }
     }
 
     /// Applies a schedule from this leader locally and replicates it to all other nodes.
-    fn publish_schedule(&mut self, schedule: &Rc<ClusterSchedule>, now: ClockReading) {
+    /// The `responses` are sent once a quorum has saved it.
+    fn publish_schedule(
+        &mut self,
+        schedule: Rc<ClusterSchedule>,
+        responses: Vec<(HttpConnectionId, HttpResponse)>,
+        now: ClockReading,
+    ) {
         self.network
-            .on_schedule_computed(Rc::clone(schedule), now.monotonic);
+            .on_schedule_computed(Rc::clone(&schedule), now.monotonic);
+        // The published copy also has its position.
+        let schedule = self.network.exchange().last().unwrap_or(&schedule);
         let scheduler_log = self.scheduling.log().to_string();
         self.active_schedule.adopt(schedule, Some(scheduler_log));
+        for (client, response) in responses {
+            self.scheduling
+                .commits
+                .add(client, response, schedule.stamp().clone(), now.monotonic);
+        }
     }
 
     /// Replaces the current schedule with the schedule `earlier`. The scheduler continues from the restored
     /// schedule, and does not retry the versions that this rollback removes (see [`rollback`]).
+    /// `client` receives its response once a quorum has saved the result.
     ///
     /// Fails if this node is not the leader, has no schedule yet, or is in the middle of a scheduler run.
-    pub fn roll_back(&mut self, earlier: &ClusterSchedule, now: ClockReading) -> Result<(), &'static str> {
+    pub fn roll_back(
+        &mut self,
+        earlier: &ClusterSchedule,
+        client: HttpConnectionId,
+        now: ClockReading,
+    ) -> Result<(), &'static str> {
         let current = self
             .network
             .exchange()
@@ -92,7 +118,7 @@ impl VerwalterDaemon {
         }
         let data = rollback::restored_data(earlier.data(), current.data());
         let schedule = ClusterSchedule::new(data, now.wall, self.options.id);
-        self.publish_schedule(&Rc::new(schedule), now);
+        self.publish_schedule(Rc::new(schedule), vec![(client, HttpResponse::json(&"ok"))], now);
         self.scheduling.request_run(now);
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! Runs the operator's scheduler while this node is the leader, and tracks the clients that wait for its
 //! responses.
 
+mod commits;
 mod leader;
 pub mod metrics;
 mod previews;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use self::commits::PendingCommits;
 use self::metrics::SchedulerInputMetrics;
 use self::previews::ActionPreviewQueue;
 use super::deployment::distribution_supervisor::ImageDistributionSupervisor;
@@ -22,7 +24,7 @@ use crate::cluster::MachineId;
 use crate::http::{HttpConnectionId, HttpResponse};
 use crate::sys::poller::EpollPoller;
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::status;
+use crate::verwalter::applications::model::status;
 use crate::verwalter::election::ElectionMember;
 use crate::verwalter::error_subject::FailingDaemonComponent;
 use crate::verwalter::schedule::ClusterSchedule;
@@ -55,6 +57,7 @@ pub struct SchedulerDriver {
     /// Whether each peer was up at the last call of `observe_members`.
     peer_liveness: Vec<(MachineId, bool)>,
     previews: ActionPreviewQueue,
+    pub commits: PendingCommits,
 }
 
 /// The results of one call of `SchedulerDriver::poll`.
@@ -62,7 +65,9 @@ pub struct SchedulerDriver {
 pub struct SchedulerPollResults {
     /// A newly computed schedule. It is often equal to the previous schedule.
     pub schedule: Option<Rc<ClusterSchedule>>,
-    /// The responses for waiting clients.
+    /// The responses to the actions that `schedule` has processed.
+    pub acknowledgements: Vec<(HttpConnectionId, HttpResponse)>,
+    /// The responses that can be sent immediately.
     pub responses: Vec<(HttpConnectionId, HttpResponse)>,
 }
 
@@ -82,6 +87,7 @@ impl SchedulerDriver {
             waiting: BTreeMap::new(),
             peer_liveness: Vec::new(),
             previews: ActionPreviewQueue::default(),
+            commits: PendingCommits::default(),
         }
     }
 
@@ -143,6 +149,7 @@ impl SchedulerDriver {
     /// Drops the pending requests of a client that has disconnected.
     pub fn remove_client(&mut self, client: HttpConnectionId) {
         self.previews.remove_client(client);
+        self.commits.remove_client(client);
         self.waiting.retain(|_, waiting| *waiting != client);
     }
 
@@ -218,7 +225,7 @@ impl SchedulerDriver {
                         let response =
                             response.map_or_else(|| HttpResponse::new(204), |value| action_response(&value));
                         output
-                            .responses
+                            .acknowledgements
                             .extend(self.waiting.remove(&id).map(|client| (client, response)));
                     }
                 }
@@ -262,11 +269,7 @@ fn scheduler_state(
     (metrics, instances, distribution): SchedulerInputSources<'_>,
     now: ClockReading,
 ) -> SchedulerClusterSnapshot {
-    let newest = parents
-        .iter()
-        .map(|parent| parent.stamp())
-        .max_by_key(|stamp| stamp.timestamp);
-    let newest = newest.map(|stamp| stamp.hash.clone());
+    let newest = parents.first().map(|parent| parent.stamp().hash.clone());
     let has_application_state = parents
         .iter()
         .any(|parent| status::has_application_state(parent.data()));
@@ -284,7 +287,7 @@ fn scheduler_state(
             alive: member.is_up,
             since: now.to_wall_time(member.since),
             facts: network.facts(member.id),
-            schedule: report.and_then(|report| report.schedule.clone()),
+            schedule: report.and_then(|report| report.saved_schedule().cloned()),
             errors: report.map_or(0, |report| report.errors.into()),
             applied: report.is_some_and(|report| {
                 instances.is_up_to_date(member.id, network)

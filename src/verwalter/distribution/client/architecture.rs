@@ -37,6 +37,12 @@ pub fn check_nodes(
         let mismatches: Vec<_> = nodes
             .iter()
             .filter(|(_, actual)| !actual.is_empty() && *actual != required)
+            .filter(|(node, _)| {
+                !preflight
+                    .emulated_architectures
+                    .get(*node)
+                    .is_some_and(|emulated| emulated.contains(required))
+            })
             .collect();
         let Some((node, actual)) = mismatches.first() else {
             continue;
@@ -67,7 +73,7 @@ pub fn check_nodes(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verwalter::distribution::application_release::tests::application_manifest;
+    use crate::verwalter::applications::admission::release_rules::tests::application_manifest;
     use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
     use crate::verwalter::distribution::manifest::ReleaseManifest;
 

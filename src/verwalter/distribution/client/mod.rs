@@ -5,24 +5,22 @@
 //! |---|---|
 //! | `payload` | builds the image index and the manifest for the receiving node |
 //! | `base_image` | describes an unchanged base image without reading it |
-//! | `redeploy` | rollbacks and restarts, which repeat an earlier release |
-//! | `applications` | checks the applications of a configuration before it is sent |
+//! | `checkout` | refuses an outdated configuration directory |
 //! | `architecture` | checks that the nodes' CPU architecture matches the images |
 //! | `upload`, `progress` | the upload requests and their progress bar |
 //! | `outcome` | turns the rollout status into output lines and an exit code |
 //! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
 
-mod applications;
 mod architecture;
 mod base_image;
+pub mod checkout;
 mod omitted;
-mod outcome;
-pub(super) mod payload;
+pub mod outcome;
+pub mod payload;
 mod progress;
-pub mod redeploy;
 mod replaced_images;
 pub mod report;
-mod upload;
+pub mod upload;
 mod verification;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,24 +31,33 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value};
 
 pub use self::base_image::LocalBaseImage;
+use self::checkout::{ConfigCheckout, ProtectedChanges};
 use self::outcome::RolloutMonitor;
 pub use self::outcome::EXIT_UNFINISHED;
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
-use self::redeploy::RepeatedRelease;
 use self::upload::{ReleaseUploadError, ReleaseUploader};
 use self::verification::DeployedConfigVerifier;
-use super::application_release::RESTART_VARIABLE;
 use super::listing;
 use super::manifest::{SignedReleaseManifest, CONFIGURATION};
 use super::messages::{DeployPreflightResponse, ReleaseRolloutStatus};
+use super::release_variables::IGNORED_VARIABLE;
 use crate::cli::output::{print, print_stderr};
 use crate::image::layout::ImageBlockLayout;
 use crate::secrets::{file, Ed25519PrivateKey};
 use crate::sys::poll::{self, SignalReceiver};
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::admission::release_rules::{RESTART_VARIABLE, SKIP_JOBS_VARIABLE};
+use crate::verwalter::applications::admission::sandbox_rules::SANDBOXES_DIR;
+use crate::verwalter::applications::client::configuration;
+pub use crate::verwalter::applications::client::configuration::check_configuration;
+use crate::verwalter::applications::client::plan;
+use crate::verwalter::applications::client::redeploy::RepeatedRelease;
+use crate::verwalter::applications::model::status::ReleasePhase;
 
 /// Interval between two requests for the rollout status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval during the last phase of a release, whose end the user is waiting for.
+const VERDICT_POLL_INTERVAL: Duration = Duration::from_millis(60);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time for which the client keeps retrying while no node responds, measured from the last response of any
 /// node.
@@ -84,9 +91,14 @@ pub struct DeployOptions {
     pub rate: Option<u64>,
     /// Whether to print the changes without uploading anything.
     pub is_dry_run: bool,
+    /// Whether to print the plan of an application's release as JSON.
+    pub is_json: bool,
     /// Whether the operator deploys only some of the configuration directories on purpose (`--partial`). If
     /// so, a missing `keys/` directory does not revoke any deploy keys.
     pub is_partial: bool,
+    pub protected_changes: ProtectedChanges,
+    /// The application that the caller restarts if the configuration changes its sandbox.
+    pub restarted_application: Option<String>,
     /// The applications that the configuration may drop (`--remove`).
     pub removed_applications: BTreeSet<String>,
     /// The volumes that the release may detach (`--detach-volume`).
@@ -94,7 +106,7 @@ pub struct DeployOptions {
 }
 
 /// The origin of the release that a deployment sends.
-enum DeploySource<'a> {
+pub enum DeploySource<'a> {
     Files(Box<ScannedReleaseFiles>),
     Earlier(RepeatedRelease<'a>),
 }
@@ -127,7 +139,7 @@ impl DeployOptions {
         )
     }
 
-    fn deploy<'a>(&'a self, key: &'a Ed25519PrivateKey, source: DeploySource<'a>) -> Result<i32, String> {
+    pub fn deploy<'a>(&'a self, key: &'a Ed25519PrivateKey, source: DeploySource<'a>) -> Result<i32, String> {
         let mut session = DeploySession {
             deployment: self,
             source,
@@ -192,7 +204,7 @@ fn poll_interval(started_at: MonotonicTime, max: Duration) -> Duration {
     (MonotonicTime::now().duration_since(started_at) / 8).clamp(MIN_POLL_INTERVAL, max)
 }
 
-fn print_line(line: &str) {
+pub fn print_line(line: &str) {
     // Ignore write errors: a closed stdout must not abort a deployment.
     let _ = print(&format!("{line}\n"));
 }
@@ -225,19 +237,46 @@ fn prepare_files(
     preflight: &DeployPreflightResponse,
 ) -> Result<(SignedReleaseManifest, Vec<ImageToUpload>), ReleaseUploadError> {
     if options.application == CONFIGURATION {
-        applications::check_configuration(options, preflight)?;
-        if !options.is_partial && omitted::revokes_all_keys(files.directories(), preflight)? {
+        check_configuration(options, preflight)?;
+        let keep_keys = |ambiguity| {
+            print_stderr(&format!("warning: {ambiguity}\n"));
+            false
+        };
+        if !options.is_partial
+            && omitted::revokes_all_keys(files.directories(), preflight).unwrap_or_else(keep_keys)
+        {
             files.add_empty_directory(omitted::KEYS_DIR)?;
+        }
+        if let Some(active) = &preflight.configuration {
+            ConfigCheckout::open(&options.path)?.check(
+                &files.listings(),
+                &active.revisions,
+                options.protected_changes,
+            )?;
         }
     }
     let (release, images) = files.prepare_for_node(uploader, options, key, preflight)?;
     if release.manifest.format > 1 && preflight.outdated_nodes.is_none() {
-        return Err(applications::outdated_error(&preflight.node).into());
+        return Err(configuration::outdated_error(&preflight.node).into());
+    }
+    if preflight.is_deploy_key && options.variables.contains_key(IGNORED_VARIABLE) {
+        print_stderr("warning: the variable \"version\" is ignored with a deploy key; name the release with --version\n");
     }
     for warning in architecture::check_nodes(&release, preflight)? {
         print_stderr(&format!("{warning}\n"));
     }
     Ok((release, images))
+}
+
+/// Updates the revision of a deployed configuration directory. A directory with only templates or a scheduler gets none.
+fn record_revision(options: &DeployOptions, release: &SignedReleaseManifest) -> Result<(), String> {
+    let mut sent = release.manifest.directories.iter();
+    if let Some(revisions) = &release.manifest.revisions {
+        if sent.any(|name| name == omitted::KEYS_DIR || name == SANDBOXES_DIR) {
+            ConfigCheckout::open(&options.path)?.advance(revisions);
+        }
+    }
+    Ok(())
 }
 
 impl DeploySession<'_> {
@@ -280,6 +319,9 @@ impl DeploySession<'_> {
         if release.is_configuration() && self.monitor.is_none() {
             self.compare_directories(&release, images[0].layout()?, &preflight);
         }
+        if !release.is_configuration() && self.monitor.is_none() {
+            self.print_plan(&mut uploader, &release, &preflight)?;
+        }
         if self.deployment.is_dry_run {
             return Ok(0);
         }
@@ -289,6 +331,7 @@ impl DeploySession<'_> {
             .newest
             .is_some_and(|newest| newest.version == release.manifest.version);
         let result = sent.and_then(|has_sent| {
+            record_revision(self.deployment, &release).map_err(ReleaseUploadError::Fatal)?;
             if prints_summary && was_newest && !has_sent {
                 print_line(&format!(
                     "{application} {} is already uploaded",
@@ -305,6 +348,34 @@ impl DeploySession<'_> {
         });
         self.last_response_at = Some(uploader.last_response_at);
         result
+    }
+
+    fn print_plan(
+        &self,
+        uploader: &mut ReleaseUploader,
+        release: &SignedReleaseManifest,
+        preflight: &DeployPreflightResponse,
+    ) -> Result<(), ReleaseUploadError> {
+        let (manifest, application) = (&release.manifest, &self.deployment.application);
+        if self.deployment.is_dry_run
+            || manifest.variables.contains_key(SKIP_JOBS_VARIABLE) && release.processes().is_some()
+        {
+            configuration::require_0_12(preflight).map_err(ReleaseUploadError::Fatal)?;
+        }
+        if preflight.is_application && !manifest.variables.contains_key(RESTART_VARIABLE) {
+            let plan =
+                plan::ReleasePlan::new(&uploader.get(&format!("/v1/history/{application}"))?, manifest);
+            print_line(&if self.deployment.is_json {
+                format!("{:#}", serde_json::json!(plan))
+            } else {
+                plan.to_string()
+            });
+        } else if self.deployment.is_dry_run {
+            return Err(ReleaseUploadError::Fatal(format!(
+                "{application} is not an application, so its releases have no plan; remove --dry-run"
+            )));
+        }
+        Ok(())
     }
 
     /// Prints how the configuration that is being deployed differs from the node's current configuration.
@@ -333,7 +404,7 @@ impl DeploySession<'_> {
         }
         omitted::notices(sent, preflight)
             .iter()
-            .chain(&applications::removal_notices(self.deployment, preflight))
+            .chain(&configuration::removal_notices(self.deployment, preflight))
             .for_each(|line| print_line(line));
     }
 
@@ -378,6 +449,11 @@ impl DeploySession<'_> {
             let now = MonotonicTime::now();
             let (lines, code) = match (monitor.step(&status, now), &mut self.verification) {
                 ((success, Some(0)), Some(verification)) => {
+                    let success = verification::with_pending_restarts(
+                        success,
+                        &status,
+                        self.deployment.restarted_application.as_ref(),
+                    );
                     let (lines, code) = verification.step(&status, success, now).unzip();
                     (lines.unwrap_or_default(), code)
                 }
@@ -393,6 +469,12 @@ impl DeploySession<'_> {
             }
             let interval = if status.nodes.values().any(|node| node.image_fraction < 1.0) {
                 poll_interval(started_at, STATUS_POLL_INTERVAL)
+            } else if status
+                .application
+                .and_then(|application| application.newest)
+                .is_some_and(|newest| newest.phase == ReleasePhase::Stabilizing)
+            {
+                VERDICT_POLL_INTERVAL
             } else {
                 STATUS_POLL_INTERVAL
             };

@@ -14,7 +14,7 @@ pub const KEYS_DIR: &str = "keys";
 /// If so, `keys/` must be sent as an empty directory. `sent` lists the directories in the deployment.
 ///
 /// Fails if it is unclear whether the operator has removed `keys/` or is deploying only part of the
-/// configuration.
+/// configuration. The error is a warning for the operator.
 pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightResponse) -> Result<bool, String> {
     let is_sent = |name: &str| sent.iter().any(|sent| sent == name);
     if is_sent(KEYS_DIR) || !preflight.directories.contains_key(KEYS_DIR) {
@@ -49,8 +49,9 @@ pub fn revokes_all_keys(sent: &[String], preflight: &DeployPreflightResponse) ->
     let keys = files(preflight, KEYS_DIR);
     if is_ambiguous && !keys.is_empty() {
         return Err(format!(
-            "keys/ is missing, but {} has {} in its keys/ directory; to keep these deploy keys, pass \
-             --partial; to revoke them all, create an empty keys/ directory (in git, add keys/.gitkeep)",
+            "keys/ is missing, but {} has {} in its keys/ directory, and these deploy keys stay valid; to \
+             revoke them all, create an empty keys/ directory (in git, add keys/.gitkeep); to keep them \
+             without this warning, pass --partial",
             preflight.node,
             keys.join(", ")
         ));

@@ -1,20 +1,20 @@
 //! Turns the rollout status into progress messages and an exit code for `deploy`. This module performs no
 //! I/O.
 
-mod application;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cli::units;
 use crate::lithos_config::log_markers::PROCESS_MARKER;
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::admission::release_rules::CANCEL_VARIABLE;
+use crate::verwalter::applications::client::verdict;
 use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::manifest::{ReleaseManifest, CONFIGURATION};
 use crate::verwalter::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
 
 /// Exit code for a release that failed and was rolled back.
-const EXIT_ROLLED_BACK: i32 = 10;
+pub const EXIT_ROLLED_BACK: i32 = 10;
 /// Exit code for a rollout that timed out, was superseded, or left a service or domain unavailable.
 pub const EXIT_UNFINISHED: i32 = 11;
 
@@ -34,14 +34,14 @@ const MAX_LISTED_NODES: usize = 5;
 /// Follows the rollout of one release and decides when `deploy` exits.
 #[derive(Debug, Default)]
 pub struct RolloutMonitor {
-    application: String,
-    version: String,
+    pub application: String,
+    pub version: String,
     /// Digest of the image and variables that this client deployed.
     content_digest: String,
     started_at: MonotonicTime,
     timeout: Duration,
     /// The progress messages that have already been printed and must not be repeated.
-    printed: BTreeSet<String>,
+    pub printed: BTreeSet<String>,
     /// The last message about the image transfer, and the time at which it was printed.
     last_transfer_message: (String, MonotonicTime),
     /// The lines that describe the most recent failure of the release on each node, by node name.
@@ -49,11 +49,15 @@ pub struct RolloutMonitor {
     /// Whether the release has been scheduled on any node.
     was_scheduled: bool,
     /// Time since which the release has been running on all of its nodes.
-    all_running_since: Option<MonotonicTime>,
+    pub all_running_since: Option<MonotonicTime>,
     /// A summary of the last status and the time at which it changed. Used to detect a stalled rollout.
     last_change: (String, MonotonicTime),
     /// Whether the release has more than one image.
     has_several_images: bool,
+    /// Whether the release only cancels another one.
+    pub is_cancellation: bool,
+    /// Whether the release was already deployed in the first status, so that its job results are old.
+    pub was_deployed: Option<bool>,
     /// The name and the node of the release job that has failed, until its output is printed.
     pub failed_job: Option<(String, String)>,
 }
@@ -68,6 +72,7 @@ impl RolloutMonitor {
             version: manifest.version.clone(),
             content_digest: manifest.content_digest(),
             has_several_images: manifest.images.len() > 1,
+            is_cancellation: manifest.variables.contains_key(CANCEL_VARIABLE),
             started_at: now,
             timeout,
             ..RolloutMonitor::default()
@@ -110,7 +115,7 @@ impl RolloutMonitor {
         let mut summary: String = status.nodes.values().map(summarize).collect();
         // A node's first failure counts as progress, because the automatic rollback follows it.
         summary.extend(self.failures.keys().map(String::as_str));
-        if summary != self.last_change.0 || application.is_some_and(application::has_running_release_job) {
+        if summary != self.last_change.0 || application.is_some_and(verdict::has_running_release_job) {
             self.last_change = (summary, now);
         }
         let is_stuck = now >= self.last_change.1 + STALL_TIMEOUT;
@@ -130,6 +135,12 @@ impl RolloutMonitor {
                 .then_some((EXIT_UNFINISHED, pending_lines))
         });
         let code = end.map(|(code, last)| {
+            if let Some((application, rollout)) = application
+                .zip(status.rollout.as_ref())
+                .filter(|_| !self.timeout.is_zero())
+            {
+                lines.extend(application.kept_service_notes(&self.application, &rollout.to));
+            }
             lines.extend(last);
             code
         });
@@ -230,7 +241,7 @@ impl RolloutMonitor {
     }
 
     /// Returns the exit code and the final messages once a second node has the image, so that the release
-    /// would survive a failure of the node that received the upload. Returns `None` until then.
+    /// would survive a failure of the node that received the upload. An application needs a majority.
     fn check_replicated(&self, status: &ReleaseRolloutStatus) -> Option<(i32, Vec<String>)> {
         let (done, all) = (
             status
@@ -240,7 +251,8 @@ impl RolloutMonitor {
                 .count(),
             status.nodes.len(),
         );
-        (done >= all.min(2)).then(|| (0, vec![format!("{} is on {done} of {all} nodes", self.name())]))
+        (done >= all.min(2) && !status.lacks_quorum)
+            .then(|| (0, vec![format!("{} is on {done} of {all} nodes", self.name())]))
     }
 
     /// Returns the exit code and the final messages once the release is running and stable on all of its
@@ -302,7 +314,7 @@ impl RolloutMonitor {
     }
 
     /// Returns the final result if the release was rolled back or superseded by a newer one.
-    fn check_replaced(
+    pub fn check_replaced(
         &self,
         status: &ReleaseRolloutStatus,
         is_timed_out: bool,
@@ -388,6 +400,9 @@ impl RolloutMonitor {
         let is_unused = all == 0 && status.rollout.is_none() && status.application.is_none();
         lines.push(match &status.no_leader_reason {
             _ if self.application == CONFIGURATION => format!("{name} is not yet applied on all nodes"),
+            None if status.lacks_quorum => {
+                format!("{name} has not reached a majority of the nodes; check `verwalter status`")
+            }
             Some(reason) => format!("{name} is waiting: {reason}"),
             None if is_failing
                 && status.application.is_some()
@@ -400,7 +415,7 @@ impl RolloutMonitor {
             }
             None if status.application.is_some() => format!(
                 "the rollout of {name} is not finished and continues in the background; follow it with \
-                 `vagga --on {} _ps`",
+                 `vagga --on {0} _ps`, or end it with `vagga --on {0} _cancel`",
                 self.application
             ),
             None if is_unused => format!(
@@ -448,7 +463,7 @@ fn numbers_in(version: &str) -> Vec<u64> {
 
 /// Returns the number of nodes that run `version` as scheduled, and the number of nodes that should run the
 /// application.
-fn count_running(status: &ReleaseRolloutStatus, version: &str) -> (usize, usize) {
+pub fn count_running(status: &ReleaseRolloutStatus, version: &str) -> (usize, usize) {
     let mut all: Vec<&NodeRolloutStatus> = status
         .nodes
         .values()

@@ -25,13 +25,16 @@ use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::{DirWalkEntry, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::variable_sets;
-use crate::verwalter::distribution::application_release::has_0_11_format;
+use crate::verwalter::applications::admission::release_rules::has_0_11_format;
+use crate::verwalter::applications::client::configuration::require_0_12;
+use crate::verwalter::applications::model::variable_sets;
+use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::{
     image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
     MANIFEST_FORMAT,
 };
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
+use crate::verwalter::distribution::revisions::ConfigListings;
 
 /// Maximum total size of a configuration deployment.
 const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
@@ -184,6 +187,17 @@ impl ScannedReleaseFiles {
         &self.directories
     }
 
+    /// Returns the content of the configuration directories that will be sent.
+    pub fn listings(&self) -> ConfigListings {
+        let list = |name: &String| {
+            (
+                name.clone(),
+                Some(listing::from_layout(&self.images[0].layout, name.as_ref())),
+            )
+        };
+        self.directories.iter().map(list).collect()
+    }
+
     /// Adds an empty configuration directory called `name` to the deployment. It replaces the directory of
     /// the same name on all nodes.
     pub fn add_empty_directory(&mut self, name: &str) -> Result<(), String> {
@@ -286,7 +300,7 @@ impl ScannedReleaseFiles {
             replace_image_keys(&mut variables, &names);
             let processes = variable_sets::unpack(&variables)?;
             if !has_0_11_format(&processes) {
-                super::applications::require_0_12(preflight)?;
+                require_0_12(preflight)?;
                 // A custom scheduler expects the variables in each process.
                 if preflight.is_application {
                     variables.extend(variable_sets::pack(processes));
@@ -303,6 +317,11 @@ impl ScannedReleaseFiles {
         let is_retry = has_processes && preflight.has_newest_failed;
         let newest = preflight.newest.as_ref().filter(|_| !is_retry);
         let signed_at_secs = signing_time_secs(preflight);
+        let revisions = preflight.configuration.as_ref().map(|active| {
+            let mut revisions = active.revisions.clone();
+            revisions.record(&self.listings(), signed_at_secs);
+            revisions
+        });
         // If the image and the variables equal those of the newest release, reuse that release's version
         // name. A configuration deployment always gets a new version name, because the configuration files
         // may have been edited on the nodes since the last deployment.
@@ -326,6 +345,8 @@ impl ScannedReleaseFiles {
             architectures,
             variables,
             directories: self.directories.clone(),
+            based_on: newest.filter(|_| !is_image).map(|newest| newest.version.clone()),
+            revisions,
             ids,
             key: openssh::fingerprint(key.public()),
             signed_at_secs,

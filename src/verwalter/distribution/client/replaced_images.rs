@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::DeployOptions;
 use crate::image::layout::ImageBlockLayout;
-use crate::verwalter::applications::variable_sets;
+use crate::verwalter::applications::model::variable_sets;
 use crate::verwalter::distribution::file_times::{FileTimeTable, FileTimeUpdates, ImagePart};
 use crate::verwalter::distribution::manifest::image_name;
 use crate::verwalter::distribution::messages::DeployPreflightResponse;

@@ -7,7 +7,7 @@ use crate::cluster::api_client::{parse_json_response, DaemonApiClient, DaemonRes
 use crate::http::{HttpMethod, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::secrets::Ed25519PrivateKey;
 use crate::sys::time::UnixTime;
-use crate::verwalter::distribution::application_report::ApplicationReport;
+use crate::verwalter::applications::server::report::ApplicationReport;
 use crate::verwalter::distribution::auth;
 
 /// Time without data after which a node counts as unreachable.

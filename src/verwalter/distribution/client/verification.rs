@@ -19,6 +19,22 @@ type ConfigVerificationResult = (Vec<String>, i32);
 /// A node's name and its report on the configuration.
 type NodeActivationReport<'a> = (&'a String, &'a ConfigActivationReport);
 
+/// Replaces the last of the `success` lines, which reports the configuration as applied, while containers still
+/// use an earlier sandbox. The command itself restarts the application `restarted`.
+pub fn with_pending_restarts(
+    mut success: Vec<String>,
+    status: &ReleaseRolloutStatus,
+    restarted: Option<&String>,
+) -> Vec<String> {
+    if !status.pending_restarts.is_empty() {
+        success.pop();
+    }
+    success.extend(status.pending_restarts.iter().filter(|name| Some(*name) != restarted).map(|name| {
+        format!("installed, but {name} keeps its previous sandbox settings until `vagga --on {name} _restart`")
+    }));
+    success
+}
+
 /// Verifies that a deployed configuration has taken effect on all nodes.
 #[derive(Debug)]
 pub struct DeployedConfigVerifier {

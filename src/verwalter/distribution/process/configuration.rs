@@ -1,13 +1,88 @@
-//! Extends the rollout status of a configuration deployment. For each node, the status then shows whether the
-//! scheduler and the roles (applications) work with the new configuration, and which revoked deploy keys the
-//! node may still accept.
+//! The node's side of a configuration deployment: describes the active configuration to the client, refuses
+//! concurrent deployments, and reports whether the new configuration has taken effect on each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ImageDistributionProcess;
+use crate::cluster::ClockReading;
+use crate::verwalter::applications::admission::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
+use crate::verwalter::applications::server::report_api::instance_reader;
 use crate::verwalter::distribution::ipc::RoleHealthLevel;
-use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
-use crate::verwalter::distribution::messages::{NodeReleaseAnnouncement, ReleaseRolloutStatus};
+use crate::verwalter::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, CONFIGURATION};
+use crate::verwalter::distribution::messages::{
+    ActiveConfiguration, NodeReleaseAnnouncement, ReleaseRolloutStatus,
+};
+use crate::verwalter::distribution::revisions::ConfigListings;
+
+/// Describes the active configuration. `installed` is the content of this node's directories.
+pub(super) fn describe(
+    process: &ImageDistributionProcess,
+    installed: &ConfigListings,
+) -> ActiveConfiguration {
+    let store = &process.store.releases;
+    let releases = store.for_application(CONFIGURATION);
+    let recorded = releases
+        .iter()
+        .find_map(|release| release.manifest.revisions.as_ref());
+    let mut revisions = recorded.cloned().unwrap_or_default();
+    match releases.first().filter(|_| recorded.is_some()) {
+        // No checkout has a revision yet, so the existing files count as older than all checkouts.
+        None => revisions.record(installed, 0),
+        // A client before 0.12.0 has deployed since, without recording its changes.
+        Some(newest) if newest.manifest.revisions.is_none() => {
+            revisions.record(installed, newest.manifest.signed_at_secs)
+        }
+        Some(_) => {}
+    }
+    let applications = process.applications.settings.clone();
+    let sandboxes = process.rules.directories().get(SANDBOXES_DIR);
+    let mut startup_fingerprints = sandboxes.map(|dir| startup_fingerprints(dir)).unwrap_or_default();
+    startup_fingerprints
+        .retain(|name, _| applications.contains_key(name) && !store.for_application(name).is_empty());
+    ActiveConfiguration {
+        revisions,
+        applications,
+        startup_fingerprints,
+        pending_restarts: pending_restarts(process),
+    }
+}
+
+/// Fails if `release` is a configuration that was checked against another one than `newest`.
+pub(super) fn check_base(release: &ReleaseManifest, newest: Option<&ReleaseManifest>) -> Result<(), String> {
+    match newest.filter(|_| release.revisions.is_some()) {
+        Some(newest) if release.based_on.as_ref() != Some(&newest.version) => Err(format!(
+            "nothing was deployed, because the configuration {} arrived in the meantime; run the command again",
+            newest.version
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Checks whether the containers of changed sandboxes have restarted.
+pub(super) fn observe_restarts(process: &mut ImageDistributionProcess, now: ClockReading) {
+    if local_pending_restarts(process).is_empty() {
+        return;
+    }
+    let mut lithos = instance_reader(process);
+    let instances = lithos.poll(|_| true, now);
+    if lithos.is_reporting() {
+        process.installer.sandbox_changes.drop_applied(&instances);
+    }
+}
+
+/// Returns the applications with containers on this node that still use an earlier sandbox.
+pub(super) fn local_pending_restarts(process: &ImageDistributionProcess) -> BTreeSet<String> {
+    let applications = process.applications.settings.keys();
+    applications
+        .filter(|name| process.installer.sandbox_changes.contains(name))
+        .cloned()
+        .collect()
+}
+
+fn pending_restarts(process: &ImageDistributionProcess) -> BTreeSet<String> {
+    let nodes = process.exchange.announcements();
+    nodes.flat_map(|node| node.pending_restarts.clone()).collect()
+}
 
 /// Completes `status`, the rollout status of the configuration deployment `release`. For each node, adds
 /// whether the node works with the new configuration, and which revoked deploy keys it may still accept.
@@ -21,6 +96,7 @@ pub(super) fn complete_status(
             node.activation.clone_from(&announcement.activation);
         }
     }
+    status.pending_restarts = pending_restarts(process);
     if release.manifest.directories.iter().any(|name| name == "keys") {
         let unrevoked = unrevoked_keys(process, release, status);
         if unrevoked.is_empty() && process.exchange.pending_peers().next().is_none() {
@@ -68,4 +144,21 @@ fn unrevoked_keys(
         })
         .filter(|(_, keys)| !keys.is_empty())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verwalter::distribution::manifest::tests::sample_manifest;
+
+    #[test]
+    fn a_concurrent_deployment_is_refused_unless_the_client_is_old() {
+        let [first, second, mut third] = ["v1", "v2", "v3"].map(sample_manifest);
+        assert_eq!(check_base(&third, Some(&second)), Ok(()));
+        (third.based_on, third.revisions) = (Some("v1".into()), Some(Default::default()));
+        assert_eq!(check_base(&third, Some(&first)), Ok(()));
+        assert!(check_base(&third, Some(&second))
+            .unwrap_err()
+            .contains("v2 arrived"));
+    }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::routes::DistributionApiRejection;
-use super::{configuration, reports, running_release, ImageDistributionProcess};
+use super::{configuration, reports, ImageDistributionProcess};
 use crate::cli::units;
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
@@ -20,6 +20,8 @@ use crate::lithos_config::host_resources::SandboxHostPaths;
 use crate::lithos_config::master::LithosDirectories;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time;
+use crate::verwalter::applications::admission::{release_rules, secret_rules};
+use crate::verwalter::applications::server::running_release;
 use crate::verwalter::distribution::accept::AuthorizedSigner;
 use crate::verwalter::distribution::file_times::{FileTimeTable, ImagePart};
 use crate::verwalter::distribution::manifest::{
@@ -29,9 +31,7 @@ use crate::verwalter::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
 use crate::verwalter::distribution::sandbox::SandboxImageSettings;
-use crate::verwalter::distribution::{
-    application_release, application_secrets, auth, block_ranges, index_delta, listing, release_variables,
-};
+use crate::verwalter::distribution::{auth, block_ranges, index_delta, listing, release_variables};
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
@@ -64,7 +64,7 @@ fn push_upload<T>(queue: &mut VecDeque<(String, T)>, image: &str, value: T) {
 /// Authenticates `request` and checks that the key that signed it may deploy `application`.
 ///
 /// Reloads the deployment rules first, so that the revocation of a key takes effect immediately.
-pub(super) fn authorize_request(
+pub fn authorize_request(
     process: &mut ImageDistributionProcess,
     application: &str,
     request: &HttpRequest,
@@ -91,7 +91,7 @@ pub(super) fn handle_preflight(
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
-    authorize_request(process, application, request, now)?;
+    let signer = authorize_request(process, application, request, now)?;
     process.applications.refresh();
     let sandbox = process.store.sandbox(&process.rules, application);
     let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
@@ -140,11 +140,19 @@ pub(super) fn handle_preflight(
         .rules
         .directories()
         .iter()
-        .filter(|_| application == CONFIGURATION);
+        .filter(|_| application == CONFIGURATION)
+        // An unreadable directory is not an error, because the deployment replaces it anyway.
+        .map(|(name, dir)| (name.clone(), listing::from_directory(dir).ok().flatten()))
+        .collect();
     Ok(HttpResponse::json(&DeployPreflightResponse {
         node: process.settings.hostname.clone(),
         other_nodes: others.collect(),
         architectures: architectures.collect(),
+        emulated_architectures: peers
+            .iter()
+            .map(|peer| (peer.node.clone(), peer.emulated_architectures.clone()))
+            .collect(),
+        is_deploy_key: !signer.is_owner(),
         newest: newest.map(|release| release.manifest.clone()),
         has_newest_failed: newest.is_some_and(|newest| failed == Some(&newest.manifest.version))
             || status.as_ref().is_some_and(|status| status.needs_jobs),
@@ -152,17 +160,15 @@ pub(super) fn handle_preflight(
         is_application: status.is_some(),
         stopped_services: active
             .last()
-            .map(|release| application_release::stopped_services(&release.manifest))
+            .map(|release| release_rules::stopped_services(&release.manifest))
             .unwrap_or_default(),
         outdated_nodes: Some(outdated.map(|announcement| announcement.node.clone()).collect()),
         application_data: applications
             .filter(|_| application == CONFIGURATION)
             .map(data_directories)
             .collect(),
-        // An unreadable directory is not an error, because the deployment replaces it anyway.
-        directories: directories
-            .map(|(name, dir)| (name.clone(), listing::from_directory(dir).ok().flatten()))
-            .collect(),
+        configuration: (application == CONFIGURATION).then(|| configuration::describe(process, &directories)),
+        directories,
         deployed_together: (application == CONFIGURATION).then(|| process.store.deployed_together()),
         ids: sandbox
             .as_ref()
@@ -326,6 +332,17 @@ pub(super) fn handle_manifest_upload(
     };
     let is_new = process.store.releases.get(&release.name()).is_none();
     if is_new {
+        let releases = process
+            .store
+            .releases
+            .for_application(&release.manifest.application);
+        let newest = releases.first().map(|newest| &newest.manifest);
+        configuration::check_base(&release.manifest, newest).map_err(|reason| (409, reason))?;
+        release_rules::check_base(
+            &release.manifest,
+            releases.iter().map(|known| &*known.manifest.version),
+        )
+        .map_err(|reason| (409, reason))?;
         check_application(process, &release, &sandbox, by_owner).map_err(|reason| (403, reason))?;
         running_release::check_volumes(process, &release)?;
     }
@@ -409,7 +426,7 @@ fn accept_index(
     Ok(true)
 }
 
-pub(super) fn check_application(
+pub fn check_application(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
     sandbox: &SandboxImageSettings,
@@ -420,18 +437,15 @@ pub(super) fn check_application(
     if let (None, Some(error)) = (settings, process.applications.errors.get(application)) {
         return Err(error.clone());
     }
-    application_release::check_sandbox(release, settings, sandbox.has_image_keys(), by_owner)?;
-    let Some(version) = release
-        .processes()
-        .and(application_release::repeated_version(manifest))
-    else {
-        return settings.and(release.processes()).map_or(Ok(()), |processes| {
-            application_secrets::check(application, processes)
-        });
+    release_rules::check_sandbox(release, settings, sandbox.has_image_keys(), by_owner)?;
+    let Some(version) = release.processes().and(release_rules::repeated_version(manifest)) else {
+        return settings
+            .and(release.processes())
+            .map_or(Ok(()), |processes| secret_rules::check(application, processes));
     };
     // The client has signed a copy of a manifest that it received over an unauthenticated connection.
     let original = process.store.releases.get(&format!("{application}/{version}"));
-    let variables = application_release::repeatable_variables;
+    let variables = release_rules::repeatable_variables;
     if original.is_some_and(|original| {
         original.images() == release.images() && variables(&original.manifest) == variables(manifest)
     }) {
@@ -452,13 +466,15 @@ pub(super) fn handle_release_history(
     Ok(HttpResponse::json(&release_history(process, application)))
 }
 
-pub(super) fn release_history(
-    process: &ImageDistributionProcess,
-    application: &str,
-) -> ApplicationReleaseHistory {
+pub fn release_history(process: &ImageDistributionProcess, application: &str) -> ApplicationReleaseHistory {
     let mut history = ApplicationReleaseHistory {
         rollout: process.inputs.rollouts.get(application).cloned(),
         status: reports::application_status(process, application).unwrap_or_default(),
+        domains: process
+            .applications
+            .get(application)
+            .map(|settings| settings.domains.clone())
+            .unwrap_or_default(),
         ..ApplicationReleaseHistory::default()
     };
     for release in process.store.releases.for_application(application) {
@@ -492,7 +508,9 @@ fn validate_release(
     }
     if !signer.is_owner() {
         release.check_shell_safe().map_err(|reason| (403, reason))?;
-        if let Some((name, reason)) = release_variables::violations(&release).next() {
+        if let Some((name, reason)) = release_variables::violations(&release)
+            .find(|(name, _)| *name != release_variables::IGNORED_VARIABLE)
+        {
             return Err((
                 403,
                 format!("cannot set variable {name:?} with a deploy key: {reason}"),

@@ -4,29 +4,22 @@
 //! | module | purpose |
 //! |---|---|
 //! | `routes`, `deploy_api` | handlers for requests from peers and from deployment clients |
-//! | `console_api` | releases, rollbacks and restarts for the web UI |
 //! | `peer_requests` | sends requests to peers and processes the responses |
 //! | `configuration` | the status of a configuration deployment on all nodes |
-//! | `removal` | stops and deletes the applications that a configuration drops |
 //! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
 
-mod application_report;
 mod configuration;
-mod console_api;
-mod deploy_api;
+pub mod deploy_api;
 mod peer_requests;
-mod removal;
-mod reports;
-mod routes;
-mod running_release;
+pub mod reports;
+pub mod routes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use self::removal::ApplicationRemovalTracker;
 use super::accept::DeployAcceptanceRules;
 use super::exchange::{ImageTransferPeerRequest, ImageTransferStateMachine};
 use super::ipc::{
@@ -34,7 +27,6 @@ use super::ipc::{
 };
 use super::manifest::SignedReleaseManifest;
 use super::rate_limit::TransferRateLimiter;
-use super::store::applications::LocalApplicationCatalog;
 use super::store::configuration::ConfigInstaller;
 use super::store::retention::ImageRetentionTracker;
 use super::store::revocations::PendingDeployKeyRevocations;
@@ -44,9 +36,14 @@ use super::volumes::{self, StatefulContainerConfigPaths};
 use super::MAX_BATCH_BYTES;
 use crate::cluster::{ClockReading, ClusterKeyring, WallAndMonotonicClock};
 use crate::http::{self, HttpClient, HttpConnectionId, HttpLimits, HttpRequestId, HttpServer};
+use crate::image::architecture;
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
 use crate::sys::time::MonotonicTime;
 use crate::sys::{descriptors, inheritance, memory, random};
+use crate::verwalter::applications::server::acknowledgements::PendingAcknowledgements;
+use crate::verwalter::applications::server::catalog::LocalApplicationCatalog;
+use crate::verwalter::applications::server::removal;
+use crate::verwalter::applications::server::removal::ApplicationRemovalTracker;
 
 /// Program name that makes the verwalter executable run as the distribution process.
 pub const PROCESS_NAME: &str = "verwalter-carrier";
@@ -68,25 +65,28 @@ const RETAINED_HEAP_BYTES: i32 = 16 << 20;
 const IDLE_TRIM_DELAY: Duration = Duration::from_secs(3);
 
 /// The state of the distribution process.
-struct ImageDistributionProcess {
-    settings: ImageDistributionSettings,
+pub struct ImageDistributionProcess {
+    pub settings: ImageDistributionSettings,
     clock: WallAndMonotonicClock,
     poller: EpollPoller,
     server: HttpServer,
     client: HttpClient,
     daemon_channel: JsonLineChannel,
     keys: ClusterKeyring,
-    rules: DeployAcceptanceRules,
+    pub rules: DeployAcceptanceRules,
     /// The error from the last attempt to reload the deployment rules (`accept.yaml`) or the cluster keys.
-    rules_error: Option<String>,
-    inputs: DaemonToDistributionUpdate,
-    store: ImageStore,
-    applications: LocalApplicationCatalog,
+    pub rules_error: Option<String>,
+    pub inputs: DaemonToDistributionUpdate,
+    pub store: ImageStore,
+    pub applications: LocalApplicationCatalog,
+    acknowledgements: PendingAcknowledgements,
     removals: ApplicationRemovalTracker,
     installer: ConfigInstaller,
     retention: ImageRetentionTracker,
     revocations: PendingDeployKeyRevocations,
     persistent_configs: StatefulContainerConfigPaths,
+    /// The emulators that were registered when the process started.
+    emulated_architectures: BTreeSet<String>,
     schedule_reader: ScheduledImageNameReader,
     exchange: ImageTransferStateMachine,
     pending_requests: BTreeMap<HttpRequestId, ImageTransferPeerRequest>,
@@ -101,7 +101,7 @@ struct ImageDistributionProcess {
     receive_limiter: TransferRateLimiter,
     /// Whether the set of images that this node should store must be recomputed, because the data that
     /// determines it has changed.
-    needs_reconcile: bool,
+    pub needs_reconcile: bool,
     last_report: Option<ImageDistributionReport>,
 }
 
@@ -166,11 +166,13 @@ impl ImageDistributionProcess {
         Ok(ImageDistributionProcess {
             store: ImageStore::open(&dir)?,
             applications: LocalApplicationCatalog::open(&dir.join("applications.json")),
+            acknowledgements: PendingAcknowledgements::default(),
             removals: ApplicationRemovalTracker::open(&dir.join("removed.json")),
             installer: ConfigInstaller::open(&dir.join("installed.json")),
             retention: ImageRetentionTracker::open(&dir.join("good.json")),
             revocations: PendingDeployKeyRevocations::open(&dir.join("revoked.json")),
             persistent_configs: StatefulContainerConfigPaths::new(),
+            emulated_architectures: architecture::emulated(),
             schedule_reader: ScheduledImageNameReader::new(&settings.schedule),
             settings,
             clock: WallAndMonotonicClock::default(),
@@ -317,6 +319,16 @@ impl ImageDistributionProcess {
             .clean_up(&self.applications.settings, &mut self.store, &self.inputs);
     }
 
+    fn acknowledge_releases(&mut self, now: MonotonicTime) {
+        let has_quorum = |name: &str| {
+            let nodes = self.exchange.announcements();
+            nodes.filter(|node| node.has_release(name)).count() >= self.inputs.write_quorum
+        };
+        for (client, response) in self.acknowledgements.poll(has_quorum, now) {
+            self.server.respond(client, response);
+        }
+    }
+
     /// Advances downloads, retention and configuration installation, then sends requests and reports.
     ///
     /// Returns the time at which it must be called again.
@@ -362,6 +374,7 @@ impl ImageDistributionProcess {
         }
         // Read the clock again, because the disk operations above can be slow.
         let now = self.clock.read();
+        configuration::observe_restarts(self, now);
         let announcement = reports::build_announcement(self, active_versions, now);
         self.exchange.set_announcement(announcement);
         self.exchange
@@ -377,7 +390,9 @@ impl ImageDistributionProcess {
             self.daemon_channel.send(&report);
             self.last_report = report;
         }
+        self.acknowledge_releases(now.monotonic);
         let times = [
+            self.acknowledgements.deadline(),
             (has_more || self.needs_reconcile).then_some(now.monotonic),
             self.exchange.deadline(),
             self.store.deadline(),

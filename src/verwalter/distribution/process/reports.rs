@@ -9,9 +9,9 @@ use super::ImageDistributionProcess;
 use crate::application::process::PROCESSES_VARIABLE;
 use crate::cluster::ClockReading;
 use crate::image::architecture::HOST_ARCHITECTURE;
-use crate::verwalter::applications::status::ApplicationStatus;
+use crate::verwalter::applications::admission::sandbox_rules::ApplicationSettingsByName;
+use crate::verwalter::applications::model::status::ApplicationStatus;
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
-use crate::verwalter::distribution::application_sandboxes::ApplicationSettingsByName;
 use crate::verwalter::distribution::ipc::{
     DeployedReleaseSummary, ImageDistributionReport, ImageOriginAndRetention, RoleHealthLevel,
     RoleImagesAndHealth,
@@ -23,10 +23,7 @@ use crate::verwalter::distribution::messages::{
 use crate::verwalter::distribution::release_variables;
 
 /// Returns the name of the key that signed `release`, or its fingerprint if the key is unknown.
-pub(super) fn signer_name<'a>(
-    rules: &'a DeployAcceptanceRules,
-    release: &'a SignedReleaseManifest,
-) -> &'a str {
+pub fn signer_name<'a>(rules: &'a DeployAcceptanceRules, release: &'a SignedReleaseManifest) -> &'a str {
     rules
         .find_signer(&release.manifest.key)
         .map_or(&release.manifest.key, |authorized| &authorized.name)
@@ -83,6 +80,7 @@ pub(super) fn build_announcement(
         zone: process.settings.zone.clone(),
         verwalter_version: env!("CARGO_PKG_VERSION").into(),
         architecture: HOST_ARCHITECTURE.into(),
+        emulated_architectures: process.emulated_architectures.clone(),
         accepted_applications: store.accepted_applications.clone(),
         versions,
         format_2_versions,
@@ -94,6 +92,7 @@ pub(super) fn build_announcement(
         active_versions: active,
         grants: Some(process.rules.grants()),
         activation: Some(process.inputs.activation.clone()),
+        pending_restarts: super::configuration::local_pending_restarts(process),
         proxy: process.inputs.proxy.clone(),
         persistent: process.persistent_configs.clone(),
     };
@@ -313,7 +312,7 @@ fn add_release(
     releases.insert(version.clone(), info);
 }
 
-pub(super) fn nodes_before_0_12(process: &ImageDistributionProcess) -> BTreeSet<String> {
+pub fn nodes_before_0_12(process: &ImageDistributionProcess) -> BTreeSet<String> {
     let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
     let nodes = process.exchange.announcements().chain(unreachable);
     let old = nodes.filter(|node| !node.node.is_empty() && node.verwalter_version.is_empty());
@@ -326,7 +325,7 @@ pub(super) fn is_complete_somewhere(process: &ImageDistributionProcess, image: &
 }
 
 /// Returns `None` if the sandbox of `application` does not have the key `application`.
-pub(super) fn application_status(
+pub fn application_status(
     process: &ImageDistributionProcess,
     application: &str,
 ) -> Option<ApplicationStatus> {
@@ -339,6 +338,20 @@ pub(super) fn application_status(
             .cloned()
             .unwrap_or_default(),
     )
+}
+
+fn complete_copies(process: &ImageDistributionProcess, release: &SignedReleaseManifest) -> usize {
+    let nodes = process
+        .exchange
+        .announcements()
+        .filter(|node| node.has_release(&release.name()));
+    nodes
+        .filter(|node| {
+            release
+                .image_names()
+                .all(|image| node.image_fraction(image) >= 1.0)
+        })
+        .count()
 }
 
 pub(super) fn rollout_status(
@@ -407,6 +420,7 @@ pub(super) fn rollout_status(
         .into_iter()
         .take_while(|other| other.recency() > release.recency());
     ReleaseRolloutStatus {
+        lacks_quorum: settings.is_some() && complete_copies(process, release) < process.inputs.write_quorum,
         nodes,
         unreachable_nodes: process
             .exchange
@@ -421,6 +435,7 @@ pub(super) fn rollout_status(
         newer_versions: newer.map(|other| other.manifest.version.clone()).collect(),
         content: Some(release.manifest.content_digest()),
         unrevoked_keys: None,
+        pending_restarts: BTreeSet::new(),
         application: application_status(process, application),
         domains: Vec::from_iter(
             settings

@@ -24,10 +24,11 @@
 //!
 //! A batch of blocks starts with a line that lists the block numbers.
 
-use super::{console_api, deploy_api, ImageDistributionProcess};
+use super::{deploy_api, ImageDistributionProcess};
 use crate::cluster::{auth as cluster, ClockReading};
 use crate::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use crate::sys::random;
+use crate::verwalter::applications::server::{console_api, report_api, running_release};
 use crate::verwalter::distribution::auth;
 use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
@@ -40,7 +41,7 @@ use crate::verwalter::secrets_key;
 const MAX_CONCURRENT_BLOCK_RESPONSES: (usize, usize) = (3, 1);
 
 /// The HTTP status code and error message of a rejected request.
-pub(super) type DistributionApiRejection = (u16, String);
+pub type DistributionApiRejection = (u16, String);
 
 /// Dispatches `request` to its handler and sends the response.
 pub(super) fn handle_request(
@@ -74,10 +75,10 @@ pub(super) fn handle_request(
             deploy_api::handle_rollout_status(process, [application, version], request, now)
         }
         (HttpMethod::Get, ["v1", "application", application]) => {
-            super::application_report::handle_request(process, application, request, now)
+            report_api::handle_request(process, application, request, now)
         }
         (HttpMethod::Get, ["v1", "deployed", application]) => {
-            super::running_release::describe(process, application, request, now)
+            running_release::describe(process, application, request, now)
         }
         (_, parts) => {
             // Reload the cluster keys, because the peer may sign with a key that was just added.
@@ -89,7 +90,14 @@ pub(super) fn handle_request(
                         Ok(console_api::list_releases(process, application))
                     }
                     (HttpMethod::Post, ["v1", action @ ("rollback" | "restart"), application]) => {
-                        console_api::redeploy(process, application, action, request, now)
+                        match console_api::redeploy(process, application, action, request, now) {
+                            Ok(version) => {
+                                return process
+                                    .acknowledgements
+                                    .add(id, application, version, now.monotonic)
+                            }
+                            Err(rejection) => Err(rejection),
+                        }
                     }
                     _ => handle_peer_request(process, id, parts, request, now)
                         .map(|bytes| HttpResponse::bytes(200, "application/octet-stream", bytes)),

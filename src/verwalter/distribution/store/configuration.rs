@@ -18,9 +18,10 @@ use super::{load_state, save_state, ImageStore, RETRY_INTERVAL};
 use crate::sys::calendar;
 use crate::sys::fs::{copy_tree, DirTreeCopyOptions, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::MonotonicTime;
+use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::applications::admission::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
+use crate::verwalter::applications::server::sandbox_changes::PendingSandboxChanges;
 use crate::verwalter::distribution::accept::{check_replaceable, DeployAcceptanceRules};
-use crate::verwalter::distribution::application_sandboxes::SANDBOXES_DIR;
 use crate::verwalter::distribution::ipc::RoleHealthLevel;
 use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
@@ -72,6 +73,7 @@ pub struct ConfigInstaller {
     installed: BTreeMap<String, (u64, String)>,
     /// The last installation error and the time of the next attempt.
     failure: Option<(String, MonotonicTime)>,
+    pub sandbox_changes: PendingSandboxChanges,
 }
 
 impl ConfigInstaller {
@@ -81,6 +83,7 @@ impl ConfigInstaller {
             file: file.into(),
             installed: load_state(file),
             failure: None,
+            sandbox_changes: PendingSandboxChanges::open(file.with_file_name("restarts.json")),
         }
     }
 
@@ -125,6 +128,9 @@ impl ConfigInstaller {
         if due.is_empty() {
             return false;
         }
+        let sandboxes = rules.directories().get(SANDBOXES_DIR);
+        let fingerprints = || sandboxes.map(|dir| startup_fingerprints(dir)).unwrap_or_default();
+        let before = fingerprints();
         let done = due.into_iter().try_for_each(|(name, release)| {
             install(store, rules, name, release).map_err(|error| format!("configuration {name}: {error}"))?;
             self.installed.insert(
@@ -133,6 +139,8 @@ impl ConfigInstaller {
             );
             save_state(&self.file, &self.installed)
         });
+        self.sandbox_changes
+            .record(&before, &fingerprints(), UnixTime::now());
         self.failure = done.err().map(|error| (error, now + RETRY_INTERVAL));
         true
     }

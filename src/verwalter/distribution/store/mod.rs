@@ -9,12 +9,12 @@
 //! STORAGE/carry/removed.json                     removed applications, whose releases must not return
 //! STORAGE/carry/good.json                        last known good images
 //! STORAGE/carry/revoked.json                     revoked deploy keys that other nodes may still accept
+//! STORAGE/carry/restarts.json                    changed sandboxes whose containers have not restarted
 //! IMAGE-DIR/.carry.IMAGE/                        partially downloaded image
 //! ```
 //!
-//! Everything except `good.json` and `revoked.json` can be recovered from other nodes if it is lost.
+//! Everything except `good.json`, `revoked.json` and `restarts.json` can be recovered from other nodes.
 
-pub mod applications;
 mod assembly;
 pub mod configuration;
 mod image;

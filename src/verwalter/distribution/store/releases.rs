@@ -11,7 +11,7 @@ use crate::sys::fs::replace;
 use crate::sys::time::{millis, UnixTime};
 use crate::verwalter::distribution::accept::MAX_RETAINED_RELEASES;
 use crate::verwalter::distribution::ipc::RoleImagesAndHealth;
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::verwalter::distribution::manifest::{application_of, SignedReleaseManifest};
 
 /// The longest time that a manifest is assumed to need to reach a busy node.
 const MAX_MANIFEST_DELAY: Duration = Duration::from_secs(30);
@@ -132,7 +132,15 @@ impl ReleaseManifestStore {
         let mut candidates = self.for_application(application);
         let is_named =
             |release: &SignedReleaseManifest| role.version.as_ref() == Some(&release.manifest.version);
-        candidates.retain(|release| release.image_names().any(|image| role.images.contains(image)));
+        // After a rollback, a role that has only data stores may have none of its release's images.
+        let is_own_role = role
+            .images
+            .iter()
+            .any(|image| application_of(image) == Some(application));
+        candidates.retain(|release| {
+            release.image_names().any(|image| role.images.contains(image))
+                || is_own_role && release.processes().is_some()
+        });
         let named = candidates.iter().find(|release| is_named(release));
         // The releases of an application share images, so only the version identifies one of them.
         let newest = candidates.first().filter(|release| release.processes().is_none());

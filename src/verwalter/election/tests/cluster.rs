@@ -55,6 +55,9 @@ pub struct SimulatedElectionNode {
     pub clock_offset: Duration,
     /// The rate at which the node's clock runs fast, in parts per thousand.
     pub drift: u64,
+    pub wall_clock_offset_millis: u64,
+    /// Whether the node's requests for a schedule succeed.
+    pub can_fetch: bool,
     durable: PersistedElectionVote,
     disk: Option<Rc<ClusterSchedule>>,
     settings: ElectionSettings,
@@ -81,6 +84,8 @@ pub struct SimulatedElectionCluster {
     pub random: SeededRng,
     /// The number of packets sent so far.
     pub sent: u64,
+    /// The number of parents from which the scheduler copies keys. The toolbox mostly reads only the newest.
+    pub merged_parents: usize,
     /// The event log. It is only written for clusters of up to 26 nodes.
     pub log: Vec<String>,
     /// Whether any node's state has changed, so that `run_until` must evaluate its stop condition again.
@@ -131,6 +136,8 @@ impl SimulatedElectionNode {
             peer_list: view,
             clock_offset,
             drift: 0,
+            wall_clock_offset_millis: 0,
+            can_fetch: true,
             durable,
             disk: None,
             settings,
@@ -183,6 +190,7 @@ impl SimulatedElectionCluster {
             },
             random,
             sent: 0,
+            merged_parents: usize::MAX,
             log: Vec::new(),
             changed: true,
             queue: BTreeMap::new(),
@@ -235,6 +243,12 @@ impl SimulatedElectionCluster {
         }
         self.step_election(n, ElectionEvent::Timer);
         self.step_exchange(n, exchange::ScheduleReplicationEvent::Timer);
+        if self.nodes[n]
+            .exchange
+            .should_resign(self.nodes[n].clock(self.now))
+        {
+            self.resign(n);
+        }
     }
 
     fn reaches(&self, from: usize, to: usize) -> bool {
@@ -249,7 +263,7 @@ impl SimulatedElectionCluster {
             }
             ElectionSimulationEvent::Packet(..) => {}
             ElectionSimulationEvent::Request(from, to) => {
-                let reached = self.reaches(from, to) && self.reaches(to, from);
+                let reached = self.nodes[from].can_fetch && self.reaches(from, to) && self.reaches(to, from);
                 let response = self.nodes[to].exchange.last().cloned().filter(|_| reached);
                 let after = if reached { self.delay() } else { REQUEST_TIMEOUT };
                 self.enqueue(after, ElectionSimulationEvent::Response(from, to, response));
@@ -265,9 +279,9 @@ impl SimulatedElectionCluster {
             ElectionSimulationEvent::Computed(n, epoch, schedule) => {
                 let status = self.nodes[n].election.status();
                 if self.nodes[n].up && status.is_leader && status.epoch == epoch {
-                    self.nodes[n].disk = Some(schedule.clone());
                     self.note(n, &format!("decides {}", schedule_keys(&schedule)));
                     self.step_exchange(n, exchange::ScheduleReplicationEvent::Computed(schedule));
+                    self.nodes[n].disk = self.nodes[n].exchange.last().cloned();
                     self.step_election(n, ElectionEvent::Announce);
                 }
             }
@@ -348,7 +362,7 @@ impl SimulatedElectionCluster {
     pub fn run_scheduler(&mut self, n: usize) {
         let parents = self.nodes[n].exchange.parents();
         let mut data = Map::new();
-        for parent in &parents {
+        for parent in parents.iter().take(self.merged_parents) {
             data.extend(parent.data().clone());
         }
         let epoch = self.nodes[n].election.epoch;
@@ -360,7 +374,9 @@ impl SimulatedElectionCluster {
         );
         let schedule = ClusterSchedule::new(
             data,
-            UnixTime::from_millis(1_900_000_000_000 + self.now.as_millis()),
+            UnixTime::from_millis(
+                1_900_000_000_000 + self.now.as_millis() + self.nodes[n].wall_clock_offset_millis,
+            ),
             self.nodes[n].id,
         );
         self.enqueue(
@@ -401,6 +417,7 @@ impl SimulatedElectionCluster {
             id: self.nodes[from].id,
             message,
             schedule: self.nodes[from].exchange.stamp().cloned(),
+            is_unsaved: false,
             applied: false,
             errors: 0,
             services_revision: 0,

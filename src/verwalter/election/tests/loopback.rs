@@ -30,6 +30,7 @@ struct LoopbackElectionNode {
 impl LoopbackElectionNode {
     fn send(&self, message: ElectionMessage, to: &[MachineId]) {
         let stamp = ScheduleIdentityStamp {
+            position: None,
             timestamp: UnixTime::from_millis(1),
             hash: "0f".repeat(20),
             origin: self.id,
@@ -38,6 +39,7 @@ impl LoopbackElectionNode {
             id: self.id,
             message,
             schedule: Some(stamp),
+            is_unsaved: false,
             applied: true,
             errors: 0,
             services_revision: 0,

@@ -1,6 +1,7 @@
 //! Tests of the leader election in simulated clusters.
 
 pub mod cluster;
+mod durability;
 mod failover;
 mod loopback;
 mod packets;

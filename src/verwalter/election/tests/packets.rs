@@ -13,6 +13,7 @@ use super::super::{
 use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId};
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::facts::{NodeZoneAndCapacity, MAX_ZONE_BYTES};
+use crate::verwalter::schedule::order::SchedulePosition;
 use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 const fn at(millis: u64) -> MonotonicTime {
@@ -55,6 +56,10 @@ fn packets() -> Vec<ElectionPacket> {
         timestamp: UnixTime::from_millis(u64::MAX),
         hash: "0f".repeat(20),
         origin: id(0x33),
+        position: Some(SchedulePosition {
+            epoch: 1 << 53,
+            index: u64::MAX,
+        }),
     };
     let packet = |(n, body)| ElectionPacket {
         id: id(0x11),
@@ -64,6 +69,7 @@ fn packets() -> Vec<ElectionPacket> {
             body,
         },
         schedule: if n != 3 { Some(stamp.clone()) } else { None },
+        is_unsaved: body == ElectionMessageBody::Pong,
         applied: n % 2 == 0,
         errors: if n == 6 { u32::MAX } else { 0 },
         services_revision: if n == 6 { u64::MAX } else { 0 },

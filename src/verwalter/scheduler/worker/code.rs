@@ -15,24 +15,12 @@ pub const MAX_CODE_BYTES: usize = 16 << 20;
 const TOOLBOX_MODULES: &[(&str, &str)] = &[
     ("toolbox/applications", include_str!("toolbox/applications.lua")),
     (
-        "toolbox/applications/addresses",
-        include_str!("toolbox/applications/addresses.lua"),
+        "toolbox/applications/input",
+        include_str!("toolbox/applications/input.lua"),
     ),
     (
-        "toolbox/applications/entries",
-        include_str!("toolbox/applications/entries.lua"),
-    ),
-    (
-        "toolbox/applications/jobs",
-        include_str!("toolbox/applications/jobs.lua"),
-    ),
-    (
-        "toolbox/applications/network",
-        include_str!("toolbox/applications/network.lua"),
-    ),
-    (
-        "toolbox/applications/release",
-        include_str!("toolbox/applications/release.lua"),
+        "toolbox/applications/members",
+        include_str!("toolbox/applications/members.lua"),
     ),
     ("toolbox/cluster", include_str!("toolbox/cluster.lua")),
     ("toolbox/drivers/api", include_str!("toolbox/api.lua")),

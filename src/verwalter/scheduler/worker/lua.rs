@@ -10,6 +10,7 @@ use mlua::{
 use serde_json::{Map, Value};
 
 use super::code::{self, SchedulerSourceFiles};
+use super::lua_applications::ApplicationStepCall;
 use super::lua_json::JsonObjectMetatables;
 use super::outcome::{
     validate_responses, validate_schedule, OperatorActionResponses, SchedulerLogTailBuffer,
@@ -264,6 +265,16 @@ fn create_host_table(
     host.set("traceback", traceback)?;
     host.set("object", metatables.object.clone())?;
     add_json_functions(lua, metatables, &host)?;
+    let metatables = metatables.clone();
+    let step_application = lua.create_function(move |lua, (input, place): (LuaValue, Function)| {
+        let mut call = ApplicationStepCall {
+            lua,
+            metatables: &metatables,
+            place,
+        };
+        Ok(to_lua_result(call.run(&input)))
+    })?;
+    host.set("step_application", step_application)?;
     Ok(host)
 }
 

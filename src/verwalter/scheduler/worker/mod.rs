@@ -9,6 +9,7 @@
 mod code;
 mod confinement;
 mod lua;
+mod lua_applications;
 mod lua_json;
 mod outcome;
 mod preview;
@@ -36,7 +37,7 @@ use crate::sys::inotify::InotifyWatcher;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::status::{has_application_state, STATE_KEY};
+use crate::verwalter::applications::model::status::{has_application_state, STATE_KEY};
 use crate::verwalter::runtime::cache::RuntimeMetadataCache;
 use crate::verwalter::runtime::{self, files, LoadedRuntimeMetadata};
 use crate::verwalter::schedule::canonical;

@@ -401,11 +401,36 @@ fn the_toolbox_passes_its_tests() {
 }
 
 #[test]
+fn applications_are_unaffected_when_the_leader_alternates_with_release_0_11() {
+    macro_rules! released {
+        ($($name:literal),*) => {
+            [$((
+                concat!("released/applications", $name),
+                include_str!(concat!("../../../../tests/fixtures/0.11.0/toolbox/applications", $name, ".lua"))
+                    .replace("toolbox/applications/", "released/applications/"),
+            )),*]
+        };
+    }
+    let released = released!("", "/addresses", "/entries", "/jobs", "/network", "/release");
+    let mut files = vec![
+        ("main", include_str!("toolbox/applications/upgrade_tests.lua")),
+        ("simulation", include_str!("toolbox/applications/simulation.lua")),
+    ];
+    files.extend(released.iter().map(|(name, text)| (*name, &**text)));
+    let limits = SchedulerResourceLimits {
+        time: Duration::from_secs(120),
+        ..LIMITS
+    };
+    let result = run_with_limits(limits, &files, &json!({})).0;
+    assert_eq!(result.unwrap_or_else(|e| panic!("{e}"))["stages"], 11);
+}
+
+#[test]
 fn the_rust_types_decode_the_schedule_of_applications() {
-    use crate::verwalter::applications::status::{
+    use crate::verwalter::applications::model::status::{
         self, ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
     };
-    use crate::verwalter::applications::variables::{
+    use crate::verwalter::applications::model::variables::{
         ApplicationRoleVariables, NetworkRoleVariables, NETWORK_ROLE,
     };
     use crate::verwalter::schedule::rollout::RoleRolloutProgress;

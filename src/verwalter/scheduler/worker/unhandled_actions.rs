@@ -12,7 +12,7 @@ use serde_json::{json, Map, Value};
 
 use super::code::SchedulerSourceFiles;
 use super::outcome::OperatorActionResponses;
-use crate::verwalter::applications::status::STATE_KEY;
+use crate::verwalter::applications::model::status::STATE_KEY;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 

@@ -321,3 +321,21 @@ fn a_shorter_error_replaces_the_crash_of_the_previous_release() {
         assert_eq!(is_truncated_copy(&new.map(String::from), &known), is_copy);
     }
 }
+
+#[test]
+fn the_scheduler_decides_when_a_release_is_stable() {
+    let in_phase = |phase: &str| {
+        let jobs = serde_json::json!({"migrate": {"version": "v2", "node": "beta", "state": "done"}});
+        application_status(
+            "v2",
+            serde_json::json!({"newest": {"version": "v2", "phase": phase}, "jobs": jobs}),
+        )
+    };
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    for millis in [0, 20_000] {
+        assert_eq!(monitor.step(&in_phase("stabilizing"), at(millis)).1, None);
+    }
+    let (lines, code) = new_monitor(Duration::from_secs(900)).step(&in_phase("deployed"), at(0));
+    assert_eq!(code, Some(0));
+    assert!(!lines.concat().contains("migrate"), "{lines:?}");
+}

@@ -6,7 +6,7 @@ local json = require "toolbox/json"
 local simulation = require "simulation"
 local shop, tests = simulation.shop, {}
 
-local ROLLOUT = "shop/web on b, shop/web on a, shop/worker on a, shop/web on c"
+local ROLLOUT = "shop/web on a, shop/worker on a, shop/web on b, shop/web on c"
 
 local function same(actual, expected)
     actual, expected = json.encode(actual), json.encode(expected)
@@ -54,6 +54,8 @@ function tests.the_first_deployment_starts_the_database_then_the_job_then_the_re
     same(func.keys(role(world, "b").entries), { "db", "dump", "report", "web" })
     same(role(world, "b").entries.dump.addresses, role(world, "b").entries.report.addresses)
     same({ #role(world, "a").entries.web.addresses, #role(world, "a").entries.worker.addresses }, { 2, 1 })
+    world:run(5)
+    same(status(world).newest, { version = "v1", phase = "deployed" })
     same(json.encode(world.schedule), json.encode(world:run(2)))
     same(world.schedule.problems, nil)
 end
@@ -144,13 +146,13 @@ function tests.a_crashing_release_is_rolled_back_and_stays_so_after_a_failed_job
     same(world:take_starts(), "shop/migrate on a")
 end
 
-function tests.a_secret_or_a_restart_token_restarts_only_its_service_node_by_node()
+function tests.a_secret_or_a_restart_token_restarts_only_its_service_on_one_node_and_then_on_the_others()
     local world = running()
     for number, web in ipairs { { secrets = { KEY = "v2:a" } }, { secrets = { KEY = "v2:a" }, restart = "1" } } do
         world:deploy("shop", "v" .. number + 1, shop(nil, { web = web }))
-        for _, host in ipairs { "b", "a", "c" } do
+        for _, starts in ipairs { "shop/web on b", "shop/web on a, shop/web on c" } do
             world:run(3)
-            same(world:take_starts(), "shop/web on " .. host)
+            same(world:take_starts(), starts)
         end
         world:run(2)
     end
@@ -230,6 +232,7 @@ end
 
 function tests.a_scheduled_command_runs_once_and_its_failure_stays_until_a_success()
     local world = running()
+    world:run(5)
     same(status(world).jobs.report.next_run_at % 86400000, 12600000)
     same(world.schedule.application_state.next_run_at, status(world).jobs.report.next_run_at)
     world.do_jobs_fail = true
@@ -538,6 +541,77 @@ function tests.the_next_deployment_migrates_the_database_on_a_new_data_node()
     world:run(20)
     same(world:take_starts(), "shop/db on c, shop/migrate on a")
     same(status(world).needs_jobs, nil)
+end
+
+function tests.a_service_without_a_spare_instance_keeps_half_of_its_nodes_during_a_rollout()
+    local world = running { worker = { instances = 3 } }
+    world:deploy("shop", "v2", shop(nil, { worker = { instances = 3, image = "shop.2" } }))
+    for _, host in ipairs { "b", "a", "c" } do
+        world:run(3)
+        same(world:take_starts(), "shop/worker on " .. host)
+    end
+end
+
+function tests.the_stability_period_starts_when_each_changed_service_has_a_ready_instance()
+    local new = { image = "shop.2" }
+    -- The first node is ready in step 3. The worker is not on the data node, so it follows a changed database in step 6.
+    for steps, changes in pairs { [8] = { web = new, worker = new }, [11] = { db = new, worker = new }, [2] = {} } do
+        local world = running()
+        world:deploy("shop", "v2", shop(nil, changes))
+        world:run(steps - 1)
+        same(status(world).newest.phase, "stabilizing")
+        world:step()
+        same(status(world).newest.phase, "deployed")
+    end
+end
+
+function tests.a_rollback_raises_an_alert_and_keeps_the_newer_database_until_the_user_asks()
+    local world, newer = running(), { image = "shop.db2" }
+    local function images() return { role(world, "b").entries.db.image, role(world, "b").entries.dump.image, status(world).kept_services } end
+    world:deploy("shop", "v2", shop(nil, { db = newer, dump = newer, web = { image = "shop.broken" } }))
+    world:run(16)
+    same({ status(world).recent_rollbacks, status(world).results.v2.reason }, { { "v2" }, "web is in a crash loop on b" })
+    same(world:take_starts(), "shop/db on b, shop/web on b, shop/web on b")
+    world:step(nil, 600)
+    same(status(world).recent_rollbacks, nil)
+    for version, marker in pairs { v3 = "restart_of", v4 = "rollback_of" } do
+        world:deploy("shop", version, shop(), { [marker] = "v1" })
+        same({ world:run(3).upgrades.shop.from, world:take_starts(), images() }, { version, "", { "shop.db2", "shop.db2", { db = "v2" } } })
+    end
+    world:deploy("shop", "v5", shop(), { rollback_of = "v1", downgrade_data_stores = true })
+    world:run(5)
+    same(images(), { "shop.db", "shop.db" })
+    world:deploy("shop", "v6", shop(nil, { db = { image = "shop.broken" } }))
+    same({ world:run(16).upgrades.shop.failed, images() }, { "v6", { "shop.db", "shop.db" } })
+end
+
+function tests.an_overdue_scheduled_run_is_reported_and_its_predecessor_can_be_cancelled()
+    local world = running()
+    world.job_seconds = math.huge
+    world:step(nil, 86400)
+    same(world:run(3).problems, nil)
+    contains(world:step(nil, 86400).problems["shop/report"], "overdue, because the previous run has not ended on a")
+    world:deploy("shop", "v2", shop(), { restart_of = "v1", cancel_job = "report" })
+    contains(world:run(6).problems["shop/report"], "report was cancelled on a")
+    same(world:take_starts(), "shop/report-scheduled on a, shop/report-scheduled on a")
+end
+
+function tests.a_hotfix_without_jobs_is_deployed_while_the_data_node_is_down()
+    local world = running()
+    world:power_off "b"
+    world:deploy("shop", "v2", shop "shop.2", { skip_jobs = true })
+    world:run(14)
+    same({ status(world).newest.phase, status(world).jobs.migrate.state }, { "deployed", "skipped" })
+end
+
+function tests.a_cancelled_first_release_starts_nothing_more()
+    local world = simulation.new()
+    world.job_seconds = math.huge
+    world:deploy("shop", "v1", shop())
+    world:run(8)
+    world:deploy("shop", "v2", shop(), { restart_of = "v1", cancel = true })
+    world:run(6)
+    same({ world:take_starts(), status(world).results.v1.result, world.nodes.a.jobs }, { "shop/db on b, shop/migrate on a", "cancelled", {} })
 end
 
 return tests

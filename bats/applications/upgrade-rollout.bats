@@ -1,0 +1,81 @@
+#!/usr/bin/env bats
+# Upgrades three servers from the real release 0.11.0, one at a time, during a migration and a rollout.
+# bats file_tags=root,young,long
+load shop
+
+setup() {
+    [ -x "${RELEASE_0_11:-}/bin/vagga" ] || skip 'needs RELEASE_0_11, the directory that `bats/fixtures/previous-release 0.11.0` prints'
+    PATH=$RELEASE_0_11/bin:$PATH shop_create alpha beta gamma
+}
+
+teardown() {
+    [ -n "${CLUSTER:-}" ] || return 0
+    shop_report
+    cluster_destroy
+}
+
+upgrade_node() {
+    local program name
+    for program in "$CLUSTER/$1"/local/bin/{lithos,verwalter,cantal}*; do
+        name=${program##*/}
+        cp "$(command -v "${name%%_*}")" "$program.new"
+        mv "$program.new" "$program"
+    done
+    on "$1" sh -ec 'systemctl reload lithos; systemctl restart verwalter; systemctl restart cantal'
+    not prints '^0\.11\.0' on "$1" verwalter --version
+    within 60 leader "$1"
+}
+
+# move_leader PATTERN: restarts the leader until a matching node wins. A restart is too short to start a failover.
+move_leader() {
+    local node
+    for _ in {1..20}; do
+        within 60 leader
+        node=$(leader) || continue
+        [[ ! $node =~ $1 ]] || return 0
+        on "$node" systemctl restart verwalter
+        within 60 leader "$node"
+    done
+    false
+}
+
+# Only the current scheduler writes the phase.
+has_phase() { grep -q "\"phase\":\"$1" "$CLUSTER/gamma/lib/verwalter/schedule/schedule.json"; }
+open_gate() { echo open >"$(dirname "$(find "$CLUSTER/gamma/lib/lithos-data/shop" -name migrations)")/$1"; }
+
+@test "an upgrade in the middle of a release restarts no container, repeats no job and loses no request" {
+    cat >gate <<'SH'
+until wget -qO- "$DB_URL/cgi-bin/table?$1" | grep -q open; do sleep 1; done
+SH
+    git add gate
+    echo 'sh gate migration' >>migrate.sh
+    sed -i 's|run: \[httpd, -f, -v.*|run: [sh, -c, "sh gate rollout; exec httpd -f -p 8000 -h www"]|; s|cgi-bin/health"|&, timeout: 10m|' vagga.yaml
+    echo two >www/version
+    stores=$(instances 'db|cache')
+    load_start shop.example.com $NODES
+    background vagga --on shop _deploy
+    within 60 has_rows 1 two migrations
+
+    processes=$(instances '[a-z]+')
+    upgrade_node alpha
+    move_leader alpha
+    within 30 has_phase preparing
+    move_leader 'beta|gamma'
+    within 30 not has_phase ''
+    [ "$(instances '[a-z]+')" = "$processes" ]
+
+    open_gate migration
+    within 60 has_instances 4 web
+    holds_for 5 has_instances 4 web
+    processes=$(instances '[a-z]+')
+    for node in beta gamma; do upgrade_node "$node"; done
+    within 30 has_phase rolling_out
+    [ "$(instances '[a-z]+')" = "$processes" ]
+
+    open_gate rollout
+    background_wait
+    serves two
+    has_rows 1 two migrations
+    [ "$(instances 'db|cache')" = "$stores" ]
+    load_stop
+}

@@ -1,0 +1,394 @@
+//! The rules for a release with the variable `processes`, which describes a whole application.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value};
+
+use crate::application::job_schedule;
+use crate::application::process::{self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
+use crate::verwalter::applications::model::input::ApplicationSettings;
+use crate::verwalter::applications::model::variable_sets::{self, VARIABLE_SETS_KEY};
+use crate::verwalter::distribution::manifest::{is_version_name, ReleaseManifest, SignedReleaseManifest};
+
+pub const AUTHOR_VARIABLE: &str = "author";
+pub const ROLLBACK_VARIABLE: &str = "rollback_of";
+pub const RESTART_VARIABLE: &str = "restart_of";
+/// Lists the services that get no instances. It applies only together with [`RESTART_VARIABLE`].
+pub const STOPPED_VARIABLE: &str = "stopped_services";
+pub const SKIP_JOBS_VARIABLE: &str = "skip_jobs";
+/// Lets a rollback restore the images of data stores too.
+pub const DOWNGRADE_VARIABLE: &str = "downgrade_data_stores";
+/// Together with [`RESTART_VARIABLE`], cancels the release in progress and its jobs.
+pub const CANCEL_VARIABLE: &str = "cancel";
+/// Names a job or scheduled command whose run is to stop.
+pub const CANCEL_JOB_VARIABLE: &str = "cancel_job";
+const DIRTY_VARIABLE: &str = "dirty";
+const MAX_AUTHOR_BYTES: usize = 256;
+
+/// The variables that [`decode_processes`] validates by type. The built-in templates never pass them to a
+/// shell, so they are exempt from the character limits of a deploy key.
+pub const TYPED_VARIABLES: [&str; 11] = [
+    SKIP_JOBS_VARIABLE,
+    DOWNGRADE_VARIABLE,
+    CANCEL_VARIABLE,
+    CANCEL_JOB_VARIABLE,
+    VARIABLE_SETS_KEY,
+    STOPPED_VARIABLE,
+    PROCESSES_VARIABLE,
+    DIRTY_VARIABLE,
+    AUTHOR_VARIABLE,
+    ROLLBACK_VARIABLE,
+    RESTART_VARIABLE,
+];
+
+/// Validates the [`TYPED_VARIABLES`] and returns the processes, if the release has any. In format 1,
+/// `processes` is an ordinary variable.
+pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProcesses>, String> {
+    let variables = &manifest.variables;
+    if manifest.format < 2 || !variables.contains_key(PROCESSES_VARIABLE) {
+        return Ok(None);
+    }
+    let processes = variable_sets::unpack(variables)?;
+    process::validate(&processes)?;
+    for (name, process) in &processes {
+        let mut used = std::iter::once(&process.image).chain(&process.base_image);
+        if let Some(unknown) = used.find(|used| manifest.images.iter().all(|image| image.name != **used)) {
+            return Err(format!(
+                "process {name:?}: {unknown:?} is not an image of this release; use one of its images"
+            ));
+        }
+    }
+    let is_service = |name: &Value| {
+        name.as_str()
+            .and_then(|name| processes.get(name))
+            .is_some_and(|process| process.kind == ReleaseProcessKind::Service)
+    };
+    for (name, value) in variables {
+        let text = value.as_str();
+        let expected = match &**name {
+            DIRTY_VARIABLE if !value.is_boolean() => "true or false",
+            SKIP_JOBS_VARIABLE | DOWNGRADE_VARIABLE | CANCEL_VARIABLE if *value != true => "true",
+            CANCEL_JOB_VARIABLE if !text.is_some_and(process::is_process_name) => "the name of a job",
+            AUTHOR_VARIABLE if text.is_none_or(|text| text.len() > MAX_AUTHOR_BYTES) => "a short string",
+            ROLLBACK_VARIABLE | RESTART_VARIABLE if !text.is_some_and(is_version_name) => "a version name",
+            STOPPED_VARIABLE if !value.as_array().is_some_and(|names| names.iter().all(is_service)) => {
+                "a list of services"
+            }
+            _ => continue,
+        };
+        return Err(format!("invalid variable `{name}`: expected {expected}"));
+    }
+    Ok(Some(processes))
+}
+
+/// Checks `release` against its sandbox. `settings` is `None` if the sandbox is not an application.
+pub fn check_sandbox(
+    release: &SignedReleaseManifest,
+    settings: Option<&ApplicationSettings>,
+    has_image_keys: bool,
+    by_owner: bool,
+) -> Result<(), String> {
+    let application = &release.manifest.application;
+    let (processes, settings) = match (release.processes(), settings) {
+        (Some(processes), Some(settings)) => (processes, settings),
+        (None, Some(_)) => {
+            return Err(format!(
+                "{application} is an application, so a release must describe its services; deploy it with \
+                 `vagga --on {application} _deploy`"
+            ))
+        }
+        (Some(_), None) if !by_owner => {
+            return Err(format!(
+                "sandbox {application} has no key `application`, so a deploy key cannot set `processes`; \
+                 ask the cluster's owner to add `application` to the sandbox file, or deploy without --on"
+            ))
+        }
+        (_, None) => return Ok(()),
+    };
+    let services = processes
+        .values()
+        .filter(|process| process.kind == ReleaseProcessKind::Service);
+    let instances: u64 = services.map(|service| u64::from(service.instances)).sum();
+    if instances > settings.max_instances.into() {
+        return Err(format!(
+            "the release has {instances} instances, but {application} is limited to {}; reduce `instances`, or \
+             ask the cluster's owner to raise `max-instances` in the sandbox",
+            settings.max_instances
+        ));
+    }
+    let mut all = processes.values();
+    // An environment variable such as LD_PRELOAD could change what a signed image runs.
+    if has_image_keys && !by_owner && all.any(|one| one.variables().next().is_some()) {
+        return Err(format!(
+            "sandbox {application} runs only signed images (`image-keys`), so a deploy key cannot set \
+             environment variables or secrets; deploy with an owner's key"
+        ));
+    }
+    // A job or schedule would run one of the image's commands, which only an owner may run.
+    let automatic = processes
+        .iter()
+        .find(|(_, one)| one.kind == ReleaseProcessKind::Job || one.schedule.is_some());
+    if let Some((name, _)) = automatic.filter(|_| has_image_keys && !by_owner) {
+        return Err(format!(
+            "sandbox {application} runs only signed images (`image-keys`), so a deploy key cannot run {name:?} \
+             as a job or on a schedule; deploy with an owner's key"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether `processes` has only the fields that 0.11 supports. Such a release does not list its volumes.
+pub fn has_0_11_format(processes: &ReleaseProcesses) -> bool {
+    processes.values().all(|one| {
+        !one.has_private_config
+            && !one.stops_first
+            && one.volumes.is_empty()
+            && one.time_zone.is_none()
+            && one.timeout_secs.is_none()
+            && !one.schedule.as_deref().is_some_and(job_schedule::is_cron)
+            && one.secret_variables.is_empty()
+    })
+}
+
+pub fn stopped_services(manifest: &ReleaseManifest) -> BTreeSet<String> {
+    let variables = &manifest.variables;
+    let names = variables
+        .get(STOPPED_VARIABLE)
+        .filter(|_| variables.contains_key(RESTART_VARIABLE));
+    let names = names.and_then(Value::as_array).into_iter().flatten();
+    names.filter_map(Value::as_str).map(String::from).collect()
+}
+
+/// Returns the version that a rollback or restart repeats.
+pub fn repeated_version(manifest: &ReleaseManifest) -> Option<&str> {
+    let mut names = [ROLLBACK_VARIABLE, RESTART_VARIABLE].into_iter();
+    names.find_map(|name| manifest.variables.get(name)?.as_str())
+}
+
+/// Returns the variables that a rollback or restart copies from the release that it repeats.
+pub fn repeatable_variables(manifest: &ReleaseManifest) -> Map<String, Value> {
+    let mut variables = manifest.variables.clone();
+    for name in [
+        AUTHOR_VARIABLE,
+        ROLLBACK_VARIABLE,
+        RESTART_VARIABLE,
+        STOPPED_VARIABLE,
+        SKIP_JOBS_VARIABLE,
+        DOWNGRADE_VARIABLE,
+        CANCEL_VARIABLE,
+        CANCEL_JOB_VARIABLE,
+    ] {
+        variables.remove(name);
+    }
+    let processes = variables
+        .get_mut(PROCESSES_VARIABLE)
+        .and_then(Value::as_object_mut);
+    let processes = processes.into_iter().flat_map(Map::values_mut);
+    for process in processes.filter_map(Value::as_object_mut) {
+        process.remove("restart");
+    }
+    variables
+}
+
+/// Refuses a rollback or restart that would undo a release which its sender has not seen. `known` lists the
+/// versions from newest to oldest. A node that lacks the base is merely behind.
+pub fn check_base<'a>(
+    manifest: &ReleaseManifest,
+    mut known: impl Iterator<Item = &'a str>,
+) -> Result<(), String> {
+    match known.next().zip(manifest.based_on.as_ref()) {
+        Some((newest, base)) if known.any(|older| older == base) => Err(format!(
+            "nothing was changed, because {} {newest} arrived in the meantime; review it, and run the command again",
+            manifest.application
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
+    use crate::verwalter::distribution::manifest::{image_name, ReleaseManifestImageRef};
+    use crate::verwalter::distribution::release_variables::violations;
+
+    pub const WEB_IMAGE: &str = "shop.3f9a12c4d5e6";
+
+    /// Returns a release with two images, the service `db` and `processes`.
+    pub fn application_manifest(version: &str, mut processes: Value) -> ReleaseManifest {
+        let (mut manifest, id) = (sample_manifest(version), "d".repeat(64));
+        let name = image_name("shop", &id);
+        processes["db"] = json!({"image": name, "instances": 1});
+        manifest.format = 2;
+        manifest.images.push(ReleaseManifestImageRef {
+            name,
+            id,
+            signature: None,
+        });
+        manifest.variables.insert(PROCESSES_VARIABLE.into(), processes);
+        manifest
+    }
+
+    fn parse(manifest: ReleaseManifest) -> Result<SignedReleaseManifest, String> {
+        SignedReleaseManifest::parse(&SignedReleaseManifest::new(manifest, &keys()[0]).unwrap().text)
+    }
+
+    #[test]
+    fn a_request_that_is_based_on_a_replaced_release_is_refused() {
+        for (base, is_accepted) in [
+            (Some("v1"), false),
+            (Some("v2"), true),
+            (Some("v3"), true),
+            (None, true),
+        ] {
+            let manifest = ReleaseManifest {
+                based_on: base.map(String::from),
+                ..sample_manifest("v4")
+            };
+            assert_eq!(
+                check_base(&manifest, ["v2", "v1"].into_iter()).is_ok(),
+                is_accepted,
+                "{base:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn processes_are_validated_by_type() {
+        for (processes, expected) in [
+            (
+                json!({"web": {"image": "bank.3f9a12c4d5e6"}}),
+                "not an image of this release",
+            ),
+            (
+                json!({"web": {"image": "shop.000000000000"}}),
+                "not an image of this release",
+            ),
+            (
+                json!({"web": {"image": WEB_IMAGE, "base_image": "bank.3f9a12c4d5e6"}}),
+                "not an image of this release",
+            ),
+            (json!({"../web": {"image": WEB_IMAGE}}), "invalid name"),
+            (
+                json!({"web": {"image": WEB_IMAGE, "config": "/x"}}),
+                "unknown field",
+            ),
+            (
+                json!({"web": {"image": WEB_IMAGE, "instances": -1}}),
+                "invalid variable",
+            ),
+        ] {
+            let error = parse(application_manifest("v1", processes)).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn only_typed_variables_may_contain_shell_characters() {
+        let with_value =
+            |text| application_manifest("v1", json!({"web": {"image": WEB_IMAGE, "environ": {"A": text}}}));
+        let mut manifest = with_value("$(id), a: \"\n");
+        manifest.variables.insert("author".into(), "Zoë <z@a.com>".into());
+        let release = parse(manifest.clone()).unwrap();
+        assert_eq!(
+            (release.check_shell_safe(), violations(&release).count()),
+            (Ok(()), 0)
+        );
+        assert_eq!(
+            violations(&parse(with_value("bank.3f9a12c4d5e6")).unwrap()).count(),
+            1
+        );
+
+        let mut format_1 = manifest.clone();
+        format_1.format = 1;
+        assert!(parse(format_1.clone()).unwrap_err().contains("one image"));
+        format_1.images.pop();
+        let release = parse(format_1).unwrap();
+        assert!(release.processes().is_none() && release.check_shell_safe().is_err());
+
+        manifest.variables.insert("commit".into(), "$(id)".into());
+        assert!(parse(manifest).unwrap().check_shell_safe().is_err());
+    }
+
+    #[test]
+    fn image_keys_reserve_jobs_and_schedules_for_owners() {
+        let settings = ApplicationSettings {
+            max_instances: 3,
+            ..ApplicationSettings::default()
+        };
+        for (process, is_reserved) in [
+            (json!({"image": WEB_IMAGE, "kind": "job"}), true),
+            (
+                json!({"image": WEB_IMAGE, "kind": "command", "schedule": "03:30"}),
+                true,
+            ),
+            (json!({"image": WEB_IMAGE, "kind": "command"}), false),
+        ] {
+            let release = parse(application_manifest("v1", json!({"reset": process}))).unwrap();
+            let check =
+                |has_image_keys, by_owner| check_sandbox(&release, Some(&settings), has_image_keys, by_owner);
+            assert_eq!((check(true, true), check(false, false)), (Ok(()), Ok(())));
+            let is_refused = check(true, false).map_err(|error| error.contains("cannot run \"reset\""));
+            assert_eq!(is_refused, if is_reserved { Err(true) } else { Ok(()) });
+        }
+    }
+
+    #[test]
+    fn the_sandbox_limits_a_release() {
+        let settings = ApplicationSettings {
+            max_instances: 3,
+            ..ApplicationSettings::default()
+        };
+        let release = |instances: u32| {
+            let web = json!({"image": WEB_IMAGE, "instances": instances, "environ": {"A": "b"}});
+            let job = json!({"image": WEB_IMAGE, "instances": 1, "kind": "job"});
+            parse(application_manifest("v1", json!({"web": web, "migrate": job}))).unwrap()
+        };
+        let (limited, plain) = (Some(&settings), parse(sample_manifest("v1")).unwrap());
+        assert_eq!(check_sandbox(&release(2), limited, false, false), Ok(()));
+        assert_eq!(check_sandbox(&release(2), limited, true, true), Ok(()));
+        assert_eq!(check_sandbox(&plain, None, true, false), Ok(()));
+        for (result, expected) in [
+            (check_sandbox(&release(3), limited, false, false), "limited to 3"),
+            (
+                check_sandbox(&release(u32::MAX), limited, false, false),
+                "limited to 3",
+            ),
+            (check_sandbox(&release(2), limited, true, false), "image-keys"),
+            (
+                check_sandbox(&release(2), None, false, false),
+                "no key `application`",
+            ),
+            (check_sandbox(&plain, limited, false, true), "vagga --on shop"),
+        ] {
+            assert!(result.unwrap_err().contains(expected), "{expected}");
+        }
+    }
+
+    #[test]
+    fn image_keys_reserve_secret_variables_for_owners() {
+        let settings = ApplicationSettings {
+            max_instances: 3,
+            ..ApplicationSettings::default()
+        };
+        let web = json!({"image": WEB_IMAGE, "secret_variables": {"A": "v2:"}});
+        let mut manifest = application_manifest("v1", json!({"web": web}));
+        let packed = variable_sets::pack(decode_processes(&manifest).unwrap().unwrap());
+        manifest.variables.extend(packed);
+        manifest
+            .variables
+            .insert(process::RULES_VARIABLE.into(), "0.12".into());
+        assert_eq!(repeatable_variables(&manifest), manifest.variables);
+        let release = parse(manifest).unwrap();
+        assert_eq!(
+            (release.check_shell_safe(), violations(&release).count()),
+            (Ok(()), 0)
+        );
+        assert_eq!(check_sandbox(&release, Some(&settings), true, true), Ok(()));
+        assert!(check_sandbox(&release, Some(&settings), true, false)
+            .unwrap_err()
+            .contains("image-keys"));
+    }
+}

@@ -1,0 +1,128 @@
+//! Determines the persistent volumes of a release, and those that another release would detach.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
+use crate::config::YamlDocument;
+use crate::sys::path::ConfinedRootDir;
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::verwalter::distribution::store::ImageStore;
+
+const MAX_CONTAINER_FILE_BYTES: u64 = 1 << 20;
+
+/// Returns the processes of `release`. For a release of 0.11, `volumes` comes from the container files.
+pub fn processes_with_volumes(
+    release: &SignedReleaseManifest,
+    store: &ImageStore,
+) -> Result<ReleaseProcesses, String> {
+    let mut processes = release.processes().cloned().unwrap_or_default();
+    for (name, process) in &mut processes {
+        if process.has_volume && process.volumes.is_empty() && !process.has_private_config {
+            let image = store
+                .path(&process.image)
+                .ok_or(io::Error::other("the image is not on this node"));
+            process.volumes = image.and_then(|image| read_volumes(&image, name)).map_err(|e| {
+                format!(
+                    "cannot read the volumes of {} from /config/{name}.yaml in {}: {e}; use a node for which \
+                     `verwalter images` lists that image",
+                    release.name(), process.image
+                )
+            })?;
+        }
+    }
+    Ok(processes)
+}
+
+fn read_volumes(image: &Path, process: &str) -> io::Result<BTreeMap<String, String>> {
+    let (path, mut bytes) = (format!("config/{process}.yaml"), Vec::new());
+    let file = ConfinedRootDir::open(image)?.open_read(Path::new(&path))?;
+    file.take(MAX_CONTAINER_FILE_BYTES).read_to_end(&mut bytes)?;
+    let volumes =
+        YamlDocument::parse_bytes(&path, &bytes).tagged_entry_fields("volumes", "Persistent", "path");
+    let volumes = volumes
+        .ok_or(io::Error::other("the file is invalid"))?
+        .into_iter();
+    Ok(volumes
+        .map(|(target, source)| (target, source.trim_matches('/').into()))
+        .collect())
+}
+
+/// Returns the names of the volumes that `new` detaches, each with one of its lost mounts, such as `/data of db`.
+pub fn detached(running: &ReleaseProcesses, new: &ReleaseProcesses) -> BTreeMap<String, String> {
+    let is_service = |process: &ReleaseProcess| process.kind == ReleaseProcessKind::Service;
+    let mut old = Vec::from_iter(running);
+    old.sort_by_key(|(_, process)| !is_service(process));
+    let mut detached = BTreeMap::new();
+    for (name, process) in old {
+        for (target, source) in &process.volumes {
+            let has_data = |other: &ReleaseProcess| {
+                other
+                    .volumes
+                    .values()
+                    .any(|path| Path::new(source).starts_with(path))
+            };
+            let is_kept = match new.get(name) {
+                _ if !is_service(process) => new.values().any(has_data),
+                Some(successor) => has_data(successor),
+                None => new.values().any(|other| is_service(other) && has_data(other)),
+            };
+            if !is_kept {
+                let volume = source.split('/').next().unwrap_or(source);
+                detached
+                    .entry(volume.into())
+                    .or_insert_with(|| format!("{target} of {name}"));
+            }
+        }
+    }
+    detached
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn a_service_must_keep_its_data() {
+        let service = |source| json!({"volumes": {"/data": source}});
+        let dump = json!({"kind": "command", "volumes": {"/data": "db"}});
+        let running = from_value(json!({"db": service("db/16")})).unwrap();
+        for (new, is_detached) in [
+            (json!({"db": service("db/16")}), false),
+            (json!({"renamed": service("db")}), false),
+            (json!({"db": service("db/17")}), true),
+            (json!({"db": service("d")}), true),
+            (json!({"db": {}, "web": service("db")}), true),
+            (json!({"renamed": service("other"), "dump": dump}), true),
+            (json!({}), true),
+        ] {
+            let expected = is_detached.then(|| ("db".into(), "/data of db".into()));
+            assert_eq!(
+                detached(&running, &from_value(new.clone()).unwrap()),
+                BTreeMap::from_iter(expected),
+                "{new}"
+            );
+        }
+    }
+
+    #[test]
+    fn volumes_of_0_11_come_from_the_container_file() {
+        let image = TestTempDir::new();
+        fs::create_dir(image.0.join("config")).unwrap();
+        let text =
+            "volumes:\n  /tmp: !Tmpfs {size: 1}\n  /my-data: !Persistent {path: /my-db, mkdir: true}\n";
+        fs::write(image.0.join("config/db.yaml"), text).unwrap();
+        fs::write(image.0.join("config/damaged.yaml"), "volumes: [").unwrap();
+        assert_eq!(
+            json!(read_volumes(&image.0, "db").unwrap()),
+            json!({"/my-data": "my-db"})
+        );
+        assert!(read_volumes(&image.0, "damaged").is_err() && read_volumes(&image.0, "missing").is_err());
+    }
+}

@@ -1,0 +1,138 @@
+//! Collects the reports on an application from the nodes of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use crate::application::process::ReleaseProcessKind;
+use crate::cluster::api_client::DaemonApiClient;
+use crate::verwalter::applications::server::report::ApplicationReport;
+use crate::verwalter::distribution::client::read_key;
+use crate::verwalter::distribution::client::report::{decode_report, report_request, REPORT_TIMEOUT};
+
+/// The application that a command addresses, and the means to reach it.
+pub struct ApplicationTarget {
+    pub application: String,
+    /// The addresses from `--to`, each with the host name as the user wrote it.
+    pub addresses: Vec<(SocketAddr, String)>,
+    pub key_file: PathBuf,
+}
+
+/// The reports of all nodes that responded.
+#[derive(Default)]
+pub struct ApplicationClusterView {
+    /// The report from which the facts about the whole cluster are taken.
+    pub overview: ApplicationReport,
+    pub reports: BTreeMap<String, ApplicationReport>,
+    /// The host that `ssh` connects to for each node, including the nodes that did not respond.
+    pub hosts: BTreeMap<String, String>,
+}
+
+impl ApplicationTarget {
+    /// Queries the given nodes, and the other nodes that their reports list, concurrently. Does not wait for
+    /// a node that the cluster already considers unreachable. Fails if no node returns a report.
+    pub fn query(&self) -> Result<ApplicationClusterView, String> {
+        let key = read_key(&self.key_file)?;
+        let mut client = DaemonApiClient::new(None, REPORT_TIMEOUT)?;
+        let mut view = ApplicationClusterView::default();
+        let (mut queue, mut requested, mut pending) =
+            (self.addresses.clone(), BTreeSet::new(), BTreeMap::new());
+        let mut errors = BTreeSet::new();
+        loop {
+            for (address, host) in queue.drain(..).filter(|(address, _)| requested.insert(*address)) {
+                let id = client.send(report_request(address, &key, &self.application));
+                pending.insert(id, (address, host));
+            }
+            if pending.is_empty() || view.is_complete() {
+                break;
+            }
+            let (id, response) = client.receive()?;
+            let Some((address, host)) = pending.remove(&id) else {
+                continue;
+            };
+            match decode_report(address, response) {
+                Ok(report) => {
+                    let others = report
+                        .nodes
+                        .iter()
+                        .filter(|(name, _)| !view.reports.contains_key(*name));
+                    for (name, address) in others.filter_map(|(name, node)| Some((name, node.address?))) {
+                        let given = self.addresses.iter().find(|(given, _)| *given == address);
+                        let host = given.map_or(address.ip().to_string(), |(_, host)| host.clone());
+                        view.hosts.insert(name.clone(), host.clone());
+                        queue.push((address, host));
+                    }
+                    view.add(report, host);
+                }
+                Err(error) => drop(errors.insert(error)),
+            }
+        }
+        if view.reports.is_empty() {
+            return Err(Vec::from_iter(errors).join("\n"));
+        }
+        // With an invalid `accept.yaml`, sshd refuses every key without giving a reason.
+        for (node, report) in &view.reports {
+            if let Some(error) = &report.rules_error {
+                crate::report!(
+                    "warning: {node} may refuse logs and commands until you fix this error there: {error}"
+                );
+            }
+        }
+        Ok(view)
+    }
+}
+
+impl ApplicationClusterView {
+    /// Adds the report that was received from `host`, unless its node has responded at another address.
+    pub fn add(&mut self, report: ApplicationReport, host: String) {
+        if self.reports.contains_key(&report.node) {
+            return;
+        }
+        // A node without a leader may be cut off from the others and have an old schedule.
+        if self.reports.is_empty()
+            || self.overview.no_leader_reason.is_some() && report.no_leader_reason.is_none()
+        {
+            self.overview = report.clone();
+        }
+        self.hosts.insert(report.node.clone(), host);
+        self.reports.insert(report.node.clone(), report);
+    }
+
+    fn is_complete(&self) -> bool {
+        let mut nodes = self.overview.nodes.iter();
+        !self.reports.is_empty()
+            && self.overview.no_leader_reason.is_none()
+            && nodes.all(|(name, node)| !node.is_reachable || self.reports.contains_key(name))
+    }
+
+    /// Returns the services `names`, or all services if `names` is empty. Fails if one does not exist.
+    pub fn select_services(&self, application: &str, names: &[String]) -> Result<Vec<String>, String> {
+        let services = self
+            .overview
+            .processes
+            .iter()
+            .filter(|(_, process)| process.kind == ReleaseProcessKind::Service);
+        let mut services = Vec::from_iter(services.map(|(name, _)| name.clone()));
+        if services.is_empty() {
+            return Err(format!(
+                "{application} has no services; deploy a release with `vagga --on {application} _deploy`"
+            ));
+        }
+        if let Some(name) = names.iter().find(|name| !services.contains(name)) {
+            return Err(format!(
+                "{application} has no service {name:?}; choose one of {}",
+                services.join(", ")
+            ));
+        }
+        services.retain(|name| names.is_empty() || names.contains(name));
+        Ok(services)
+    }
+
+    /// Returns the nodes that have not responded.
+    pub fn unreachable_nodes(&self) -> impl Iterator<Item = &String> {
+        self.overview
+            .nodes
+            .keys()
+            .filter(|name| !self.reports.contains_key(*name))
+    }
+}

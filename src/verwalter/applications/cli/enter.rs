@@ -1,0 +1,328 @@
+//! The two commands that sshd runs on a node: `authorized-keys` decides who may log in as the user `app`, and
+//! `enter` serves the request of such a login as root.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use super::daemon_dirs::VerwalterDaemonDirs;
+use super::{exit_code, print_text};
+use crate::config::document::read_limited;
+use crate::config::YamlDocument;
+use crate::daemon::executable;
+use crate::lithos_config::application::SandboxApplicationConfig;
+use crate::lithos_config::images::SandboxImageConfig;
+use crate::lithos_config::master::LithosDirectories;
+use crate::secrets::openssh;
+use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::sys::{poll, process, tty};
+use crate::verwalter::applications::model::output_log;
+use crate::verwalter::applications::node::log_reader::ApplicationLogReader;
+use crate::verwalter::applications::node::protocol::{
+    ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest,
+};
+use crate::verwalter::distribution::accept::DeployAcceptanceRules;
+use crate::verwalter::distribution::ipc::ImageDistributionSettings;
+use crate::verwalter::events::ClusterEventLog;
+
+/// Interval at which a log is read and the connection is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval at which a client that follows a log gets its cursor, and its key is checked again.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+
+fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, String> {
+    // Only the paths matter for reading the rules.
+    let settings = ImageDistributionSettings {
+        config: dirs.config.clone(),
+        storage: dirs.storage.clone(),
+        schedule: Default::default(),
+        address: ([0; 4], 0).into(),
+        hostname: String::new(),
+        zone: String::new(),
+        cluster: String::new(),
+        key: None,
+        lithos_metrics: None,
+    };
+    DeployAcceptanceRules::read(&settings)?.ok_or_else(|| {
+        format!(
+            "{}/accept.yaml is missing; run `verwalter setup` for this node",
+            dirs.config.display()
+        )
+    })
+}
+
+/// Prints the valid keys in the format of `authorized_keys`.
+pub fn print_authorized_keys() -> Result<i32, String> {
+    print_text(&authorized_keys(
+        &read_rules(&VerwalterDaemonDirs::of_this_node()?)?,
+        &executable::current_path()?,
+        UnixTime::now(),
+    ))
+}
+
+fn authorized_keys(rules: &DeployAcceptanceRules, program: &Path, now: UnixTime) -> String {
+    // The command names the key by its fingerprint, because a key's name may contain shell syntax.
+    let lines = rules
+        .signers()
+        .filter(|signer| !signer.is_expired(now))
+        .map(|signer| {
+            let (fingerprint, key) = (
+                openssh::fingerprint(&signer.key),
+                openssh::public_key_line(&signer.key),
+            );
+            format!(
+                "restrict,pty,command=\"exec sudo -n {} app enter {fingerprint}\" {key}\n",
+                program.display()
+            )
+        });
+    lines.collect()
+}
+
+/// Checks that the key with `fingerprint` may make `request`, and returns the key's name.
+fn authorize(
+    rules: &DeployAcceptanceRules,
+    sandboxes: &LithosDirectories,
+    fingerprint: &str,
+    request: &ApplicationSshRequest,
+    now: UnixTime,
+) -> Result<String, String> {
+    let application = &request.application;
+    let signer = rules
+        .find_signer(fingerprint)
+        .filter(|signer| !signer.is_expired(now));
+    let signer =
+        signer.ok_or_else(|| format!("key {fingerprint} is revoked or has expired; use another key"))?;
+    rules.authorize(signer, application)?;
+    let path = sandboxes.sandbox_file(application);
+    let bytes = read_limited(&path).map_err(|e| {
+        format!(
+            "cannot read {}: {e}; create the application with `verwalter new`",
+            path.display()
+        )
+    })?;
+    // The commands of another sandbox were written by the operator, who has not offered them to deploy keys.
+    let document = YamlDocument::parse_bytes(&path.display().to_string(), &bytes);
+    if SandboxApplicationConfig::read(&document, &path)?.is_none() {
+        return Err(format!(
+            "sandbox {application} has no key `application` in its YAML file; log in to the node to use \
+             lithos directly"
+        ));
+    }
+    let is_command = !matches!(request.action, ApplicationSshAction::Logs(_));
+    if is_command && !signer.is_owner() && !SandboxImageConfig::parse(&path, &bytes)?.image_keys.is_empty() {
+        return Err(format!(
+            "key {} cannot run commands in {application}, because its sandbox has `image-keys`; use an owner's key",
+            signer.name
+        ));
+    }
+    Ok(signer.name.clone())
+}
+
+/// Serves the request in `SSH_ORIGINAL_COMMAND` for the key with `fingerprint`.
+pub fn serve(fingerprint: &str) -> Result<i32, String> {
+    let request = ApplicationSshRequest::decode(&std::env::var("SSH_ORIGINAL_COMMAND").unwrap_or_default())?;
+    let sandboxes = LithosDirectories::of_this_host();
+    let dirs = VerwalterDaemonDirs::of_this_node()?;
+    let check = || {
+        authorize(
+            &read_rules(&dirs)?,
+            &sandboxes,
+            fingerprint,
+            &request,
+            UnixTime::now(),
+        )
+    };
+    let application = &request.application;
+    let key = check()
+        .inspect_err(|reason| record(&dirs, &format!("access to {application} was refused: {reason}")))?;
+    match &request.action {
+        ApplicationSshAction::Logs(query) => {
+            record(&dirs, &format!("key {key} read the logs of {application}"));
+            send_log(application, query, check)
+        }
+        ApplicationSshAction::Run { command, arguments } => {
+            // The arguments are left out, because they may contain passwords.
+            record(
+                &dirs,
+                &format!("key {key} ran the command {command} of {application}"),
+            );
+            run_lithos(&["cmd", application, command], arguments)
+        }
+        ApplicationSshAction::Exec { service, arguments } => {
+            record(
+                &dirs,
+                &format!("key {key} ran a program in the service {service} of {application}"),
+            );
+            run_lithos(&["exec", &format!("{application}/{service}")], arguments)
+        }
+    }
+}
+
+/// Adds `text` to this node's `verwalter events`. A failure is not fatal, so that a backup works on a full disk.
+fn record(dirs: &VerwalterDaemonDirs, text: &str) {
+    if let Err(error) = ClusterEventLog::new(&dirs.storage).add(UnixTime::now(), text) {
+        crate::report!("cannot record this login in {error}; check the free space on the node");
+    }
+}
+
+fn send_log(
+    application: &str,
+    query: &ApplicationLogQuery,
+    check_key: impl Fn() -> Result<String, String>,
+) -> Result<i32, String> {
+    let path = output_log::path(application);
+    let mut reader = ApplicationLogReader::new(path.clone(), application, query.clone());
+    let mut heartbeat_at = MonotonicTime::ZERO;
+    loop {
+        let mut messages = reader
+            .read()
+            .map_err(|e| format!("cannot read {}: {e}", path.display()))?;
+        if MonotonicTime::now() >= heartbeat_at {
+            check_key()?;
+            messages.push_back(ApplicationLogMessage {
+                cursor: reader.cursor(),
+                line: None,
+            });
+            heartbeat_at = MonotonicTime::now() + HEARTBEAT_INTERVAL;
+        }
+        print_text(&String::from_iter(
+            messages
+                .iter()
+                .map(|message| format!("{}\n", serde_json::json!(message))),
+        ))?;
+        if !query.follow || poll::has_hung_up(io::stdout().as_fd()) {
+            return Ok(0);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn run_lithos(subcommand: &[&str], arguments: &[String]) -> Result<i32, String> {
+    let program = executable::sibling("lithos")?;
+    let failure = |e: io::Error| format!("cannot run {}: {e}", program.display());
+    let mut lithos = Command::new(&program);
+    lithos.args(subcommand).args(arguments);
+    // When the connection is lost, the terminal sends SIGHUP, and `lithos cmd` stops the container.
+    if tty::is_terminal(io::stdin().as_fd()) {
+        return Err(failure(lithos.exec()));
+    }
+    // Without a terminal, sshd sends no signal and only closes its pipes. It also closes stdout when the
+    // client's reader exits, as with `| head`, so only stderr shows that the connection is gone.
+    let mut child = lithos.spawn().map_err(failure)?;
+    loop {
+        if let Some(status) = child.try_wait().map_err(failure)? {
+            return Ok(exit_code(status));
+        }
+        if poll::has_hung_up(io::stderr().as_fd()) {
+            // The signal is repeated, because `lithos cmd` ignores it until the container has started.
+            let _ = process::kill(child.id() as i32, libc::SIGTERM);
+            std::thread::sleep(HEARTBEAT_INTERVAL);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY, PUBLIC_KEY};
+    use crate::sys::fs::replace;
+    use crate::sys::fs::tests::TestTempDir;
+
+    const BEFORE_EXPIRY: UnixTime = UnixTime::from_secs(1_000_000_000);
+    const AFTER_EXPIRY: UnixTime = UnixTime::from_secs(2_000_000_000);
+
+    /// Returns rules with an owner and the deploy key `ci`, followed by the fingerprints of both.
+    fn rules(dir: &Path) -> (DeployAcceptanceRules, String, String) {
+        let keys = openssh::parse_private_keys(&[PRIVATE_KEY, OTHER_PRIVATE_KEY].concat()).unwrap();
+        let accept = format!("owners: [{:?}]", PUBLIC_KEY.trim());
+        replace(&dir.join("accept.yaml"), accept.as_bytes(), 0o644).unwrap();
+        let line = openssh::public_key_line(keys[1].public());
+        fs::create_dir(dir.join("keys")).unwrap();
+        let file = format!("key: {line}\napplications: [shop, signed, plain]\nuntil: 2031-04-05");
+        replace(&dir.join("keys/ci.yaml"), file.as_bytes(), 0o644).unwrap();
+        let fingerprint = |index: usize| openssh::fingerprint(keys[index].public());
+        let dirs = VerwalterDaemonDirs {
+            config: dir.into(),
+            storage: dir.join("storage"),
+        };
+        (read_rules(&dirs).unwrap(), fingerprint(0), fingerprint(1))
+    }
+
+    #[test]
+    fn only_unexpired_keys_may_log_in_and_each_has_a_forced_command() {
+        let dir = TestTempDir::new();
+        let (rules, owner, _) = rules(&dir.0);
+        let keys = |now| authorized_keys(&rules, "/usr/bin/verwalter".as_ref(), now);
+        assert_eq!(
+            (
+                keys(BEFORE_EXPIRY).lines().count(),
+                keys(AFTER_EXPIRY).lines().count()
+            ),
+            (2, 1)
+        );
+        let start = format!(
+            "restrict,pty,command=\"exec sudo -n /usr/bin/verwalter app enter {owner}\" ssh-ed25519 "
+        );
+        assert!(keys(AFTER_EXPIRY).starts_with(&start));
+    }
+
+    #[test]
+    fn a_deploy_key_enters_only_its_applications() {
+        let dir = TestTempDir::new();
+        let (rules, owner, ci) = rules(&dir.0);
+        let lithos = LithosDirectories::read(&dir.0.join("master.yaml"));
+        fs::create_dir(&lithos.sandboxes).unwrap();
+        for (name, text) in [
+            ("shop", "application: {}"),
+            ("blog", "application: {}"),
+            ("signed", "application: {}\nimage-keys: [/etc/release.pub]"),
+            ("plain", "allow-users: [1]"),
+        ] {
+            fs::write(lithos.sandbox_file(name), text).unwrap();
+        }
+        let logs = ApplicationSshAction::Logs(ApplicationLogQuery::default());
+        let run = ApplicationSshAction::Run {
+            command: "manage".into(),
+            arguments: Vec::new(),
+        };
+        let exec = ApplicationSshAction::Exec {
+            service: "web".into(),
+            arguments: Vec::new(),
+        };
+        for (key, application, action, now, refusal) in [
+            (&*ci, "shop", &run, BEFORE_EXPIRY, None),
+            (&ci, "signed", &logs, BEFORE_EXPIRY, None),
+            (&owner, "signed", &run, AFTER_EXPIRY, None),
+            (&ci, "signed", &run, BEFORE_EXPIRY, Some("image-keys")),
+            (&ci, "shop", &exec, BEFORE_EXPIRY, None),
+            (&ci, "signed", &exec, BEFORE_EXPIRY, Some("image-keys")),
+            (&ci, "blog", &exec, BEFORE_EXPIRY, Some("but not blog")),
+            (&ci, "blog", &logs, BEFORE_EXPIRY, Some("but not blog")),
+            (
+                &ci,
+                "plain",
+                &run,
+                BEFORE_EXPIRY,
+                Some("has no key `application`"),
+            ),
+            (&ci, "shop", &logs, AFTER_EXPIRY, Some("expired")),
+            ("SHA256:unknown", "shop", &logs, BEFORE_EXPIRY, Some("revoked")),
+        ] {
+            let request = ApplicationSshRequest {
+                application: application.into(),
+                action: action.clone(),
+            };
+            match (authorize(&rules, &lithos, key, &request, now), refusal) {
+                (Ok(_), None) => {}
+                (Err(error), Some(expected)) if error.contains(expected) => {}
+                other => panic!("{request:?}: {other:?}"),
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! The command line of `verwalter app`.
+
+use crate::cli::{
+    CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
+    ShellCompletionKind,
+};
+
+/// The command-line options of `verwalter app`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VerwalterAppOption {
+    To,
+    Key,
+    Json,
+    Follow,
+    Tail,
+    Wait,
+    DetachVolume,
+    DowngradeDataStores,
+    DryRun,
+}
+
+const TO: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::To,
+    &["--to"],
+    "Name or address of any node, with :PORT if it is not 8380. Repeat the option to add fallback nodes",
+)
+.takes("ADDRESS");
+const KEY: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Key,
+    &["--key"],
+    "Private deploy key of the application, or an owner's key",
+)
+.takes("FILE");
+const JSON: CliOption<VerwalterAppOption> =
+    CliOption::new(VerwalterAppOption::Json, &["--json"], "Print JSON");
+const FOLLOW: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Follow,
+    &["-f", "--follow"],
+    "Keep printing new lines as they are written",
+);
+const TAIL: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Tail,
+    &["--tail"],
+    "Number of recent lines to print (default 100)",
+)
+.takes("N");
+const WAIT: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Wait,
+    &["--wait"],
+    "How long to wait for the rollout (default 15m)",
+)
+.takes("DURATION");
+const DETACH_VOLUME: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::DetachVolume,
+    &["--detach-volume"],
+    "Confirm that the release detaches this volume; may be repeated",
+)
+.takes("NAME");
+const DOWNGRADE: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::DowngradeDataStores,
+    &["--downgrade-data-stores"],
+    "Also restore the older images of databases and other data stores",
+);
+const DRY_RUN: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::DryRun,
+    &["--dry-run"],
+    "Print the plan without changing anything",
+);
+const JSON_SECRETS: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Json,
+    &["--json"],
+    "Read a JSON object of names and exact values, and print it with encrypted values",
+);
+
+const fn argument(name: &'static str, arity: PositionalArgArity, help: &'static str) -> PositionalArg {
+    PositionalArg {
+        name,
+        arity,
+        help,
+        completion: ShellCompletionKind::Nothing,
+    }
+}
+
+const fn required(name: &'static str, help: &'static str) -> PositionalArg {
+    argument(name, PositionalArgArity::Required, help)
+}
+
+const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
+    argument(name, PositionalArgArity::Optional, help)
+}
+
+const APP: PositionalArg = required("APP", "Name of the application");
+const SERVICES: PositionalArg = argument("SERVICE", PositionalArgArity::Rest, "Services (default: all)");
+
+/// The commands, options and manual page of `verwalter app`.
+pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
+    commands: &[
+        CliSubcommandSpec {
+            name: "ps",
+            about: "List the services and jobs with their nodes and states",
+            flags: &[TO, KEY, JSON],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
+            name: "releases",
+            about: "List the releases with their commits, authors and results",
+            flags: &[TO, KEY, JSON],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
+            name: "logs",
+            about: "Print the output of all instances on all nodes",
+            flags: &[TO, KEY, FOLLOW, TAIL],
+            positionals: &[
+                APP,
+                optional("PROCESS", "Print only the output of this service, job or command"),
+            ],
+        },
+        CliSubcommandSpec {
+            name: "run",
+            about: "Run a command in a new container of the current release",
+            flags: &[TO, KEY],
+            positionals: &[
+                APP,
+                required("COMMAND", "Name of a command of the release"),
+                argument(
+                    "ARG",
+                    PositionalArgArity::Rest,
+                    "Arguments for the command, which are passed on unchanged",
+                ),
+            ],
+        },
+        CliSubcommandSpec {
+            name: "exec",
+            about: "Run a program in a running instance of a service",
+            flags: &[TO, KEY],
+            positionals: &[APP, required("SERVICE", "Name of the service"), required("PROGRAM", "Program to run"), argument("ARG", PositionalArgArity::Rest, "Arguments for the program")],
+        },
+        CliSubcommandSpec {
+            name: "rollback",
+            about: "Deploy an earlier release again, without running its jobs",
+            flags: &[TO, KEY, WAIT, DETACH_VOLUME, DOWNGRADE, DRY_RUN, JSON],
+            positionals: &[
+                APP,
+                optional("VERSION", "Release to return to (default: the previous release)"),
+            ],
+        },
+        CliSubcommandSpec {
+            name: "cancel",
+            about: "Cancel the release in progress, or stop a running job",
+            flags: &[TO, KEY, WAIT],
+            positionals: &[APP, optional("JOB", "Job or scheduled command to stop")],
+        },
+        CliSubcommandSpec {
+            name: "restart",
+            about: "Restart services with a rolling update",
+            flags: &[TO, KEY, WAIT],
+            positionals: &[APP, optional("SERVICE", "Restart only this service")],
+        },
+        CliSubcommandSpec {
+            name: "stop",
+            about: "Stop services, and keep their secrets, volumes and addresses",
+            flags: &[TO, KEY, WAIT],
+            positionals: &[APP, SERVICES],
+        },
+        CliSubcommandSpec {
+            name: "start",
+            about: "Start stopped services",
+            flags: &[TO, KEY, WAIT],
+            positionals: &[APP, SERVICES],
+        },
+        CliSubcommandSpec {
+            name: "describe",
+            about: "Print the running release with its processes and volumes as JSON",
+            flags: &[TO, KEY],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
+            name: "encrypt",
+            about: "Encrypt standard input as a secret of the application",
+            flags: &[TO, KEY, JSON_SECRETS],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
+            name: "authorized-keys",
+            about: "On a node, print the keys that may log in as the user app (called by sshd)",
+            flags: &[],
+            positionals: &[],
+        },
+        CliSubcommandSpec {
+            name: "enter",
+            about: "On a node, serve a logs, run or exec request (called by sshd)",
+            flags: &[],
+            positionals: &[required("KEY", "Fingerprint of the key that logged in")],
+        },
+    ],
+    stop_at_first_positional: true,
+    value_completions: &[("FILE", ShellCompletionKind::Files)],
+    manual: ManPageContent {
+        section: 1,
+        description: &[
+            "Operates a deployed application from a workstation, with only its deploy key. All commands \
+             connect to TCP port 8380 of the nodes. logs, run and exec also connect with ssh, as the user app.",
+        ],
+        lists: &[(
+            "EXIT STATUS",
+            &[
+                ("0", "Done."),
+                (
+                    "1",
+                    "No node is reachable, or the request was rejected. logs: the log of a node is missing.",
+                ),
+                ("2", "Invalid usage."),
+                ("10", "rollback, restart, start: the release failed and was rolled back."),
+                ("11", "rollback, cancel, restart, stop, start: the wait timed out."),
+                ("255", "run, exec: the ssh connection failed."),
+                ("other", "run, exec: the exit code of the command."),
+            ],
+        )],
+        see_also: &["verwalter(8)", "verwalter_ctl(1)"],
+    },
+    ..CliProgramSpec::new("verwalter app", "manages a deployed application")
+};

@@ -1,0 +1,260 @@
+//! `verwalter app logs`, which reads an application's log from every node over ssh and merges the lines.
+
+use std::io::{self, Read};
+use std::os::fd::AsFd;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+use super::cluster::ApplicationTarget;
+use super::ssh;
+use crate::cli::output::{print_colored, stdout_error};
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::poll;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::node::protocol::{
+    ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction,
+};
+
+/// Time for which new lines are collected from all nodes before they are sorted and printed.
+const MERGE_INTERVAL: Duration = Duration::from_millis(250);
+/// Time for which `--follow` waits for the old lines of a slow node before it prints those of the others.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(3);
+const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// The connection to one node's log.
+#[derive(Default)]
+struct NodeLogStream {
+    node: String,
+    host: String,
+    ssh: Option<Child>,
+    /// Received bytes that do not form a complete message yet.
+    buffer: Vec<u8>,
+    /// The formatted lines that have not been printed, each with the time by which it is merged.
+    lines: Vec<(UnixTime, String)>,
+    cursor: Option<ApplicationLogCursor>,
+    /// Whether the node has sent its old lines.
+    is_caught_up: bool,
+    /// The number of connections that have failed since the last message.
+    failures: u32,
+    retry_at: Option<Instant>,
+}
+
+/// Prints the log, and returns 1 if the log of a node is missing.
+pub fn print(target: &ApplicationTarget, query: &ApplicationLogQuery) -> Result<i32, String> {
+    let view = target.query()?;
+    let (application, processes) = (&target.application, &view.overview.processes);
+    if let Some(unknown) = query
+        .process
+        .as_ref()
+        .filter(|name| !processes.is_empty() && !processes.contains_key(*name))
+    {
+        let names = Vec::from_iter(processes.keys().map(String::as_str)).join(", ");
+        return Err(format!(
+            "{application} has no process {unknown:?}; its processes are: {names}"
+        ));
+    }
+    // Every node is read, because a release can move an instance to any of them.
+    let mut streams = Vec::new();
+    for (node, host) in view.hosts {
+        let mut stream = NodeLogStream::default();
+        (stream.node, stream.host) = (node, host);
+        stream.connect(target, query.clone())?;
+        streams.push(stream);
+    }
+    // A node that was unreachable at the start later sends the lines that it has written since then.
+    let start = ApplicationLogCursor {
+        time: UnixTime::from_secs(UnixTime::now().as_secs()),
+        count: 0,
+    };
+    let deadline = query.follow.then(|| Instant::now() + BACKLOG_TIMEOUT);
+    let is_loading = |stream: &NodeLogStream| stream.ssh.is_some() && !(query.follow && stream.is_caught_up);
+    while streams.iter().any(is_loading) && deadline.is_none_or(|deadline| Instant::now() < deadline) {
+        receive(&mut streams, query, deadline)?;
+    }
+    print_lines(merge(&mut streams, query.tail))?;
+    if !query.follow || streams.iter().all(|stream| stream.ssh.is_none()) {
+        return Ok(streams.iter().any(|stream| stream.failures > 0).into());
+    }
+    while !poll::has_hung_up(io::stdout().as_fd()) {
+        let deadline = Instant::now() + MERGE_INTERVAL;
+        while Instant::now() < deadline {
+            receive(&mut streams, query, Some(deadline))?;
+        }
+        print_lines(merge(&mut streams, usize::MAX))?;
+        for stream in &mut streams {
+            if stream.retry_at.take_if(|at| *at <= deadline).is_some() {
+                let after = stream.cursor.or(Some(start));
+                stream.connect(
+                    target,
+                    ApplicationLogQuery {
+                        after,
+                        ..query.clone()
+                    },
+                )?;
+            }
+        }
+    }
+    Ok(0)
+}
+
+/// Waits until a node sends data or disconnects, or until `deadline`.
+fn receive(
+    streams: &mut [NodeLogStream],
+    query: &ApplicationLogQuery,
+    deadline: Option<Instant>,
+) -> Result<(), String> {
+    let outputs = streams
+        .iter()
+        .filter_map(|stream| stream.ssh.as_ref()?.stdout.as_ref());
+    let ready = poll::wait(&Vec::from_iter(outputs.map(AsFd::as_fd)), deadline);
+    let ready = ready.map_err(|e| format!("cannot wait for ssh: {e}"))?;
+    let connected = streams.iter_mut().filter(|stream| stream.ssh.is_some());
+    let mut bytes = vec![0; READ_BUFFER_BYTES];
+    for (stream, _) in connected.zip(ready).filter(|(_, is_ready)| *is_ready) {
+        let output = stream.ssh.as_mut().and_then(|ssh| ssh.stdout.as_mut());
+        match output.map(|output| output.read(&mut bytes)) {
+            Some(Ok(count @ 1..)) => stream.add_received(&bytes[..count]),
+            _ => stream.disconnect(query.follow),
+        }
+    }
+    Ok(())
+}
+
+/// Takes the lines of all nodes, and returns the last `max_count` by time. Each node's lines keep their order.
+fn merge(streams: &mut [NodeLogStream], max_count: usize) -> Vec<String> {
+    let mut lines = Vec::from_iter(streams.iter_mut().flat_map(|stream| stream.lines.drain(..)));
+    lines.sort_by_key(|(time, _)| *time);
+    let excess = lines.len().saturating_sub(max_count);
+    lines.into_iter().skip(excess).map(|(_, line)| line).collect()
+}
+
+fn print_lines(lines: Vec<String>) -> Result<(), String> {
+    // Each line is printed separately, so that its colors end with it.
+    lines
+        .iter()
+        .try_for_each(|line| print_colored(line))
+        .map_err(stdout_error)
+}
+
+impl NodeLogStream {
+    fn connect(&mut self, target: &ApplicationTarget, query: ApplicationLogQuery) -> Result<(), String> {
+        let mut command = ssh::command(target, &self.host, ApplicationSshAction::Logs(query), false);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        self.ssh = Some(command.spawn().map_err(ssh::spawn_error)?);
+        self.buffer.clear();
+        Ok(())
+    }
+
+    fn add_received(&mut self, bytes: &[u8]) {
+        self.buffer.extend(bytes);
+        let end = self.buffer.iter().rposition(|byte| *byte == b'\n');
+        let complete = Vec::from_iter(self.buffer.drain(..end.map_or(0, |end| end + 1)));
+        let messages = complete.split(|byte| *byte == b'\n').map(serde_json::from_slice);
+        for ApplicationLogMessage { cursor, line } in messages.flatten() {
+            if std::mem::take(&mut self.failures) > 0 {
+                crate::report!("reconnected to {}", self.node);
+            }
+            self.cursor = Some(cursor);
+            self.is_caught_up |= line.is_none();
+            let Some(line) = line else { continue };
+            let time = cursor.time.max(line.time);
+            let printed_time = if line.time == UnixTime::ZERO {
+                time
+            } else {
+                line.time
+            };
+            let printed_time = UtcDateTime::from_seconds(printed_time.as_secs() as i64);
+            let source = format!("{} {}", self.node, line.instance);
+            let text = if line.is_marker {
+                format!("----- {} -----", line.text)
+            } else {
+                line.text
+            };
+            self.lines
+                .push((time, format!("{printed_time} {}: {text}\n", source.trim_end())));
+        }
+    }
+
+    /// Collects the result of `ssh`, which has closed its output. Reports the first of a series of failures.
+    fn disconnect(&mut self, is_following: bool) {
+        let output = self.ssh.take().and_then(|ssh| ssh.wait_with_output().ok());
+        let (code, stderr) =
+            output.map_or((None, Vec::new()), |output| (output.status.code(), output.stderr));
+        if code == Some(0) && self.is_caught_up && !is_following {
+            return;
+        }
+        if self.failures == 0 {
+            let stderr = String::from_utf8_lossy(&stderr);
+            let reason = Vec::from_iter(stderr.lines()).join(" ");
+            let reason = reason.trim_start_matches("Fatal error: ").trim_end_matches('.');
+            let reason = if reason.is_empty() {
+                "the connection was lost"
+            } else {
+                reason
+            };
+            let hint =
+                (code == Some(ssh::SSH_FAILURE)).then(|| format!("; {}", ssh::failure_hint(&self.host)));
+            crate::report!(
+                "cannot read the log of {}: {reason}{}",
+                self.node,
+                hint.unwrap_or_default()
+            );
+        }
+        self.failures += 1;
+        self.retry_at = Some(Instant::now() + (MIN_RETRY_INTERVAL * self.failures).min(MAX_RETRY_INTERVAL));
+    }
+}
+
+impl Drop for NodeLogStream {
+    fn drop(&mut self) {
+        if let Some(ssh) = &mut self.ssh {
+            let _ = ssh.kill().and_then(|()| ssh.wait());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns a stream that has received `lines`, given as second and text, one byte at a time.
+    fn stream(node: &str, lines: &[(u64, &str)]) -> NodeLogStream {
+        let (mut stream, mut cursor) = (NodeLogStream::default(), ApplicationLogCursor::default());
+        stream.node = node.into();
+        for (second, text) in lines {
+            let time = UnixTime::from_secs(*second);
+            cursor.advance(time);
+            let message =
+                json!({"cursor": cursor, "line": {"time": time, "instance": "web.0", "text": text}});
+            format!("{message}\n")
+                .bytes()
+                .for_each(|byte| stream.add_received(&[byte]));
+        }
+        assert_eq!(stream.cursor, Some(cursor));
+        stream
+    }
+
+    #[test]
+    fn lines_are_merged_by_time_and_keep_the_order_of_their_node() {
+        let alpha = stream("alpha", &[(1, "dropped"), (3, "z"), (2, "late"), (5, "é")]);
+        let mut streams = [alpha, stream("beta", &[(2, "first"), (4, "b")])];
+        assert_eq!(
+            merge(&mut streams, 5),
+            [
+                "1970-01-01T00:00:02Z beta web.0: first\n",
+                "1970-01-01T00:00:03Z alpha web.0: z\n",
+                "1970-01-01T00:00:02Z alpha web.0: late\n",
+                "1970-01-01T00:00:04Z beta web.0: b\n",
+                "1970-01-01T00:00:05Z alpha web.0: é\n",
+            ]
+        );
+        assert!(merge(&mut streams, 5).is_empty());
+    }
+}

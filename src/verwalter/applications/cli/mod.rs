@@ -1,0 +1,156 @@
+//! `verwalter app`, which operates a deployed application with only its deploy key.
+//!
+//! The state of an application comes from the distribution port of each node. Logs and commands use OpenSSH,
+//! because that port is not encrypted.
+
+mod cluster;
+mod daemon_dirs;
+mod describe;
+mod encrypt;
+mod enter;
+mod flags;
+mod logs;
+mod run;
+mod ssh;
+mod stop;
+mod tables;
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
+
+use self::cluster::ApplicationTarget;
+use self::flags::VerwalterAppOption;
+pub use self::flags::TOOL;
+use super::admission::release_rules::DOWNGRADE_VARIABLE;
+use super::client::redeploy::{self, RedeployAction};
+use super::node::protocol::ApplicationLogQuery;
+use crate::cli::output::{print, stdout_error};
+use crate::cli::ParsedArgs;
+use crate::verwalter::ctl::{resolve_addresses, rollout_timeout};
+use crate::verwalter::distribution::client::DeployOptions;
+use crate::verwalter::distribution::manifest::is_application_name;
+
+const DEFAULT_TAIL_LINES: usize = 100;
+
+/// Runs `verwalter app` and returns its exit code.
+pub fn main() -> i32 {
+    TOOL.run(|parsed| match parsed.positional(0) {
+        "authorized-keys" => enter::print_authorized_keys(),
+        "enter" => enter::serve(parsed.positional(1)),
+        _ => run_on_workstation(&parsed),
+    })
+}
+
+fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, String> {
+    let application = parsed.positional(1);
+    if !is_application_name(application) {
+        return Ok(TOOL.usage_error(&format!(
+            "invalid application name {application:?}; use lowercase letters, digits, `_`, `.` and `-`"
+        )));
+    }
+    let (Some(key), true) = (
+        parsed.last(VerwalterAppOption::Key),
+        parsed.has(VerwalterAppOption::To),
+    ) else {
+        return Ok(TOOL.usage_error("--to ADDRESS and --key FILE are required"));
+    };
+    let target = ApplicationTarget {
+        application: application.into(),
+        addresses: resolve_nodes(&parsed.values(VerwalterAppOption::To))?,
+        key_file: key.into(),
+    };
+    let is_json = parsed.has(VerwalterAppOption::Json);
+    match parsed.positional(0) {
+        "ps" if is_json => print_text(&format!(
+            "{:#}\n",
+            tables::processes_json(application, &target.query()?)
+        )),
+        "ps" => print_text(&tables::processes_text(application, &target.query()?)),
+        "releases" if is_json => print_text(&format!(
+            "{:#}\n",
+            tables::releases_json(&target.query()?.overview)
+        )),
+        "releases" => print_text(&tables::releases_text(application, &target.query()?.overview)),
+        "logs" => print_logs(parsed, &target),
+        "run" => run::run(&target, parsed.positional(2), parsed.positionals_from(3)),
+        "exec" => run::exec(&target, parsed.positional(2), parsed.positionals_from(3)),
+        "describe" => print_text(&format!("{:#}\n", serde_json::json!(describe::fetch(&target)?))),
+        "encrypt" => print_text(&encrypt::encrypt_stdin(&target, is_json)?),
+        _ => repeat_release(parsed, &target),
+    }
+}
+
+/// Resolves the values of `--to`, and keeps the host name of each address. Fails only if none can be resolved.
+fn resolve_nodes(nodes: &[String]) -> Result<Vec<(std::net::SocketAddr, String)>, String> {
+    let (mut resolved, mut error) = (Vec::new(), None);
+    for node in nodes {
+        let addresses = resolve_addresses(node).map_err(|e| error = Some(e));
+        for address in addresses.unwrap_or_default() {
+            let host = node.strip_suffix(&format!(":{}", address.port())).unwrap_or(node);
+            resolved.push((address, host.trim_matches(['[', ']']).into()));
+        }
+    }
+    error.filter(|_| resolved.is_empty()).map_or(Ok(resolved), Err)
+}
+
+fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> Result<i32, String> {
+    let Ok(tail) = parsed
+        .last(VerwalterAppOption::Tail)
+        .map_or(Ok(DEFAULT_TAIL_LINES), str::parse)
+    else {
+        return Ok(TOOL.usage_error("--tail: expected a number of lines, such as 500"));
+    };
+    let query = ApplicationLogQuery {
+        process: parsed.positionals.get(2).cloned(),
+        tail,
+        follow: parsed.has(VerwalterAppOption::Follow),
+        after: None,
+    };
+    logs::print(target, &query)
+}
+
+/// Runs `rollback`, `cancel`, `restart`, `stop` or `start`.
+fn repeat_release(
+    parsed: &ParsedArgs<VerwalterAppOption>,
+    target: &ApplicationTarget,
+) -> Result<i32, String> {
+    let wait = match rollout_timeout(parsed.last(VerwalterAppOption::Wait)) {
+        Ok(wait) => wait,
+        Err(reason) => return Ok(TOOL.usage_error(&reason)),
+    };
+    let mut options = DeployOptions {
+        is_dry_run: parsed.has(VerwalterAppOption::DryRun),
+        is_json: parsed.has(VerwalterAppOption::Json),
+        application: target.application.clone(),
+        addresses: target.addresses.iter().map(|(address, _)| *address).collect(),
+        key: target.key_file.clone(),
+        wait,
+        detached_volumes: parsed
+            .values(VerwalterAppOption::DetachVolume)
+            .into_iter()
+            .collect(),
+        ..DeployOptions::default()
+    };
+    if options.is_json && !options.is_dry_run {
+        return Ok(TOOL.usage_error("--json requires --dry-run"));
+    }
+    if parsed.has(VerwalterAppOption::DowngradeDataStores) {
+        options.variables.insert(DOWNGRADE_VARIABLE.into(), true.into());
+    }
+    let version_or_service = parsed.positionals.get(2).map(String::as_str);
+    match parsed.positional(0) {
+        "rollback" => redeploy::run(&options, RedeployAction::Rollback(version_or_service)),
+        "cancel" => redeploy::run(&options, RedeployAction::Cancel(version_or_service)),
+        "restart" => redeploy::run(&options, RedeployAction::Restart(version_or_service)),
+        command => stop::set_stopped(target, options, parsed.positionals_from(2), command == "stop"),
+    }
+}
+
+fn print_text(text: &str) -> Result<i32, String> {
+    print(text).map(|()| 0).map_err(stdout_error)
+}
+
+/// Converts `status` to an exit code. As in a shell, a fatal signal maps to 128 plus the signal number.
+fn exit_code(status: ExitStatus) -> i32 {
+    status.code().unwrap_or(128 + status.signal().unwrap_or_default())
+}

@@ -1,0 +1,199 @@
+//! `verwalter app run` and `exec`, which run a program of an application on one of its nodes.
+
+use std::io::{self, IsTerminal};
+
+use super::cluster::{ApplicationClusterView, ApplicationTarget};
+use super::{exit_code, ssh, tables};
+use crate::application::process::{ReleaseProcessKind, RUN_COMMAND_PREFIX};
+use crate::sys::poll::{self, SignalReceiver};
+use crate::sys::process;
+use crate::verwalter::applications::node::protocol::ApplicationSshAction;
+
+/// Runs `command` with this process's standard streams, and returns its exit code.
+pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> Result<i32, String> {
+    let view = target.query()?;
+    let command = resolve_service(&view, &target.application, command)?;
+    let node = choose_node(&view, &target.application, command)?;
+    let action = ApplicationSshAction::Run {
+        command: command.into(),
+        arguments: arguments.into(),
+    };
+    run_on_node(target, &view, node, action)
+}
+
+/// Runs a program in an instance of `service`, preferably a ready one, and returns its exit code.
+pub fn exec(target: &ApplicationTarget, service: &str, arguments: &[String]) -> Result<i32, String> {
+    let (view, application) = (target.query()?, &target.application);
+    view.select_services(application, &[service.into()])?;
+    let instance = tables::instances(service, &view)
+        .min_by_key(|(_, instance)| (!instance.is_ready(), instance.crashes));
+    let (node, _) = instance.ok_or_else(|| {
+        format!(
+            "{service} has no running instance on a reachable node; see `vagga --on {application} _ps`, or use \
+             `_run` for a new container"
+        )
+    })?;
+    let action = ApplicationSshAction::Exec {
+        service: service.into(),
+        arguments: arguments.into(),
+    };
+    run_on_node(target, &view, node, action)
+}
+
+/// If `command` is `run-SERVICE`, returns a command that has the variables and volumes of that service. In a release
+/// of 0.11, the command of that name may be missing or belong to another service.
+fn resolve_service<'a>(
+    view: &'a ApplicationClusterView,
+    application: &str,
+    command: &'a str,
+) -> Result<&'a str, String> {
+    let processes = &view.overview.processes;
+    let Some(service) = command.strip_prefix(RUN_COMMAND_PREFIX) else {
+        return Ok(command);
+    };
+    if processes
+        .get(service)
+        .is_none_or(|process| process.kind == ReleaseProcessKind::Command)
+    {
+        if !processes.contains_key(command) {
+            view.select_services(application, &[service.into()])?;
+        }
+        return Ok(command);
+    }
+    let hint = format!("deploy again with `vagga --on {application} _deploy`");
+    let matching = processes.iter().filter_map(|(name, process)| {
+        Some((
+            name,
+            process
+                .runs_as
+                .as_ref()
+                .filter(|services| services.contains(service))?,
+        ))
+    });
+    let name = match matching.min_by_key(|(name, _)| *name != command) {
+        Some((name, services)) if services.len() == 1 => return Ok(name),
+        Some((name, _)) => name,
+        None if processes.get(command).is_some_and(|process| process.runs_as.is_none()) => command,
+        None => return Err(format!("the running release has no command with the variables and volumes of {service}; use `_exec`, or {hint}")),
+    };
+    crate::report!(
+        "warning: a release of 0.11 runs the program as the first service of its container, which may not be \
+         {service}; {hint}"
+    );
+    Ok(name)
+}
+
+fn run_on_node(
+    target: &ApplicationTarget,
+    view: &ApplicationClusterView,
+    node: &String,
+    action: ApplicationSshAction,
+) -> Result<i32, String> {
+    let host = view.hosts.get(node).unwrap_or(node);
+    // A terminal would corrupt binary data, and could not pass on the end of the input.
+    let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
+    let mut child = ssh::command(target, host, action, has_terminal)
+        .spawn()
+        .map_err(ssh::spawn_error)?;
+    let failure = |e: io::Error| format!("cannot wait for ssh: {e}");
+    let signals =
+        SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGCHLD]).map_err(failure)?;
+    let code = loop {
+        let stop_signal = signals
+            .drain()
+            .map_err(failure)?
+            .into_iter()
+            .find(|signal| *signal != libc::SIGCHLD);
+        if let Some(signal) = stop_signal {
+            // The node stops the container when the connection closes.
+            let _ = process::kill(child.id() as i32, libc::SIGTERM);
+            child.wait().map_err(failure)?;
+            return Ok(128 + signal);
+        }
+        match child.try_wait().map_err(failure)? {
+            Some(status) => break exit_code(status),
+            None => poll::wait(&[signals.fd()], None).map_err(failure)?,
+        };
+    };
+    if code == ssh::SSH_FAILURE {
+        crate::report!(
+            "ssh exited with code {code}. Unless the program itself exited with that code, the \
+             connection to {node} failed or was lost; {}",
+            ssh::failure_hint(host)
+        );
+    }
+    Ok(code)
+}
+
+/// Returns a node on which `command` is scheduled, and prefers one that has responded. The scheduler places a
+/// command with a volume only on the data node.
+fn choose_node<'a>(
+    view: &'a ApplicationClusterView,
+    application: &str,
+    command: &str,
+) -> Result<&'a String, String> {
+    let processes = view.overview.processes.iter();
+    let commands = processes.filter(|(_, process)| process.kind == ReleaseProcessKind::Command);
+    let Some((_, process)) = commands.clone().find(|(name, _)| *name == command) else {
+        let names = Vec::from_iter(commands.map(|(name, _)| &**name));
+        return Err(if names.is_empty() {
+            format!("{application} has no commands; deploy a release with `vagga --on {application} _deploy`")
+        } else {
+            format!(
+                "{application} has no command {command:?}; its commands are: {}",
+                names.join(", ")
+            )
+        });
+    };
+    // A node whose verwalter is down can still run commands, so it is tried last.
+    let node = process
+        .placement
+        .keys()
+        .min_by_key(|node| !view.reports.contains_key(*node));
+    node.ok_or_else(|| {
+        format!(
+            "no node can run the command {command:?} yet; run `vagga --on {application} _ps` to see the \
+             reason"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_command_runs_where_it_is_placed_and_an_unknown_one_lists_the_others() {
+        let report = json!({"node": "beta", "processes": {
+            "dump": {"kind": "command", "placement": {"gamma": 1}},
+            "manage": {"kind": "command", "placement": {"alpha": 1, "beta": 1}},
+            "web": {"placement": {"beta": 1}},
+        }});
+        let mut view = ApplicationClusterView::default();
+        view.add(serde_json::from_value(report).unwrap(), "beta".into());
+        assert_eq!(choose_node(&view, "shop", "manage").unwrap(), "beta");
+        assert_eq!(choose_node(&view, "shop", "dump").unwrap(), "gamma");
+        assert!(choose_node(&view, "shop", "web")
+            .unwrap_err()
+            .ends_with("its commands are: dump, manage"));
+    }
+
+    #[test]
+    fn a_program_never_runs_with_the_variables_of_another_service() {
+        let report = json!({"processes": {
+            "web": {}, "worker": {}, "db": {},
+            "run-web": {"kind": "command", "runs_as": ["worker"]},
+            "run-store": {"kind": "command", "runs_as": ["db"]},
+        }});
+        let mut view = ApplicationClusterView::default();
+        view.add(serde_json::from_value(report).unwrap(), "beta".into());
+        let resolve = |command| resolve_service(&view, "shop", command);
+        assert_eq!(resolve("run-worker"), Ok("run-web"));
+        assert_eq!(resolve("run-db"), Ok("run-store"));
+        assert_eq!(resolve("run-store"), Ok("run-store"));
+        assert!(resolve("run-web").unwrap_err().contains("deploy again"));
+        assert!(resolve("run-www").unwrap_err().ends_with("db, web, worker"));
+    }
+}

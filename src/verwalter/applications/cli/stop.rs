@@ -1,0 +1,143 @@
+//! `verwalter app stop` and `verwalter app start`.
+
+use std::time::Duration;
+
+use super::cluster::{ApplicationClusterView, ApplicationTarget};
+use super::print_text;
+use super::tables::{incoming_version, instances};
+use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::client::redeploy::{self, RedeployAction};
+use crate::verwalter::distribution::client::{DeployOptions, EXIT_UNFINISHED};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after which the command prints the reason for its wait.
+const NOTICE_DELAY: Duration = Duration::from_secs(5);
+
+/// Stops or starts the services `names`, by default all, and waits until the nodes report that state.
+pub fn set_stopped(
+    target: &ApplicationTarget,
+    mut options: DeployOptions,
+    names: &[String],
+    is_stopped: bool,
+) -> Result<i32, String> {
+    let (application, started_at) = (&target.application, MonotonicTime::now());
+    let deadline = started_at + options.wait;
+    let view = target.query()?;
+    let services = view.select_services(application, names)?;
+    let is_settled = incoming_version(&view.overview).is_none();
+    let mut changed = services.clone();
+    changed.retain(|name| !is_settled || view.overview.processes[name].is_stopped != is_stopped);
+    if !changed.is_empty() {
+        let action = if is_stopped {
+            // The rollout's health is irrelevant, because the clients of a stopped service may fail.
+            options.wait = Duration::ZERO;
+            RedeployAction::Stop(&changed)
+        } else {
+            RedeployAction::Start(&changed)
+        };
+        match redeploy::run(&options, action)? {
+            0 => {}
+            code => return Ok(code),
+        }
+    }
+    let state = if is_stopped { "stopped" } else { "running" };
+    let mut printed = String::new();
+    loop {
+        let verified = target.query().and_then(|view| {
+            services
+                .iter()
+                .try_for_each(|name| verify(&view, name, is_stopped))
+        });
+        let Err(reason) = verified else {
+            return print_text(&String::from_iter(
+                services.iter().map(|name| format!("{name} is {state}\n")),
+            ));
+        };
+        if MonotonicTime::now() >= deadline {
+            crate::report!(
+                "cannot confirm that the services are {state}: {reason}; see `vagga --on {application} _ps`"
+            );
+            return Ok(EXIT_UNFINISHED);
+        }
+        if reason != printed && MonotonicTime::now() >= started_at + NOTICE_DELAY {
+            print_text(&format!("waiting: {reason}\n"))?;
+            printed = reason;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Fails with the reason unless the reports prove that the service `name` is in the wanted state.
+fn verify(view: &ApplicationClusterView, name: &str, is_stopped: bool) -> Result<(), String> {
+    let overview = &view.overview;
+    let process = overview
+        .processes
+        .get(name)
+        .filter(|process| process.is_stopped == is_stopped && incoming_version(overview).is_none());
+    let process = process.ok_or_else(|| {
+        overview
+            .no_leader_reason
+            .clone()
+            .unwrap_or("the rollout has not finished".into())
+    })?;
+    if !is_stopped {
+        let ready = instances(name, view)
+            .filter(|(_, instance)| instance.is_ready())
+            .count();
+        if ready < process.instances as usize {
+            return Err(format!(
+                "{ready} of {} instances of {name} are ready",
+                process.instances
+            ));
+        }
+        return Ok(());
+    }
+    if let Some((node, _)) = instances(name, view).next() {
+        return Err(format!("{name} has not exited on {node}"));
+    }
+    let mut nodes = overview
+        .nodes
+        .keys()
+        .filter(|node| !process.has_volume || overview.data_node.as_ref() == Some(node));
+    match nodes.find(|node| {
+        view.reports
+            .get(*node)
+            .is_none_or(|report| report.has_unknown_instances)
+    }) {
+        Some(node) => Err(format!(
+            "{name} may still run on {node}, which does not report its instances"
+        )),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_service_is_stopped_only_if_every_node_that_can_run_it_reports_no_instance() {
+        let with_volume = json!({"is_stopped": true, "has_volume": true});
+        let report = json!({
+            "node": "alpha", "data_node": "alpha", "nodes": {"alpha": {}, "beta": {}},
+            "processes": {"db": with_volume, "files": with_volume, "web": {"is_stopped": true}, "worker": {"instances": 1}},
+            "instances": {"files": [{"state": "stopping"}]},
+        });
+        let mut view = ApplicationClusterView::default();
+        view.add(serde_json::from_value(report).unwrap(), "alpha".into());
+        assert_eq!(verify(&view, "db", true), Ok(()));
+        for (name, is_stopped, expected) in [
+            ("files", true, "not exited on alpha"),
+            ("web", true, "may still run on beta"),
+            ("worker", true, "not finished"),
+            ("worker", false, "0 of 1"),
+        ] {
+            assert!(
+                verify(&view, name, is_stopped).unwrap_err().contains(expected),
+                "{expected}"
+            );
+        }
+    }
+}

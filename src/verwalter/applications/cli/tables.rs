@@ -1,0 +1,390 @@
+//! The output of `verwalter app ps` and `verwalter app releases`.
+
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+
+use serde_json::{json, Map, Value};
+
+use super::cluster::ApplicationClusterView;
+use crate::application::process::ReleaseProcessKind;
+use crate::cli::columns::table;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationJobStatus};
+use crate::verwalter::applications::server::report::{
+    ApplicationReport, ApplicationReportProcess, ApplicationReportRelease,
+};
+use crate::verwalter::instances::ServiceInstanceStatus;
+use crate::verwalter::schedule::diff::sanitize_for_terminal;
+
+const SHORT_COMMIT_CHARS: usize = 10;
+
+/// Returns the last release that reached all nodes.
+fn current_version(report: &ApplicationReport) -> Option<&str> {
+    let version = &*report.rollout.as_ref()?.from;
+    Some(version).filter(|version| !version.is_empty())
+}
+
+/// Returns the release that is about to replace the current one, and the stage that it has reached.
+pub fn incoming_version(report: &ApplicationReport) -> Option<(&str, &'static str)> {
+    let rollout = report
+        .rollout
+        .as_ref()
+        .filter(|rollout| rollout.to != rollout.from);
+    let preparing = report
+        .status
+        .preparing
+        .as_deref()
+        .map(|version| (version, "running its jobs"));
+    preparing.or(rollout.map(|rollout| (&*rollout.to, "rolling out")))
+}
+
+fn format_time(time: UnixTime) -> String {
+    UtcDateTime::from_seconds(time.as_secs() as i64).to_string()
+}
+
+fn no_releases(application: &str) -> String {
+    format!("{application} has no release yet; deploy one with `vagga --on {application} _deploy`\n")
+}
+
+/// Returns the problems of the application and of the cluster, one line each.
+fn problems(view: &ApplicationClusterView) -> Vec<String> {
+    let report = &view.overview;
+    let unreachable = view.unreachable_nodes();
+    let unreachable =
+        unreachable.map(|node| format!("{node} is unreachable, so the state of its instances is unknown"));
+    let no_leader = report
+        .no_leader_reason
+        .iter()
+        .map(|reason| format!("the cluster has no leader: {reason}"));
+    let waiting = report
+        .wait_reason
+        .iter()
+        .filter(|_| incoming_version(report).is_some());
+    let waiting = waiting.map(|reason| format!("the rollout is waiting: {reason}"));
+    let failed = report.releases.first().and_then(|newest| {
+        Some(format!(
+            "the newest release, {}, is not running: {}",
+            newest.version,
+            newest.reason.as_ref()?
+        ))
+    });
+    let scheduler = report
+        .status
+        .problems
+        .iter()
+        .map(|problem| problem.message.clone());
+    unreachable
+        .chain(no_leader)
+        .chain(waiting)
+        .chain(failed)
+        .chain(scheduler)
+        .collect()
+}
+
+pub fn processes_text(application: &str, view: &ApplicationClusterView) -> String {
+    let report = &view.overview;
+    let kept = report
+        .status
+        .kept_service_notes(application, current_version(report).unwrap_or_default());
+    let problems = problems(view)
+        .into_iter()
+        .chain(kept)
+        .map(|problem| sanitize_for_terminal(&problem) + "\n");
+    let problems: String = problems.collect();
+    if report.releases.is_empty() {
+        return no_releases(application) + &problems;
+    }
+    let mut heading = vec![format!(
+        "{application} {}",
+        current_version(report).unwrap_or("has no running release")
+    )];
+    heading.extend(incoming_version(report).map(|(version, stage)| format!("({version} is {stage})")));
+    heading.extend(report.domains.keys().map(|domain| format!("https://{domain}")));
+    let mut rows = vec![["PROCESS", "NODES", "STATE"].map(String::from)];
+    for (name, process) in &report.processes {
+        let job = report.status.jobs.get(name);
+        let (nodes, state) = match process.kind {
+            ReleaseProcessKind::Service => (service_nodes(process), service_state(name, process, view)),
+            ReleaseProcessKind::Command if process.schedule.is_none() => continue,
+            _ => (
+                job.map(|job| job.node.clone()).unwrap_or_default(),
+                job_state(job),
+            ),
+        };
+        let nodes = if nodes.is_empty() { "-" } else { &nodes };
+        rows.push([name, nodes, &state].map(sanitize_for_terminal));
+    }
+    format!(
+        "{}\n{}{problems}",
+        sanitize_for_terminal(&heading.join(" ")),
+        table(&rows)
+    )
+}
+
+fn service_nodes(process: &ApplicationReportProcess) -> String {
+    let nodes = process
+        .placement
+        .iter()
+        .map(|(node, count)| match (count, process.has_volume) {
+            (1, false) => node.clone(),
+            (1, true) => format!("{node} (data)"),
+            (_, false) => format!("{node} ({count})"),
+            (_, true) => format!("{node} ({count}, data)"),
+        });
+    Vec::from_iter(nodes).join(", ")
+}
+
+/// Returns the instances of the service `name` that the nodes report, each with its node.
+pub fn instances<'a>(
+    name: &'a str,
+    view: &'a ApplicationClusterView,
+) -> impl Iterator<Item = (&'a String, &'a ServiceInstanceStatus)> {
+    view.reports.iter().flat_map(move |(node, report)| {
+        let instances = report.instances.get(name).into_iter().flatten();
+        instances.map(move |instance| (node, instance))
+    })
+}
+
+fn service_state(name: &str, process: &ApplicationReportProcess, view: &ApplicationClusterView) -> String {
+    let ready = instances(name, view)
+        .filter(|(_, instance)| instance.is_ready())
+        .count();
+    let mut details = BTreeSet::new();
+    for (node, instance) in instances(name, view).filter(|(_, instance)| !instance.is_ready()) {
+        details.insert(match (&instance.cause, instance.crashes) {
+            (Some(cause), true) => format!("crash loop on {node} ({cause})"),
+            _ => format!("{} on {node}", String::from(instance.state.clone())),
+        });
+    }
+    for node in process.placement.keys() {
+        match view.reports.get(node) {
+            None => details.insert(format!("unknown on {node}")),
+            Some(report) if !report.instances.contains_key(name) => {
+                details.insert(format!("not reported by lithos on {node}"))
+            }
+            Some(_) => false,
+        };
+    }
+    let summary = match (ready, process.instances) {
+        _ if process.is_stopped && instances(name, view).next().is_none() => "stopped".into(),
+        (1, 1) => "ready".into(),
+        (ready, requested) => format!("{ready} of {requested} ready"),
+    };
+    Vec::from_iter([summary].into_iter().chain(details)).join(", ")
+}
+
+fn job_state(job: Option<&ApplicationJobStatus>) -> String {
+    let Some(job) = job else {
+        return "not run yet".into();
+    };
+    let mut text = job.state.to_string();
+    let preposition = if job.state == ApplicationJobState::Running {
+        "since"
+    } else {
+        "at"
+    };
+    text.extend(
+        job.exit_code
+            .filter(|code| *code != 0)
+            .map(|code| format!(" with exit code {code}")),
+    );
+    text.extend(
+        job.since
+            .map(|since| format!(" {preposition} {}", format_time(since))),
+    );
+    text.extend(
+        job.next_run_at
+            .map(|next| format!(", next at {}", format_time(next))),
+    );
+    text
+}
+
+pub fn processes_json(application: &str, view: &ApplicationClusterView) -> Value {
+    let report = &view.overview;
+    let processes = report.processes.iter().map(|(name, process)| {
+        let mut value = json!(process);
+        let states = instances(name, view).map(|(node, instance)| {
+            let mut value = json!(instance);
+            value["node"] = json!(node);
+            value
+        });
+        value["states"] = states.collect();
+        value["ready"] = instances(name, view)
+            .filter(|(_, instance)| instance.is_ready())
+            .count()
+            .into();
+        value["job"] = json!(report.status.jobs.get(name));
+        (name.clone(), value)
+    });
+    json!({
+        "application": application,
+        "version": current_version(report),
+        "incoming_version": incoming_version(report).map(|(version, _)| version),
+        "domains": report.domains,
+        "data_node": report.data_node,
+        "processes": Map::from_iter(processes),
+        "unreachable_nodes": Vec::from_iter(view.unreachable_nodes()),
+        "problems": problems(view),
+    })
+}
+
+pub fn releases_text(application: &str, report: &ApplicationReport) -> String {
+    if report.releases.is_empty() {
+        return no_releases(application);
+    }
+    let mut rows = vec![["VERSION", "TIME", "COMMIT", "AUTHOR", "KEY", "TYPE", "RESULT"].map(String::from)];
+    for release in &report.releases {
+        let commit = release
+            .commit
+            .as_deref()
+            .unwrap_or("-")
+            .chars()
+            .take(SHORT_COMMIT_CHARS);
+        let commit = String::from_iter(commit) + if release.dirty { " (dirty)" } else { "" };
+        let kind = match (&release.rollback_of, &release.restart_of) {
+            (Some(version), _) => format!("rollback to {version}"),
+            (None, Some(_)) if release.is_cancellation => "cancel".into(),
+            (None, Some(version)) => restart_kind(release, version, report).into(),
+            (None, None) => "deploy".into(),
+        };
+        let (time, result) = (format_time(release.time), release_result(release, report));
+        let author = release.author.as_deref().unwrap_or("-");
+        rows.push(
+            [
+                &release.version,
+                &time,
+                &commit,
+                author,
+                &release.key,
+                &kind,
+                &result,
+            ]
+            .map(sanitize_for_terminal),
+        );
+    }
+    table(&rows)
+}
+
+/// `stop` and `start` also repeat the release `original`, but change its stopped services.
+fn restart_kind(
+    release: &ApplicationReportRelease,
+    original: &str,
+    report: &ApplicationReport,
+) -> &'static str {
+    let original = report.releases.iter().find(|other| other.version == original);
+    match release
+        .stopped_services
+        .len()
+        .cmp(&original.map_or(0, |original| original.stopped_services.len()))
+    {
+        Ordering::Greater => "stop",
+        Ordering::Less => "start",
+        Ordering::Equal => "restart",
+    }
+}
+
+fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport) -> String {
+    let undone_by = release.undone_by(&report.releases);
+    let stage = incoming_version(report).filter(|(version, _)| *version == release.version);
+    match (stage, &release.result, &release.reason, undone_by) {
+        (Some((_, stage)), ..) => stage.into(),
+        _ if current_version(report) == Some(&release.version) => "current".into(),
+        (_, Some(result), Some(reason), _) => format!("{result}: {reason}"),
+        (_, _, _, Some(rollback)) => {
+            format!("deployed, then rolled back by {}", rollback.version)
+        }
+        (_, Some(result), ..) => result.to_string(),
+        (_, None, ..) => "not rolled out".into(),
+    }
+}
+
+pub fn releases_json(report: &ApplicationReport) -> Value {
+    let releases = report.releases.iter().map(|release| {
+        let mut value = json!(release);
+        value["is_current"] = json!(current_version(report) == Some(&release.version));
+        value
+    });
+    releases.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(value: Value) -> ApplicationReport {
+        serde_json::from_value(value).unwrap()
+    }
+
+    /// Returns the lines of a table with `|` between the columns.
+    fn cells(text: &str) -> Vec<String> {
+        let columns = |line: &str| {
+            Vec::from_iter(line.split("  ").map(str::trim).filter(|cell| !cell.is_empty())).join("|")
+        };
+        text.lines().map(columns).collect()
+    }
+
+    #[test]
+    fn process_table_combines_the_nodes_and_names_an_unreachable_one() {
+        let mut view = ApplicationClusterView::default();
+        let ready = json!([{"state": "ready"}]);
+        let alpha = json!({
+            "node": "alpha", "nodes": {"alpha": {}, "beta": {}, "gamma": {}}, "releases": [{"version": "v1"}],
+            "rollout": {"from": "v1", "to": "v2"}, "domains": {"shop.example.com": "web"},
+            "instances": {"web": ready, "db": ready},
+            "processes": {
+                "db": {"instances": 1, "has_volume": true, "placement": {"alpha": 1}},
+                "web": {"instances": 4, "placement": {"alpha": 1, "beta": 1, "gamma": 2}},
+                "manage": {"kind": "command"}, "migrate": {"kind": "job"},
+                "report": {"kind": "command", "schedule": "03:30"},
+            },
+            "status": {"jobs": {"report": {"node": "beta", "state": "failed", "exit_code": 3, "since": 0, "next_run_at": 60000}}},
+        });
+        view.add(report(alpha), "alpha".into());
+        let crashing = json!([{"state": "ready", "crashes": true, "cause": "exit code 1"}]);
+        view.add(
+            report(json!({"node": "beta", "instances": {"web": crashing}})),
+            "beta".into(),
+        );
+        assert_eq!(
+            cells(&processes_text("shop", &view)),
+            [
+                "shop v1 (v2 is rolling out) https://shop.example.com",
+                "PROCESS|NODES|STATE",
+                "db|alpha (data)|ready",
+                "migrate|-|not run yet",
+                "report|beta|failed with exit code 3 at 1970-01-01T00:00:00Z, next at 1970-01-01T00:01:00Z",
+                "web|alpha, beta, gamma (2)|1 of 4 ready, crash loop on beta (exit code 1), unknown on gamma",
+                "gamma is unreachable, so the state of its instances is unknown",
+            ]
+        );
+        let json = processes_json("shop", &view);
+        assert_eq!(json["processes"]["web"]["ready"], 1);
+        assert_eq!(json["unreachable_nodes"], json!(["gamma"]));
+    }
+
+    #[test]
+    fn release_table_explains_two_rollbacks() {
+        let report = report(json!({"rollout": {"from": "v7", "to": "v7"}, "releases": [
+            {"version": "v7", "result": "deployed", "restart_of": "v6"},
+            {"version": "v6", "result": "deployed", "rollback_of": "v1"},
+            {"version": "v5", "result": "deployed", "rollback_of": "v2"},
+            {"version": "v4", "result": "job failed", "reason": "migrate\nexited"},
+            {"version": "v3", "result": "deployed", "commit": "0123456789abcdef", "dirty": true, "author": "Ann"},
+            {"version": "v2", "result": "deployed", "key": "ci"},
+        ]}));
+        let text = releases_text("shop", &report).replace("1970-01-01T00:00:00Z", "");
+        assert_eq!(
+            cells(&text)[1..],
+            [
+                "v7|-|-|restart|current",
+                "v6|-|-|rollback to v1|deployed",
+                "v5|-|-|rollback to v2|deployed, then rolled back by v6",
+                "v4|-|-|deploy|job failed: migrate?exited",
+                "v3|0123456789 (dirty)|Ann|deploy|deployed, then rolled back by v5",
+                "v2|-|-|ci|deploy|deployed",
+            ]
+        );
+        assert_eq!(releases_json(&report)[0]["is_current"], true);
+    }
+}

@@ -1,0 +1,121 @@
+//! Checks the applications of a configuration before anything is sent.
+
+use crate::verwalter::applications::admission::sandbox_rules::{
+    parse_directory, validate_directory, SANDBOXES_DIR,
+};
+use crate::verwalter::distribution::client::DeployOptions;
+use crate::verwalter::distribution::messages::{require_upgrade, DeployPreflightResponse};
+
+/// Fails if an application is invalid, needs newer nodes, or would be removed without `--remove`.
+pub fn check_configuration(
+    options: &DeployOptions,
+    preflight: &DeployPreflightResponse,
+) -> Result<(), String> {
+    let dir = options.path.join(SANDBOXES_DIR);
+    // An older lithos rejects a sandbox with this key.
+    if parse_directory(&dir)?
+        .iter()
+        .any(|sandbox| !sandbox.max_rlimits.is_empty())
+    {
+        require_0_12(preflight).map_err(|reason| format!("{}: max-rlimits: {reason}", dir.display()))?;
+    }
+    let applications = validate_directory(&dir)?;
+    let outdated = match &preflight.outdated_nodes {
+        Some(nodes) => Vec::from_iter(nodes.iter().cloned()).join(", "),
+        None => preflight.node.clone(),
+    };
+    if !applications.is_empty() && !outdated.is_empty() {
+        return Err(outdated_error(&outdated));
+    }
+    for name in &options.removed_applications {
+        if applications.contains_key(name) {
+            let file = dir.join(format!("{name}.yaml"));
+            return Err(format!(
+                "cannot remove {name} while it has a sandbox; delete {}",
+                file.display()
+            ));
+        }
+        if !dir.is_dir() {
+            return Err(format!(
+                "cannot remove {name}: the directory \"{}\" is missing; create it, even if it stays empty",
+                dir.display()
+            ));
+        }
+    }
+    // A configuration without the directory leaves the nodes' sandboxes unchanged.
+    let mut existing = preflight.application_data.keys().filter(|_| dir.is_dir());
+    let is_wanted =
+        |name: &String| applications.contains_key(name) || options.removed_applications.contains(name);
+    match existing.find(|name| !is_wanted(name)) {
+        Some(name) => Err(format!(
+            "the cluster has the application {name}, but the directory \"{}\" does not; restore \
+             {name}.yaml, or pass `--remove {name}` to stop the application and delete its releases",
+            dir.display()
+        )),
+        None => Ok(()),
+    }
+}
+
+pub fn require_0_12(preflight: &DeployPreflightResponse) -> Result<(), String> {
+    require_upgrade(
+        preflight
+            .nodes_before_0_12
+            .clone()
+            .unwrap_or([preflight.node.clone()].into()),
+    )
+}
+
+pub fn outdated_error(nodes: &str) -> String {
+    format!("applications need verwalter 0.11.0 or later on every node; upgrade {nodes} first")
+}
+
+/// Returns a line for each application in `--remove`.
+pub fn removal_notices(options: &DeployOptions, preflight: &DeployPreflightResponse) -> Vec<String> {
+    let notice = |name: &String| match preflight.application_data.get(name) {
+        None => format!("warning: the cluster has no application {name} to remove"),
+        Some(paths) if paths.is_empty() => format!("removing {name}"),
+        Some(paths) => {
+            let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
+            format!(
+                "removing {name}; its data stays in {} on the nodes",
+                paths.join(", ")
+            )
+        }
+    };
+    options.removed_applications.iter().map(notice).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn removal_is_explicit_and_old_nodes_are_named() {
+        let dir = TestTempDir::new();
+        let mut options = DeployOptions {
+            path: dir.0.clone(),
+            ..DeployOptions::default()
+        };
+        let preflight = DeployPreflightResponse {
+            outdated_nodes: Some(["beta".into()].into()),
+            application_data: [("shop".into(), vec!["/srv/shop".into()])].into(),
+            ..DeployPreflightResponse::default()
+        };
+        assert_eq!(check_configuration(&options, &preflight), Ok(()));
+        fs::create_dir(dir.0.join(SANDBOXES_DIR)).unwrap();
+        assert!(check_configuration(&options, &preflight)
+            .unwrap_err()
+            .contains("--remove shop"));
+        options.removed_applications.insert("shop".into());
+        assert_eq!(check_configuration(&options, &preflight), Ok(()));
+        assert!(removal_notices(&options, &preflight)[0].contains("/srv/shop"));
+        let sandbox = "bridged-network: {bridge: app-1, network: 10.1.0.0/16}\napplication: {}";
+        fs::write(dir.0.join("sandboxes/blog.yaml"), sandbox).unwrap();
+        assert!(check_configuration(&options, &preflight)
+            .unwrap_err()
+            .contains("upgrade beta"));
+    }
+}

@@ -1,0 +1,424 @@
+//! Compares a release with the running one, and lists what it will change. This module performs no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde_derive::Serialize;
+
+use crate::application::data_store::{is_data_store, is_image_change};
+use crate::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
+use crate::verwalter::applications::admission::release_rules::{
+    decode_processes, has_0_11_format, repeated_version, stopped_services, DOWNGRADE_VARIABLE,
+    ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE,
+};
+use crate::verwalter::applications::admission::volume_rules::detached;
+use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use crate::verwalter::distribution::manifest::ReleaseManifest;
+use crate::verwalter::distribution::messages::ApplicationReleaseHistory;
+
+#[derive(Debug, Serialize)]
+pub struct ReleasePlan {
+    application: String,
+    /// The release with which the new one was compared.
+    based_on: Option<String>,
+    changes: Vec<PlannedChange>,
+}
+
+#[derive(Debug, Serialize)]
+struct PlannedChange {
+    action: ChangeAction,
+    kind: ChangeKind,
+    name: String,
+    /// For display only. It never contains the value of a variable.
+    detail: String,
+}
+
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum ChangeAction {
+    Add,
+    Update,
+    Remove,
+    Keep,
+    Run,
+    Skip,
+    Cancel,
+    Replace,
+    Attach,
+    Detach,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum ChangeKind {
+    Release,
+    Job,
+    Service,
+    Command,
+    Check,
+    Route,
+    Volume,
+}
+
+impl fmt::Display for ReleasePlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "plan for {}:", self.application)?;
+        if self.changes.is_empty() {
+            return write!(f, " no changes");
+        }
+        for PlannedChange {
+            action,
+            kind,
+            name,
+            detail,
+        } in &self.changes
+        {
+            let separator = if detail.is_empty() { "" } else { ": " };
+            write!(
+                f,
+                "\n  {} {name}{separator}{detail}",
+                format!("{action:?} {kind:?}").to_lowercase()
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl ReleasePlan {
+    pub fn new(history: &ApplicationReleaseHistory, manifest: &ReleaseManifest) -> ReleasePlan {
+        let find = |version: &String| {
+            history
+                .releases
+                .iter()
+                .find(|release| release.version == *version)
+        };
+        let current = history.rollout.as_ref().and_then(|rollout| find(&rollout.to));
+        let mut old = current.map(processes).unwrap_or_default();
+        for (name, version) in &history.status.kept_services {
+            if let Some((process, kept)) = old
+                .get_mut(name)
+                .zip(find(version).and_then(|release| processes(release).remove(name)))
+            {
+                *process = ReleaseProcess {
+                    instances: process.instances,
+                    ..kept
+                };
+            }
+        }
+        let new = processes(manifest);
+        let mut plan = ReleasePlan {
+            application: manifest.application.clone(),
+            based_on: current.map(|release| release.version.clone()),
+            changes: Vec::new(),
+        };
+        plan.add_interruptions(history, manifest);
+        plan.add_jobs(history, manifest, &new);
+        let keeps_data_stores =
+            repeated_version(manifest).is_some() && !manifest.variables.contains_key(DOWNGRADE_VARIABLE);
+        let by_name = old.iter().map(|(name, process)| (&**name, process)).collect();
+        for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {
+            let is_kept = keeps_data_stores && is_data_store(name, &by_name, &history.domains);
+            plan.add_process(name, old.get(name), new.get(name), is_kept);
+        }
+        plan.add_routes(&history.domains, &old, &new);
+        plan.add_volumes(&old, &new);
+        plan
+    }
+
+    fn add(&mut self, action: ChangeAction, kind: ChangeKind, name: &str, detail: &str) {
+        self.changes.push(PlannedChange {
+            action,
+            kind,
+            name: name.into(),
+            detail: detail.into(),
+        });
+    }
+
+    fn add_interruptions(&mut self, history: &ApplicationReleaseHistory, manifest: &ReleaseManifest) {
+        let is_rollback = manifest.variables.contains_key(ROLLBACK_VARIABLE);
+        if let Some(version) = history
+            .release_in_progress()
+            .filter(|version| **version != manifest.version)
+        {
+            let action = if is_rollback {
+                ChangeAction::Cancel
+            } else {
+                ChangeAction::Replace
+            };
+            self.add(action, ChangeKind::Release, version, "it is still in progress");
+        }
+        for (name, job) in &history.status.jobs {
+            if is_rollback && job.is_active() && job.next_run_at.is_none() {
+                self.add(
+                    ChangeAction::Cancel,
+                    ChangeKind::Job,
+                    name,
+                    "its work may stay incomplete",
+                );
+            }
+        }
+    }
+
+    fn add_jobs(
+        &mut self,
+        history: &ApplicationReleaseHistory,
+        manifest: &ReleaseManifest,
+        new: &ReleaseProcesses,
+    ) {
+        for (name, job) in new
+            .iter()
+            .filter(|(_, process)| process.kind == ReleaseProcessKind::Job)
+        {
+            if last_success(history, name)
+                .is_none_or(|last| last.image != job.image || !last.variables().eq(job.variables()))
+            {
+                let action = if runs_jobs(manifest) {
+                    ChangeAction::Run
+                } else {
+                    ChangeAction::Skip
+                };
+                self.add(action, ChangeKind::Job, name, "");
+            }
+        }
+    }
+
+    fn add_process(
+        &mut self,
+        name: &str,
+        old: Option<&ReleaseProcess>,
+        new: Option<&ReleaseProcess>,
+        is_kept: bool,
+    ) {
+        // Commands without a schedule change with every image, and have no effect until someone runs them.
+        let kind_of = |process: &ReleaseProcess| match process.kind {
+            ReleaseProcessKind::Service => Some(ChangeKind::Service),
+            ReleaseProcessKind::Command if process.schedule.is_some() => Some(ChangeKind::Command),
+            ReleaseProcessKind::Command | ReleaseProcessKind::Job => None,
+        };
+        let Some(kind) = new.and_then(kind_of).or(old.and_then(kind_of)) else {
+            return;
+        };
+        match (old, new) {
+            (Some(old), Some(new)) if is_kept && is_image_change(old, new) => self.add(
+                ChangeAction::Keep,
+                kind,
+                name,
+                "a data store keeps its image unless that has never worked",
+            ),
+            (Some(old), Some(new)) => {
+                let differences = differences(old, new);
+                if !differences.is_empty() {
+                    self.add(ChangeAction::Update, kind, name, &differences.join(", "));
+                }
+                self.add_checks(name, old, new);
+            }
+            (None, _) => self.add(ChangeAction::Add, kind, name, ""),
+            (_, None) => self.add(ChangeAction::Remove, kind, name, ""),
+        }
+    }
+
+    fn add_checks(&mut self, service: &str, old: &ReleaseProcess, new: &ReleaseProcess) {
+        // A release of 0.11 does not list its checks.
+        if !old.has_private_config || !new.has_private_config {
+            return;
+        }
+        for kind in BTreeSet::from_iter(old.checks.keys().chain(new.checks.keys())) {
+            let action = match (old.checks.get(kind), new.checks.get(kind)) {
+                (before, now) if before == now => continue,
+                (None, _) => ChangeAction::Add,
+                (_, None) => ChangeAction::Remove,
+                _ => ChangeAction::Update,
+            };
+            self.add(action, ChangeKind::Check, service, kind);
+        }
+    }
+
+    fn add_routes(
+        &mut self,
+        domains: &BTreeMap<String, String>,
+        old: &ReleaseProcesses,
+        new: &ReleaseProcesses,
+    ) {
+        for (domain, wanted) in domains {
+            let backend = |release: &ReleaseProcesses| {
+                let mut matching = release
+                    .iter()
+                    .filter(|(name, process)| *name == wanted || wanted.is_empty() && process.is_web);
+                let (name, service) = matching.next().filter(|_| matching.next().is_none())?;
+                Some(format!("{name}:{}", service.port?))
+            };
+            match (backend(old), backend(new)) {
+                (None, Some(new)) => self.add(ChangeAction::Add, ChangeKind::Route, domain, &new),
+                (Some(old), None) => self.add(ChangeAction::Remove, ChangeKind::Route, domain, &old),
+                (Some(old), Some(new)) if old != new => self.add(
+                    ChangeAction::Update,
+                    ChangeKind::Route,
+                    domain,
+                    &format!("{old} -> {new}"),
+                ),
+                _ => {}
+            }
+        }
+    }
+
+    fn add_volumes(&mut self, old: &ReleaseProcesses, new: &ReleaseProcesses) {
+        // Only the nodes can read the volumes of a release of 0.11. They still refuse to detach one.
+        if [old, new]
+            .iter()
+            .any(|release| !release.is_empty() && has_0_11_format(release))
+        {
+            return;
+        }
+        for (volume, mount) in detached(new, old) {
+            self.add(ChangeAction::Attach, ChangeKind::Volume, &volume, &mount);
+        }
+        for (volume, mount) in detached(old, new) {
+            self.add(
+                ChangeAction::Detach,
+                ChangeKind::Volume,
+                &volume,
+                &format!("{mount} (needs --detach-volume {volume})"),
+            );
+        }
+    }
+}
+
+fn processes(manifest: &ReleaseManifest) -> ReleaseProcesses {
+    let mut processes = decode_processes(manifest).ok().flatten().unwrap_or_default();
+    for name in stopped_services(manifest) {
+        processes.entry(name).and_modify(|service| service.instances = 0);
+    }
+    processes
+}
+
+fn runs_jobs(manifest: &ReleaseManifest) -> bool {
+    repeated_version(manifest).is_none() && !manifest.variables.contains_key(SKIP_JOBS_VARIABLE)
+}
+
+/// Returns the definition with which a job last succeeded on the current data.
+fn last_success(history: &ApplicationReleaseHistory, name: &str) -> Option<ReleaseProcess> {
+    let status = &history.status;
+    let run = status.jobs.get(name).filter(|_| !status.needs_jobs)?;
+    let release = history
+        .releases
+        .iter()
+        .filter(|release| runs_jobs(release))
+        .find(|release| {
+            let outcome = status.results.get(&release.version).map(|result| result.result);
+            matches!(
+                outcome,
+                Some(ApplicationReleaseOutcome::Deployed | ApplicationReleaseOutcome::RolledBack)
+            ) || run.version == release.version
+                && matches!(
+                    run.state,
+                    ApplicationJobState::Done | ApplicationJobState::Skipped
+                )
+        });
+    processes(release?).remove(name)
+}
+
+fn differences(old: &ReleaseProcess, new: &ReleaseProcess) -> Vec<String> {
+    // The struct is spelled out, so that a new setting does not compile until the plan shows it.
+    let ReleaseProcess {
+        kind,
+        image,
+        instances,
+        port,
+        is_web,
+        stops_first,
+        once,
+        after,
+        schedule,
+        time_zone,
+        timeout_secs,
+        memory,
+        environ: _,
+        secrets: _,
+        secret_variables: _,
+        // These settings change only with the image, or through `_restart`.
+        has_private_config: _,
+        base_image: _,
+        has_volume: _,
+        volumes: _,
+        restart: _,
+        // Checks have entries of their own.
+        checks: _,
+    } = new;
+    let [before, now] = [old, new].map(|process| BTreeSet::from_iter(process.variables()));
+    let variables = Vec::from_iter(BTreeSet::from_iter(
+        before.symmetric_difference(&now).map(|(name, _)| name.as_str()),
+    ));
+    let settings = [
+        (*kind != old.kind, "kind"),
+        (*image != old.image, "image"),
+        (
+            *instances != old.instances,
+            &format!("instances {} -> {instances}", old.instances),
+        ),
+        (*port != old.port, "port"),
+        (*is_web != old.is_web, "public"),
+        (*stops_first != old.stops_first, "start-first"),
+        (*once != old.once, "once"),
+        (*after != old.after, "dependencies"),
+        (*schedule != old.schedule, "schedule"),
+        (*time_zone != old.time_zone, "time-zone"),
+        (*timeout_secs != old.timeout_secs, "timeout"),
+        (*memory != old.memory, "memory"),
+        (
+            !variables.is_empty(),
+            &format!("variables {}", variables.join(" ")),
+        ),
+    ];
+    settings
+        .iter()
+        .filter(|(differs, _)| *differs)
+        .map(|(_, name)| name.to_string())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{json, Value};
+
+    use super::*;
+    use crate::verwalter::applications::admission::release_rules::tests::{application_manifest, WEB_IMAGE};
+
+    fn manifest(version: &str, value: &str, port: u16, volumes: Value) -> ReleaseManifest {
+        let environ = json!({"TOKEN": value});
+        let web =
+            json!({"image": WEB_IMAGE, "is_web": true, "port": port, "environ": environ, "volumes": volumes});
+        application_manifest(
+            version,
+            json!({"web": web, "migrate": {"image": WEB_IMAGE, "kind": "job", "environ": environ}}),
+        )
+    }
+
+    #[test]
+    fn lists_the_changes_without_the_values_of_variables() {
+        let running = manifest("v1", "old", 80, json!({"/a": "uploads"}));
+        let mut history: ApplicationReleaseHistory = serde_json::from_value(json!({
+            "releases": [running], "available": [], "rollout": {"from": "v1", "to": "v1"}, "domains": {"shop.test": ""},
+            "status": {"jobs": {"migrate": {"version": "v1", "state": "done"}}},
+        }))
+        .unwrap();
+        assert_eq!(
+            ReleasePlan::new(&history, &running).to_string(),
+            "plan for shop: no changes"
+        );
+        let text = ReleasePlan::new(&history, &manifest("v2", "new", 81, json!({"/a": "media"}))).to_string();
+        for line in [
+            "run job migrate\n",
+            "update service web: port, variables TOKEN\n",
+            "update route shop.test: web:80 -> web:81\n",
+            "attach volume media",
+            "(needs --detach-volume uploads)",
+        ] {
+            assert!(text.contains(line), "{text}");
+        }
+        history.status.needs_jobs = true;
+        assert_eq!(
+            json!(ReleasePlan::new(&history, &running).changes),
+            json!([{"action": "run", "kind": "job", "name": "migrate", "detail": ""}])
+        );
+    }
+}

@@ -1,0 +1,171 @@
+//! Keeps data stores on their newer image in a rollback, because that image may have upgraded the files.
+//!
+//! The restored release gets a copy of the newer definition, so each of its services has a version of its own.
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::process::{ScheduledProcess, ScheduledRelease};
+use super::{period_start, ReleaseMachine};
+use crate::application::data_store;
+use crate::application::process::ReleaseProcessKind;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::status::STABILITY_PERIOD;
+
+/// The image with which a service on the data node is ready, or has been stable.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ReadyImage {
+    image: String,
+    since: UnixTime,
+    #[serde(default)]
+    was_stable: bool,
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn record_ready_images(&mut self) {
+        let Some((host, role)) = self
+            .settings
+            .data
+            .as_ref()
+            .and_then(|host| self.input.previous.roles.get_key_value(host))
+        else {
+            return;
+        };
+        let is_applied = self.input.node_if_up(host).is_some_and(|node| node.is_applied);
+        let mut previous = std::mem::take(&mut self.records.ready_images);
+        for (name, entry) in role
+            .entries
+            .iter()
+            .filter(|(name, _)| role.daemons.contains_key(*name))
+        {
+            let is_ready = self
+                .input
+                .instance_counts(host, name)
+                .is_some_and(|counts| counts.ready > 0);
+            let record = match previous.remove(name).filter(|record| record.image == entry.image) {
+                Some(record) if record.was_stable => record,
+                record if is_ready && (is_applied || record.is_some()) => {
+                    let since = period_start(record.map(|record| record.since), self.now);
+                    ReadyImage {
+                        image: entry.image.clone(),
+                        since,
+                        was_stable: self.has_elapsed(since, STABILITY_PERIOD),
+                    }
+                }
+                _ => continue,
+            };
+            self.records.ready_images.insert(name.clone(), record);
+        }
+    }
+
+    /// Returns whether a service is failing and has never been stable with its image.
+    fn has_broken_image(&self, name: &str) -> bool {
+        let counts = self.cluster_counts(name);
+        counts.ready == 0 && counts.failing > 0 && !self.records.ready_images.contains_key(name)
+    }
+
+    pub(super) fn is_data_store(&self, release: &ScheduledRelease, name: &str) -> bool {
+        let processes = release.iter().map(|(name, process)| (&**name, &process.spec));
+        data_store::is_data_store(name, &processes.collect(), &self.settings.domains)
+    }
+
+    /// Returns the release whose definition of a data store was scheduled last.
+    fn scheduled_version(&self, name: &str) -> &str {
+        let mut roles = self.input.previous.roles.values();
+        let scheduled = roles.find_map(|role| {
+            let image = &role.entries.get(name)?.image;
+            let mut versions = role
+                .version
+                .iter()
+                .chain([&self.state.candidate])
+                .chain(self.records.releases.keys());
+            versions.find(|version| {
+                self.records
+                    .release(version)
+                    .get(name)
+                    .is_some_and(|process| process.spec.image == *image)
+            })
+        });
+        scheduled.unwrap_or(&self.state.running)
+    }
+
+    /// Protects the data stores in the releases that the nodes run after a failure.
+    pub(super) fn keep_data_stores_in_use(&mut self) {
+        let mut versions = vec![self.state.running.clone()];
+        if let Some(rollout) = &self.state.rollout {
+            if !self.records.early_services.is_empty() {
+                versions.extend(rollout.superseded_nodes.values().map(|node| node.version.clone()));
+                versions.push(rollout.to.clone());
+            } else if !self.records.results.contains_key(&rollout.to) {
+                // An earlier rollout continues, so no service returns to the running release.
+                return;
+            }
+        }
+        for version in versions {
+            self.keep_data_stores_of(version);
+        }
+    }
+
+    /// A data store that is failing when a rollback begins may recover before the rollback reaches its node.
+    pub(super) fn keep_recovered_data_stores(&mut self) {
+        if let Some(version) = self
+            .records
+            .restored_release
+            .clone()
+            .filter(|version| *version != self.state.running && version == self.state.target())
+        {
+            self.keep_data_stores_of(version);
+        }
+    }
+
+    fn keep_data_stores_of(&mut self, version: String) {
+        if let Some(mut release) = self.records.releases.get(&version).cloned() {
+            self.keep_data_stores(&mut release, false);
+            self.records.releases.insert(version, release);
+        }
+    }
+
+    /// Gives the data stores of `restored` their current definitions. A broken image is replaced,
+    /// unless `restored` only repeats the running release.
+    pub(super) fn keep_data_stores(&self, restored: &mut ScheduledRelease, is_repetition: bool) {
+        for (name, old) in restored
+            .clone()
+            .iter()
+            .filter(|(_, process)| process.spec.has_volume)
+        {
+            let version = match (self.has_broken_image(name), is_repetition) {
+                (false, _) => self.scheduled_version(name),
+                (true, true) => &self.state.running,
+                (true, false) => continue,
+            };
+            let current = self.records.release(version);
+            if !self.is_data_store(current, name)
+                || !data_store::is_image_change(&current[name].spec, &old.spec)
+            {
+                continue;
+            }
+            for (other, process) in restored.iter_mut() {
+                // A command such as a backup opens the same files with the same programs.
+                let is_companion = process.spec.kind == ReleaseProcessKind::Command
+                    && process.spec.has_volume
+                    && process.spec.image == old.spec.image;
+                if let Some(newer) = current
+                    .get(other)
+                    .filter(|newer| newer.spec.kind == process.spec.kind && (other == name || is_companion))
+                {
+                    process.keep(newer, version);
+                }
+            }
+        }
+    }
+}
+
+impl ScheduledProcess {
+    /// Takes the whole container of `newer`, because its image may need its variables.
+    fn keep(&mut self, newer: &ScheduledProcess, version: &str) {
+        let old = std::mem::replace(self, newer.clone());
+        self.kept_from.get_or_insert_with(|| version.into());
+        (self.spec.instances, self.is_stopped) = (old.spec.instances, old.is_stopped);
+        (self.spec.after, self.spec.schedule, self.spec.time_zone) =
+            (old.spec.after, old.spec.schedule, old.spec.time_zone);
+    }
+}

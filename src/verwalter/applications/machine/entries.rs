@@ -1,0 +1,174 @@
+//! Builds the application's role on each node. The role's entries become the node's lithos processes file.
+
+use std::collections::BTreeMap;
+
+use super::jobs::RunCleanup;
+use super::output::{NodeRole, PlacedService};
+use super::process::ScheduledProcess;
+use super::ReleaseMachine;
+use crate::application::process::ReleaseProcessKind;
+use crate::verwalter::applications::model::status::ApplicationJobState;
+use crate::verwalter::applications::model::variables::ScheduledProcessKind;
+
+/// This many one-off commands of an application can run on a node at the same time.
+const COMMAND_ADDRESSES: u32 = 8;
+
+impl ReleaseMachine<'_> {
+    /// A role may be empty, because lithos needs a processes file for every sandbox.
+    pub(super) fn build_roles(&mut self) -> Result<BTreeMap<String, NodeRole>, String> {
+        let mut roles = BTreeMap::new();
+        for host in Vec::from_iter(self.records.connected.keys().cloned()) {
+            let daemons = self.placements.iter().filter_map(|(name, placement)| {
+                Some((
+                    name.clone(),
+                    PlacedService {
+                        instances: *placement.placed.get(&host)?,
+                        image: None,
+                    },
+                ))
+            });
+            let mut role = NodeRole {
+                version: self.node_version(&host),
+                daemons: daemons.collect(),
+                ..NodeRole::default()
+            };
+            // An unreachable node keeps its services and jobs, which it would otherwise stop when it returns.
+            let has_job = self
+                .records
+                .runs
+                .values()
+                .any(|run| run.node == host && run.is_busy());
+            if self.input.node_if_up(&host).is_none() && role.daemons.is_empty() && !has_job {
+                continue;
+            }
+            let version = role.version.clone().unwrap_or_default();
+            self.add_services(&host, &version, &mut role)?;
+            self.add_commands(&host, &version, &mut role)?;
+            self.add_jobs(&host, &mut role)?;
+            role.images = self.records.images(&version).cloned().collect();
+            roles.insert(host, role);
+        }
+        Ok(roles)
+    }
+
+    /// A node that lacks an image of its new release keeps the previous one.
+    fn node_version(&self, host: &str) -> Option<String> {
+        let wanted = self.state.version_for(host);
+        if !wanted.is_empty() && self.has_images(host, wanted) {
+            return Some(wanted.into());
+        }
+        self.input
+            .previous
+            .roles
+            .get(host)?
+            .version
+            .clone()
+            .filter(|version| self.records.releases.contains_key(version))
+    }
+
+    /// Returns the definition with which a service runs on a node that has the release `version`.
+    fn service_definition(&self, host: &str, version: &str, name: &str) -> Option<&ScheduledProcess> {
+        let (state, records, previous) = (&self.state, &self.records, self.input.previous_entry(host, name));
+        if let Some(early) = records
+            .service(&state.candidate, name)
+            .filter(|_| records.early_services.contains_key(name))
+        {
+            let has_started = previous.is_some_and(|entry| entry.image == early.spec.image);
+            return (has_started || self.has_images(host, &state.candidate)).then_some(early);
+        }
+        // A removed service keeps running until the rollout ends, because the nodes with the old release may use it.
+        let removed = || {
+            records
+                .service(&state.running, name)
+                .filter(|_| !version.is_empty() && previous.is_some())
+        };
+        records.service(version, name).or_else(removed)
+    }
+
+    fn add_services(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
+        for (name, daemon) in &mut role.daemons {
+            let previous = self.input.previous_entry(host, name);
+            let Some(service) = self.service_definition(host, version, name) else {
+                if let Some(entry) = previous.filter(|_| self.records.early_services.contains_key(name)) {
+                    role.entries.insert(name.clone(), entry.clone());
+                }
+                continue;
+            };
+            let mut entry = service.entry(name, ScheduledProcessKind::Daemon);
+            // A release of 0.11 cannot declare `stops_first`, so it inherits the rule from the instance that it replaces.
+            entry.stops_first |= !service.spec.has_private_config
+                && service.spec.instances == 1
+                && previous.is_some_and(|entry| entry.stops_first);
+            if self.is_public(name, service)
+                && !service.spec.once
+                && (service.spec.is_web || service.spec.port.is_some())
+            {
+                (entry.surge, entry.drains) = (!entry.stops_first, entry.stops_first);
+                entry.keeps_surge = entry.surge && service.may_renumber;
+            }
+            entry.instances = daemon.instances;
+            if entry.stops_first && service.spec.instances == 1 {
+                // lithos replaces instances by their number, so a single writer waits for all of its predecessors.
+                let have_exited = self.input.instance_counts(host, name) == Some(Default::default());
+                entry.awaits_exits = previous.is_some_and(|old| {
+                    old.instances > 1 || old.keeps_surge || old.awaits_exits && !have_exited
+                });
+                entry.instances = u32::from(!entry.awaits_exits);
+            }
+            entry.addresses = self.node_addresses(host, name, daemon.instances + u32::from(entry.surge))?;
+            daemon.image = Some(entry.image.clone());
+            role.entries.insert(name.clone(), entry);
+        }
+        Ok(())
+    }
+
+    fn add_commands(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
+        let has_data = self.data_node().is_ok_and(|data_node| data_node == host);
+        let is_drained = self.input.nodes.get(host).is_some_and(|node| node.is_drained);
+        let commands = self.records.release(version).iter().filter(|(name, process)| {
+            let is_here = if process.spec.has_volume {
+                has_data
+            } else {
+                !is_drained
+            };
+            process.spec.kind == ReleaseProcessKind::Command && is_here && !role.entries.contains_key(*name)
+        });
+        for mut entry in
+            Vec::from_iter(commands.map(|(name, process)| process.entry(name, ScheduledProcessKind::Command)))
+        {
+            entry.addresses = self.node_addresses(host, ":commands", COMMAND_ADDRESSES)?;
+            role.entries.insert(entry.process.clone(), entry);
+        }
+        Ok(())
+    }
+
+    fn add_jobs(&mut self, host: &str, role: &mut NodeRole) -> Result<(), String> {
+        let runs = self.records.runs.iter().filter(|(_, run)| {
+            run.node == host && (run.is_active() || run.cleanup == Some(RunCleanup::Replicating))
+        });
+        for (name, run) in Vec::from_iter(runs.map(|(name, run)| (name.clone(), run.clone()))) {
+            // lithos would run the job again after any change of its entry.
+            if let Some(entry) = self
+                .input
+                .previous_entry(host, &run.entry)
+                .filter(|entry| entry.revision.as_ref() == Some(&run.revision))
+            {
+                role.entries.insert(run.entry, entry.clone());
+            } else if let Some(job) = self
+                .records
+                .release(&run.version)
+                .get(&name)
+                .filter(|_| run.is_active())
+            {
+                let mut entry = job.entry(&name, ScheduledProcessKind::Job);
+                entry.revision = Some(run.revision);
+                entry.addresses = self.node_addresses(host, &format!("{name}:job"), 1)?;
+                // A waiting run only reserves its address, so that every leader builds the same entry.
+                if run.state == ApplicationJobState::Running {
+                    role.entries.insert(run.entry, entry);
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,129 @@
+//! The input of one step, which `toolbox/applications.lua` extracts from the scheduler's input.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_derive::Deserialize;
+
+use super::output::ApplicationSchedule;
+use super::process::{ScheduledRelease, VariableSets};
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::input::{
+    ApplicationSettings, ReportedJobRun, ServiceInstanceCounts,
+};
+use crate::verwalter::applications::model::variables::ScheduledProcessEntry;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct StepInput {
+    pub name: String,
+    pub now: UnixTime,
+    pub leader_id: String,
+    /// `None` if the leader has no sandbox for the application.
+    pub settings: Option<ApplicationSettings>,
+    /// Whether the leader has not read its sandboxes yet.
+    pub are_sandboxes_unknown: bool,
+    /// Whether any sandbox has the subnet or the bridge of `previous`.
+    pub is_network_claimed: bool,
+    pub previous: ApplicationSchedule,
+    /// Whether a majority of the nodes has `previous`, so that every later leader continues from it.
+    pub is_replicated: bool,
+    pub nodes: BTreeMap<String, ObservedNode>,
+    pub members: BTreeMap<String, NetworkMembership>,
+    /// The fraction of each image that each node has. An image that was copied manually is not listed.
+    pub images: BTreeMap<String, BTreeMap<String, f64>>,
+    /// The releases whose images exist, oldest first.
+    pub versions: Vec<String>,
+    /// The last of `versions`, and the newest release from before a removal of the application.
+    pub uploaded: BTreeMap<String, UploadedRelease>,
+    pub actions: Vec<NodeAction>,
+}
+
+/// A node of the cluster, with its report about the application.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct ObservedNode {
+    pub id: String,
+    pub is_up: bool,
+    pub is_drained: bool,
+    /// Whether the node has applied the application's role of the previous schedule.
+    pub is_applied: bool,
+    pub is_network_applied: bool,
+    pub has_network_errors: bool,
+    /// Whether the leader has the node's `services` and `jobs`.
+    pub has_reported: bool,
+    /// The number of services with unhealthy instances, plus one if the role cannot be applied.
+    pub errors: u32,
+    pub has_crash_loop: bool,
+    pub memory_mib: Option<f64>,
+    pub services: BTreeMap<String, ServiceInstanceCounts>,
+    pub jobs: BTreeMap<String, ReportedJobRun>,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct NetworkMembership {
+    /// The third byte of the node's addresses.
+    pub number: u8,
+    /// The machine ID, if the node can use the network.
+    pub id: Option<String>,
+    /// An application network that contains the node's own address.
+    pub conflict: Option<String>,
+}
+
+/// The variables of a signed release.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct UploadedRelease {
+    pub processes: ScheduledRelease,
+    pub variable_sets: VariableSets,
+    /// The version of vagga whose defaults apply.
+    pub rules: Option<String>,
+    pub rollback_of: Option<String>,
+    pub restart_of: Option<String>,
+    pub stopped_services: BTreeSet<String>,
+    pub skip_jobs: bool,
+    pub downgrade_data_stores: bool,
+    /// Whether this copy of the running release cancels the release in progress.
+    pub cancel: bool,
+    /// The scheduled command whose run is to stop.
+    pub cancel_job: Option<String>,
+}
+
+/// The arguments of `verwalter action APP` or `verwalter retry APP`.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct NodeAction {
+    pub action: String,
+    pub host: String,
+    pub version: Option<String>,
+}
+
+impl StepInput {
+    pub(super) fn node_if_up(&self, host: &str) -> Option<&ObservedNode> {
+        self.nodes.get(host).filter(|node| node.is_up)
+    }
+
+    /// Returns the nodes that may get new instances.
+    pub(super) fn usable_hosts(&self) -> impl Iterator<Item = &String> {
+        self.nodes
+            .iter()
+            .filter(|(_, node)| node.is_up && !node.is_drained)
+            .map(|(host, _)| host)
+    }
+
+    /// Returns `None` if the node is unreachable or has not reported.
+    pub(super) fn instance_counts(&self, host: &str, service: &str) -> Option<ServiceInstanceCounts> {
+        let node = self.node_if_up(host).filter(|node| node.has_reported)?;
+        Some(node.services.get(service).copied().unwrap_or_default())
+    }
+
+    pub(super) fn previous_entry(&self, host: &str, name: &str) -> Option<&ScheduledProcessEntry> {
+        self.previous.roles.get(host)?.entries.get(name)
+    }
+
+    pub(super) fn has_action(&self, name: &str, host: &str) -> bool {
+        self.actions
+            .iter()
+            .any(|action| action.action == name && action.host == host)
+    }
+}

@@ -1,0 +1,175 @@
+//! Builds the application's part of the role that configures the private network and the proxy on every node.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::output::NodeRole;
+use super::process::ScheduledRelease;
+use super::{period_start, ReleaseMachine};
+use crate::application::process::ReleaseProcessKind;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::variables::{
+    ApplicationNetwork, NetworkService, ScheduledProcessKind, ServiceInstancesOnNode,
+};
+
+/// A node keeps forwarding a service's address for this long after its last instance there was unscheduled.
+const FORWARDING_GRACE_PERIOD: Duration = Duration::from_secs(10);
+
+impl ReleaseMachine<'_> {
+    pub(super) fn record_connected_nodes(&mut self) {
+        let (input, connected) = (self.input, &mut self.records.connected);
+        for (host, node) in input.nodes.iter().filter(|(_, node)| node.is_up) {
+            let member = input.members.get(host);
+            let id = member.and_then(|member| member.id.as_ref());
+            if connected.get(host) != id {
+                match id.filter(|_| input.previous.network.is_some() && node.is_network_applied) {
+                    Some(id) => connected.insert(host.clone(), id.clone()),
+                    None => connected.remove(host),
+                };
+            }
+            let reason = match member.and_then(|member| member.conflict.as_ref()) {
+                _ if node.is_drained => continue,
+                Some(network) => {
+                    format!("its address is in the application network {network}; change its address")
+                }
+                None if node.has_network_errors && !connected.contains_key(host) => {
+                    format!("its network setup fails; see `verwalter status --node {host}`")
+                }
+                None => continue,
+            };
+            self.effects
+                .warn(None, format!("{host} is not used, because {reason}"));
+        }
+    }
+
+    pub(super) fn build_network(
+        &mut self,
+        roles: &BTreeMap<String, NodeRole>,
+    ) -> Result<ApplicationNetwork, String> {
+        let mut services = BTreeMap::new();
+        // The running release comes last, so its port takes precedence.
+        for version in [&self.state.candidate, self.state.target(), &self.state.running] {
+            for (name, process) in self
+                .records
+                .release(version)
+                .iter()
+                .filter(|(_, process)| process.is_active_service() || process.is_stopped)
+            {
+                let service = services.entry(name.clone()).or_insert(NetworkService {
+                    address: [0; 4].into(),
+                    port: None,
+                    stops_first: false,
+                    nodes: BTreeMap::new(),
+                });
+                service.port = process.spec.port;
+                service.stops_first |= process.spec.stops_first;
+            }
+        }
+        let draining = std::mem::take(&mut self.records.draining);
+        for (name, service) in &mut services {
+            service.address = self.service_address(name)?;
+            service.stops_first |= roles
+                .values()
+                .filter_map(|role| role.entries.get(name))
+                .any(|entry| entry.stops_first);
+            service.nodes = self.service_nodes(name, roles, &draining)?;
+        }
+        Ok(ApplicationNetwork {
+            network: self.settings.network.clone(),
+            bridge: self.settings.bridge.clone(),
+            services,
+            domains: self.route_domains(),
+        })
+    }
+
+    fn service_nodes(
+        &mut self,
+        name: &str,
+        roles: &BTreeMap<String, NodeRole>,
+        draining: &BTreeMap<String, UnixTime>,
+    ) -> Result<BTreeMap<String, ServiceInstancesOnNode>, String> {
+        let input = self.input;
+        let previous = input
+            .previous
+            .network
+            .as_ref()
+            .and_then(|network| Some(&network.services.get(name)?.nodes));
+        let mut nodes = BTreeMap::new();
+        for (host, role) in roles {
+            let Some(entry) = role
+                .entries
+                .get(name)
+                .filter(|entry| entry.kind == ScheduledProcessKind::Daemon)
+            else {
+                continue;
+            };
+            let last_weight = || Some(input.node_if_up(host).and(previous)?.get(host)?.weight);
+            let ready = input
+                .instance_counts(host, name)
+                .map(|counts| counts.ready)
+                .or_else(last_weight);
+            let serving = self
+                .placements
+                .get(name)
+                .and_then(|placement| placement.serving.get(host).copied());
+            let node = ServiceInstancesOnNode {
+                address: self.node_addresses(host, &format!("{name}:forward"), 1)?[0],
+                weight: ready.min(serving).unwrap_or_default(),
+                instances: entry.addresses.clone(),
+            };
+            nodes.insert(host.clone(), node);
+        }
+        for (host, node) in previous.into_iter().flatten() {
+            if nodes.contains_key(host)
+                || input.node_if_up(host).is_none()
+                || !self.records.connected.contains_key(host)
+            {
+                continue;
+            }
+            let key = format!("{name}/{host}");
+            let since = period_start(draining.get(&key).copied(), self.now);
+            if !self.has_elapsed(since, FORWARDING_GRACE_PERIOD) {
+                nodes.insert(
+                    host.clone(),
+                    ServiceInstancesOnNode {
+                        weight: 0,
+                        ..node.clone()
+                    },
+                );
+                self.records.draining.insert(key, since);
+            }
+        }
+        Ok(nodes)
+    }
+
+    /// Returns the service of each domain, or an empty name. The running release takes precedence.
+    fn route_domains(&mut self) -> BTreeMap<String, String> {
+        let mut domains = BTreeMap::new();
+        for (domain, wanted) in &self.settings.domains {
+            let find = |version| domain_service(self.records.release(version), wanted);
+            let service =
+                find(&self.state.running).or_else(|problem| find(self.state.target()).or(Err(problem)));
+            if let (Err(problem), false) = (&service, self.state.running.is_empty()) {
+                self.effects
+                    .error(None, format!("cannot serve {domain}: {problem}"));
+            }
+            domains.insert(domain.clone(), service.unwrap_or_default());
+        }
+        domains
+    }
+}
+
+fn domain_service(release: &ScheduledRelease, wanted: &str) -> Result<String, String> {
+    let matching = release.iter().filter(|(name, process)| {
+        process.spec.kind == ReleaseProcessKind::Service
+            && (*name == wanted || wanted.is_empty() && process.spec.is_web)
+    });
+    let names = Vec::from_iter(matching.map(|(name, _)| &**name));
+    Err(match names[..] {
+        [name] if release[name].spec.port.is_some() => return Ok(name.into()),
+        [name] => format!("service {name} has no port; add it to `ports` in the deploy file"),
+        [] if wanted.is_empty() => "the release has no web service with a known port; add `ports: {SERVICE: PORT}` to the deploy file".into(),
+        [] => format!("the release has no service {wanted}; correct `domains` in the sandbox"),
+        _ => format!("the release has several web services ({}); name the service under `domains` in the sandbox", names.join(", ")),
+    })
+}

@@ -1,0 +1,109 @@
+//! The result of one step.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::process::VariableSets;
+use super::state::CrashWatch;
+use super::stored::{StoredRollout, StoredState};
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::status::{ApplicationProblemSeverity, ApplicationStatus};
+use crate::verwalter::applications::model::variables::{ApplicationNetwork, ScheduledProcessEntry};
+
+#[derive(Debug, Default, Serialize)]
+pub struct StepOutput {
+    #[serde(flatten)]
+    pub schedule: ApplicationSchedule,
+    pub status: Option<ApplicationStatus>,
+    #[serde(flatten)]
+    pub effects: StepEffects,
+    /// Whether the previous schedule stays valid, apart from its `state`.
+    pub keeps_previous: bool,
+}
+
+/// The parts of a schedule that belong to one application.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationSchedule {
+    /// `application_state.applications.APP`
+    pub state: Option<StoredState>,
+    /// `upgrades.APP`
+    pub rollout: Option<StoredRollout>,
+    /// `watched.APP`
+    pub watch: Option<CrashWatch>,
+    /// `roles.APP`
+    pub variables: Option<SharedRoleVariables>,
+    /// `nodes.NODE.roles.APP` by node
+    pub roles: BTreeMap<String, NodeRole>,
+    /// `roles.application-network.networks.APP`
+    pub network: Option<ApplicationNetwork>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SharedRoleVariables {
+    pub template: String,
+    pub hosts: BTreeMap<String, Ipv4Addr>,
+    pub variable_sets: VariableSets,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeRole {
+    pub version: Option<String>,
+    /// The images that the node must retain.
+    pub images: BTreeSet<String>,
+    /// The placement, in the form that the toolbox reads in its next run.
+    pub daemons: BTreeMap<String, PlacedService>,
+    pub entries: BTreeMap<String, ScheduledProcessEntry>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PlacedService {
+    pub instances: u32,
+    pub image: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct StepEffects {
+    /// Messages for the event history.
+    pub changes: Vec<String>,
+    pub problems: Vec<StepProblem>,
+    /// The time at which a step is due even without an event.
+    pub next_run_at: Option<UnixTime>,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+pub struct StepProblem {
+    pub severity: ApplicationProblemSeverity,
+    /// `None` if the problem concerns the whole application.
+    pub process: Option<String>,
+    pub text: String,
+}
+
+impl StepEffects {
+    pub(super) fn error(&mut self, process: Option<&str>, text: String) {
+        self.report(ApplicationProblemSeverity::Error, process, text);
+    }
+
+    pub(super) fn warn(&mut self, process: Option<&str>, text: String) {
+        self.report(ApplicationProblemSeverity::Warning, process, text);
+    }
+
+    fn report(&mut self, severity: ApplicationProblemSeverity, process: Option<&str>, text: String) {
+        let problem = StepProblem {
+            severity,
+            process: process.map(String::from),
+            text,
+        };
+        if !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
+    }
+
+    pub(super) fn wake_at(&mut self, time: UnixTime) {
+        self.next_run_at = Some(self.next_run_at.map_or(time, |other| other.min(time)));
+    }
+}

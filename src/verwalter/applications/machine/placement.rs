@@ -1,0 +1,114 @@
+//! Determines the services that need nodes. The toolbox chooses the nodes, because applications share them with
+//! the roles of a custom scheduler.
+
+use std::collections::BTreeMap;
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::output::NodeRole;
+use super::ReleaseMachine;
+
+pub trait ServicePlacer {
+    fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String>;
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct PlacementRequest {
+    pub service: String,
+    pub instances: u32,
+    pub once: bool,
+    /// Whether all instances must run on the only node in `hosts`.
+    pub has_volume: bool,
+    /// The memory to reserve for each instance.
+    pub memory_mib: Option<u64>,
+    pub hosts: Vec<String>,
+}
+
+/// Numbers of instances by node.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ServicePlacement {
+    /// Includes the instances that stay on an unreachable node.
+    pub placed: BTreeMap<String, u32>,
+    /// The instances that may receive requests.
+    pub serving: BTreeMap<String, u32>,
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn place_services(&mut self, placer: &mut dyn ServicePlacer) -> Result<(), String> {
+        let base = if self.state.running.is_empty() {
+            &self.state.candidate
+        } else {
+            &self.state.running
+        };
+        let hosts = self.input.usable_hosts().filter(|host| {
+            let is_in_use = self
+                .input
+                .previous
+                .roles
+                .get(*host)
+                .is_some_and(|role| *role != NodeRole::default());
+            self.records.connected.contains_key(*host) && (is_in_use || self.has_images(host, base))
+        });
+        let hosts = Vec::from_iter(hosts.cloned());
+        for (name, mut request) in self.wanted_services() {
+            if !request.has_volume {
+                request.hosts.clone_from(&hosts);
+            } else if let Some(host) = self
+                .claim_data_node(&name)
+                .filter(|host| self.records.connected.contains_key(*host))
+            {
+                self.pin_to_data_node(&mut request, host);
+            } else {
+                continue;
+            }
+            self.placements.insert(name, placer.place(&request)?);
+        }
+        Ok(())
+    }
+
+    /// During a rollout, a service gets the larger number of instances and the stricter rules of both releases.
+    fn wanted_services(&self) -> BTreeMap<String, PlacementRequest> {
+        let (state, records) = (&self.state, &self.records);
+        let early = records
+            .services(&state.candidate)
+            .filter(|(name, _)| records.early_services.contains_key(*name));
+        let mut requests: BTreeMap<String, PlacementRequest> = BTreeMap::new();
+        for (name, service) in records
+            .services(&state.running)
+            .chain(records.services(state.target()))
+            .chain(early)
+        {
+            let request = requests.entry(name.clone()).or_default();
+            request.service.clone_from(name);
+            request.once |= service.spec.once;
+            request.has_volume |= service.spec.has_volume;
+            request.instances = if request.once {
+                1
+            } else {
+                request.instances.max(service.spec.instances)
+            };
+            request.memory_mib = service.spec.memory.map(|bytes| bytes.div_ceil(1 << 20));
+        }
+        requests
+    }
+
+    fn pin_to_data_node(&mut self, request: &mut PlacementRequest, host: &str) {
+        request.hosts = vec![host.into()];
+        let Some(node) = self.input.node_if_up(host) else {
+            return;
+        };
+        let needed = request
+            .memory_mib
+            .unwrap_or_default()
+            .saturating_mul(request.instances.into());
+        if let Some(capacity) = node.memory_mib.filter(|capacity| needed > *capacity as u64) {
+            request.memory_mib = None;
+            self.effects.warn(Some(&request.service), format!("it needs {needed} MiB of memory, but its data node {host} has {capacity:.0} MiB, so none is reserved; \
+                 lower its `memory`"));
+        }
+        if node.is_drained {
+            self.effects.warn(Some(&request.service), format!("its data is on {host}, which is drained; it stays there until you change `data` in the sandbox"));
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The phase `Preparing`: runs the candidate's jobs, and starts the services that must precede them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::jobs::JobRun;
+use super::process::{ScheduledProcess, ScheduledRelease};
+use super::state::Phase;
+use super::{period_start, ReleaseMachine};
+use crate::application::process::ReleaseProcessKind;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationReleaseOutcome};
+
+/// The first placement is permanent, so it waits this long for all nodes to become usable.
+const FIRST_PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A release fails if a service that it has to wait for is unhealthy for this long.
+const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A traversal of the candidate's processes along `after`.
+struct DependencyWalk<'a> {
+    release: &'a ScheduledRelease,
+    is_available: BTreeMap<String, bool>,
+    unhealthy_service: Option<String>,
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn prepare(&mut self) {
+        let Phase::Preparing {
+            since,
+            unhealthy_since,
+        } = self.state.phase
+        else {
+            return;
+        };
+        let (since, candidate) = (since.min(self.now), self.state.candidate.clone());
+        self.state.phase = Phase::Preparing {
+            since,
+            unhealthy_since: None,
+        };
+        if let Some(reason) = self.job_failure() {
+            return self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, reason);
+        }
+        if self.awaits_first_placement(since) {
+            return;
+        }
+        let release = self.records.release(&candidate).clone();
+        let mut walk = DependencyWalk {
+            release: &release,
+            is_available: BTreeMap::new(),
+            unhealthy_service: None,
+        };
+        let mut is_prepared = true;
+        for (name, process) in &release {
+            if process.spec.kind == ReleaseProcessKind::Job {
+                is_prepared &= self.make_available(name, &mut walk);
+            } else if process.is_active_service() && self.is_new_service(name) {
+                is_prepared &= self.start_dependencies(process, &mut walk);
+            }
+        }
+        if is_prepared {
+            self.records.needs_jobs &= self.records.skips_jobs;
+            self.state.phase = Phase::RollingOut;
+        } else if let Some(service) = walk.unhealthy_service {
+            let start = period_start(unhealthy_since, self.now);
+            self.state.phase = Phase::Preparing {
+                since,
+                unhealthy_since: Some(start),
+            };
+            if self.has_elapsed(start, DEPENDENCY_TIMEOUT) {
+                let reason = format!("service {service}, which must start first, does not become ready");
+                self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, reason);
+            }
+        }
+    }
+
+    fn candidate_run(&self, name: &str) -> Option<&JobRun> {
+        self.records
+            .runs
+            .get(name)
+            .filter(|run| run.version == self.state.candidate && !run.is_outdated)
+    }
+
+    fn job_failure(&self) -> Option<String> {
+        self.records.runs.keys().find_map(|name| {
+            let run = self.candidate_run(name).filter(|run| run.is_release_job(name))?;
+            Some(format!("job {}", run.describe_failure(&self.input.name, name)?))
+        })
+    }
+
+    fn is_new_service(&self, name: &str) -> bool {
+        self.records.service(&self.state.running, name).is_none()
+    }
+
+    fn awaits_first_placement(&mut self, since: UnixTime) -> bool {
+        if !self.state.running.is_empty() || !self.records.early_services.is_empty() {
+            return false;
+        }
+        let ready = self
+            .input
+            .usable_hosts()
+            .filter(|host| self.can_run(host, &self.state.candidate))
+            .count();
+        ready < self.input.usable_hosts().count()
+            && (ready == 0 || !self.has_elapsed(since, FIRST_PLACEMENT_TIMEOUT))
+    }
+
+    /// Returns whether all dependencies are available.
+    fn start_dependencies(&mut self, process: &ScheduledProcess, walk: &mut DependencyWalk) -> bool {
+        let mut are_available = true;
+        for name in &process.spec.after {
+            are_available &= self.make_available(name, walk);
+        }
+        are_available
+    }
+
+    /// Starts a process when its dependencies allow. Returns whether the processes after it can start.
+    fn make_available(&mut self, name: &str, walk: &mut DependencyWalk) -> bool {
+        if let Some(is_available) = walk.is_available.get(name) {
+            return *is_available;
+        }
+        // This value ends the recursion if `after` has a cycle.
+        walk.is_available.insert(name.into(), false);
+        let is_available = match walk.release.get(name) {
+            Some(job) if job.spec.kind == ReleaseProcessKind::Job => self.run_job(name, job, walk),
+            Some(service) if service.is_active_service() => self.start_early(name, service, walk),
+            _ => true,
+        };
+        walk.is_available.insert(name.into(), is_available);
+        is_available
+    }
+
+    fn start_early(&mut self, name: &str, service: &ScheduledProcess, walk: &mut DependencyWalk) -> bool {
+        let counts = self.cluster_counts(name);
+        let is_broken = counts.ready == 0 && counts.failing > 0;
+        // The candidate may be the fix for a broken service, so its definition replaces the running one.
+        if (is_broken || self.is_new_service(name)) && self.start_dependencies(service, walk) {
+            self.records.early_services.insert(name.into(), true);
+        }
+        if is_broken && self.records.early_services.contains_key(name) {
+            walk.unhealthy_service = Some(name.into());
+        }
+        counts.ready > 0
+    }
+
+    fn run_job(&mut self, name: &str, job: &ScheduledProcess, walk: &mut DependencyWalk) -> bool {
+        if let Some(run) = self.candidate_run(name) {
+            return matches!(
+                run.state,
+                ApplicationJobState::Done | ApplicationJobState::Skipped
+            );
+        }
+        let (records, version) = (&mut self.records, self.state.candidate.clone());
+        if records.skips_jobs
+            || records.succeeded.get(name) == Some(&job.fingerprint(records.variable_sets.as_ref()))
+        {
+            if !records.runs.get(name).is_some_and(JobRun::is_busy) {
+                records.runs.insert(
+                    name.into(),
+                    JobRun {
+                        version,
+                        state: ApplicationJobState::Skipped,
+                        since: self.now,
+                        ..JobRun::default()
+                    },
+                );
+            }
+            return true;
+        }
+        let must_wait = records
+            .runs
+            .iter()
+            .any(|(other, run)| run.is_busy() && (other == name || run.is_release_job(other)));
+        if !must_wait && self.start_dependencies(job, walk) {
+            self.announce_run(name, &job.spec, &version);
+        }
+        false
+    }
+}

@@ -1,0 +1,201 @@
+//! The processes of the releases in use, and their conversion to lithos entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_derive::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::state::ApplicationRecords;
+use super::ReleaseMachine;
+use crate::application::process::{ReleaseProcess, ReleaseProcessKind};
+use crate::verwalter::applications::model::variable_sets::{VariableField, VariableSet};
+use crate::verwalter::applications::model::variables::{ScheduledProcessEntry, ScheduledProcessKind};
+
+pub type ScheduledRelease = BTreeMap<String, ScheduledProcess>;
+pub type VariableSets = BTreeMap<String, VariableSet>;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScheduledProcess {
+    #[serde(flatten)]
+    pub spec: ReleaseProcess,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub variable_sets: Vec<String>,
+    pub is_stopped: bool,
+    /// Whether the instance numbers may change in a rollout. Scripts for 0.11 can rely on fixed numbers.
+    pub may_renumber: bool,
+    /// The release whose definition the process has kept in a rollback.
+    pub kept_from: Option<String>,
+}
+
+impl ScheduledProcess {
+    pub fn is_active_service(&self) -> bool {
+        self.spec.kind == ReleaseProcessKind::Service && self.spec.instances > 0
+    }
+
+    /// Returns the entry for one instance without an address.
+    ///
+    /// Both structs are spelled out, so that a new setting does not compile until it is passed on or listed as
+    /// unused here. Every setting that is passed on changes through a rolling update.
+    pub fn entry(&self, name: &str, kind: ScheduledProcessKind) -> ScheduledProcessEntry {
+        let ReleaseProcess {
+            image,
+            has_private_config,
+            stops_first,
+            memory,
+            environ,
+            secrets,
+            secret_variables,
+            restart,
+            // These settings are part of the image.
+            base_image: _,
+            volumes: _,
+            checks: _,
+            // These settings decide where and when the process runs.
+            kind: _,
+            instances: _,
+            has_volume: _,
+            once: _,
+            after: _,
+            schedule: _,
+            time_zone: _,
+            timeout_secs: _,
+            // These settings belong to the network role.
+            port: _,
+            is_web: _,
+        } = &self.spec;
+        let is_daemon = kind == ScheduledProcessKind::Daemon;
+        ScheduledProcessEntry {
+            kind,
+            image: image.clone(),
+            process: name.into(),
+            has_private_config: *has_private_config,
+            instances: 1,
+            addresses: Vec::new(),
+            surge: false,
+            keeps_surge: false,
+            drains: false,
+            awaits_exits: false,
+            stops_first: is_daemon && *stops_first,
+            revision: restart.clone().filter(|_| is_daemon),
+            memory: *memory,
+            environ: environ.clone(),
+            secrets: secrets.clone(),
+            secret_variables: secret_variables.clone(),
+            variable_sets: self.variable_sets.clone(),
+        }
+    }
+
+    /// Returns an entry that does not depend on how the variables are grouped into sets.
+    fn expanded_entry(&self, sets: Option<&VariableSets>) -> ScheduledProcessEntry {
+        let mut entry = self.entry("", ScheduledProcessKind::Daemon);
+        for set in entry
+            .variable_sets
+            .drain(..)
+            .filter_map(|digest| sets?.get(&digest))
+        {
+            let variables = match set.field {
+                VariableField::Environ => &mut entry.environ,
+                VariableField::Secrets => &mut entry.secrets,
+                VariableField::SecretVariables => &mut entry.secret_variables,
+            };
+            variables.extend(set.values.clone());
+        }
+        entry
+    }
+
+    /// Identifies the code and the environment. Schedules store this text, so another encoding would repeat jobs.
+    pub fn fingerprint(&self, sets: Option<&VariableSets>) -> String {
+        let entry = self.expanded_entry(sets);
+        let mut parts = json!({"image": entry.image});
+        for (key, variables) in [
+            ("environ", entry.environ),
+            ("secrets", entry.secrets),
+            ("secret_variables", entry.secret_variables),
+        ] {
+            if !variables.is_empty() {
+                parts[key] = json!(variables);
+            }
+        }
+        parts.to_string()
+    }
+}
+
+/// Returns the processes that `name` comes after, directly or through others.
+pub fn dependencies<'a>(release: &'a ScheduledRelease, name: &'a str) -> BTreeSet<&'a str> {
+    let (mut found, mut pending) = (BTreeSet::new(), vec![name]);
+    while let Some(name) = pending.pop() {
+        let direct = release
+            .get(name)
+            .into_iter()
+            .flat_map(|process| &process.spec.after);
+        pending.extend(direct.map(String::as_str).filter(|other| found.insert(*other)));
+    }
+    found
+}
+
+impl ApplicationRecords {
+    /// Returns no processes for an unknown version.
+    pub fn release(&self, version: &str) -> &ScheduledRelease {
+        static EMPTY: ScheduledRelease = ScheduledRelease::new();
+        self.releases.get(version).unwrap_or(&EMPTY)
+    }
+
+    pub fn services(&self, version: &str) -> impl Iterator<Item = (&String, &ScheduledProcess)> {
+        self.release(version)
+            .iter()
+            .filter(|(_, process)| process.is_active_service())
+    }
+
+    pub fn service(&self, version: &str, name: &str) -> Option<&ScheduledProcess> {
+        self.release(version)
+            .get(name)
+            .filter(|process| process.is_active_service())
+    }
+
+    pub fn images(&self, version: &str) -> impl Iterator<Item = &String> {
+        self.release(version)
+            .values()
+            .flat_map(|process| process.spec.base_image.iter().chain([&process.spec.image]))
+    }
+
+    /// Returns the services that start or restart when a node changes from one release to another.
+    pub fn changed_services(&self, from: &str, to: &str) -> BTreeSet<String> {
+        let sets = self.variable_sets.as_ref();
+        let changed = self.services(to).filter(|(name, new)| {
+            self.service(from, name)
+                .is_none_or(|old| old != *new && old.expanded_entry(sets) != new.expanded_entry(sets))
+        });
+        changed.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+impl ReleaseMachine<'_> {
+    /// Returns an image of the release that is incomplete on the node, and the fraction that has arrived.
+    pub(super) fn missing_image(&self, host: &str, version: &str) -> Option<(&String, f64)> {
+        self.records.images(version).find_map(|image| {
+            let fraction = self
+                .input
+                .images
+                .get(image)?
+                .get(host)
+                .copied()
+                .unwrap_or_default();
+            (fraction < 1.0).then_some((image, fraction))
+        })
+    }
+
+    pub(super) fn has_images(&self, host: &str, version: &str) -> bool {
+        self.missing_image(host, version).is_none()
+    }
+
+    pub(super) fn can_run(&self, host: &str, version: &str) -> bool {
+        self.input.node_if_up(host).is_some()
+            && self.records.connected.contains_key(host)
+            && self.has_images(host, version)
+    }
+
+    pub(super) fn is_public(&self, name: &str, process: &ScheduledProcess) -> bool {
+        process.spec.is_web || self.settings.domains.values().any(|service| service == name)
+    }
+}

@@ -1,0 +1,276 @@
+//! The phase `RollingOut`: updates one node, and then the others in parallel.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::health::MIN_FAILURE_DURATION;
+use super::state::{CrashWatch, Phase, Rollout, SupersededNode};
+use super::{period_start, ReleaseMachine};
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::status::ApplicationReleaseOutcome;
+
+/// The rollout continues when the new instances have been ready for this long.
+const MIN_READY_TIME: Duration = Duration::from_secs(1);
+/// A node that becomes unreachable within this time after its update may have failed because of the release.
+const NODE_FAILURE_WINDOW: Duration = Duration::from_secs(600);
+/// A shorter wait is not explained, because each new text causes a new schedule.
+const WAIT_REASON_DELAY: Duration = Duration::from_secs(10);
+
+impl ReleaseMachine<'_> {
+    pub(super) fn roll_out(&mut self) {
+        if self.state.phase == Phase::RollingOut {
+            self.start_rollout();
+        }
+        let Some(mut rollout) = self.state.rollout.take() else {
+            return;
+        };
+        if self.state.running.is_empty() {
+            return self.finish_rollout(rollout, None);
+        }
+        let mut changed = self.records.changed_services(&self.state.running, &rollout.to);
+        changed.extend(rollout.superseded_services.iter().cloned());
+        self.observe_updated_nodes(&mut rollout, &changed);
+        if let Some((host, _)) = rollout
+            .failing_since
+            .iter()
+            .find(|(_, since)| self.has_elapsed(**since, MIN_FAILURE_DURATION))
+        {
+            let reason = self.failure_reason(host, &changed);
+            return self.fail(&rollout.to, ApplicationReleaseOutcome::RolledBack, reason);
+        }
+        if self.records.results.contains_key(&rollout.to) {
+            // The release was cancelled. Its nodes wait for the rollout of the candidate, unless that has failed.
+            if matches!(self.state.phase, Phase::Failed { .. }) {
+                return;
+            }
+        } else if self.are_updated_nodes_healthy(&rollout) {
+            let pending = self.pending_hosts(&rollout, &changed);
+            if pending.is_empty() {
+                let ready_since = self.stability_start(&rollout, &changed);
+                return self.finish_rollout(rollout, ready_since);
+            }
+            self.update_next_nodes(&mut rollout, &changed, &pending);
+        }
+        self.state.rollout = Some(rollout);
+    }
+
+    /// Replaces an earlier rollout at once, because the candidate may be its fix.
+    fn start_rollout(&mut self) {
+        if self
+            .state
+            .rollout
+            .as_ref()
+            .is_some_and(|rollout| rollout.to == self.state.candidate)
+        {
+            return;
+        }
+        let mut rollout = Rollout {
+            to: self.state.candidate.clone(),
+            ..Rollout::default()
+        };
+        if let Some(earlier) = self.state.rollout.take() {
+            rollout.superseded_services = &earlier.superseded_services
+                | &self.records.changed_services(&self.state.running, &earlier.to);
+            rollout.superseded_nodes = earlier.superseded_nodes;
+            for (host, errors) in earlier.updated_nodes {
+                rollout.superseded_nodes.insert(
+                    host,
+                    SupersededNode {
+                        version: earlier.to.clone(),
+                        errors,
+                    },
+                );
+            }
+            if !self.records.results.contains_key(&earlier.to) {
+                self.record_result(&earlier.to, ApplicationReleaseOutcome::Superseded, None);
+            }
+        }
+        self.state.rollout = Some(rollout);
+        (self.state.watch, self.state.last_failure, self.records.outage) = (None, None, None);
+    }
+
+    fn observe_updated_nodes(&mut self, rollout: &mut Rollout, changed: &BTreeSet<String>) {
+        let (now, outage) = (self.now, self.track_outage(&rollout.to, changed));
+        let (was_ready, was_failing) = (
+            std::mem::take(&mut rollout.ready_since),
+            std::mem::take(&mut rollout.failing_since),
+        );
+        rollout.wait_reason = None;
+        for (host, errors_before) in &rollout.updated_nodes {
+            let Some(node) = self
+                .input
+                .nodes
+                .get(host)
+                .filter(|node| node.is_up || !node.is_drained)
+            else {
+                continue;
+            };
+            let updated_at = period_start(rollout.updated_at.get(host).copied(), now);
+            rollout.updated_at.insert(host.clone(), updated_at);
+            let is_failing = if node.is_up {
+                outage.is_none() && self.release_errors(host, changed) > *errors_before
+            } else {
+                was_failing.contains_key(host) || now < updated_at + NODE_FAILURE_WINDOW
+            };
+            let readiness = self.readiness(host, |service| changed.contains(service));
+            let is_ready = readiness.ready == readiness.total;
+            // Later schedules, which other applications may cause, do not make the node repeat this step.
+            let is_applied = node.is_applied || was_ready.contains_key(host);
+            if is_failing {
+                rollout
+                    .failing_since
+                    .insert(host.clone(), period_start(was_failing.get(host).copied(), now));
+                rollout.wait_reason = Some(self.failure_reason(host, changed));
+            } else if node.is_up && is_ready && is_applied {
+                rollout
+                    .ready_since
+                    .insert(host.clone(), period_start(was_ready.get(host).copied(), now));
+            } else if node.is_up && now >= updated_at + WAIT_REASON_DELAY {
+                rollout.wait_reason.get_or_insert(match &outage {
+                    _ if is_ready => format!("{host} has not applied all of its roles"),
+                    Some(service) => {
+                        format!("the instances on {host} have not recovered from an outage of {service}")
+                    }
+                    None => format!(
+                        "{} of {} instances are ready on {host}",
+                        readiness.ready, readiness.total
+                    ),
+                });
+            }
+        }
+    }
+
+    fn are_updated_nodes_healthy(&mut self, rollout: &Rollout) -> bool {
+        let input = self.input;
+        let mut reachable = rollout
+            .updated_nodes
+            .keys()
+            .filter(|host| input.node_if_up(host).is_some());
+        rollout.failing_since.is_empty()
+            && reachable.all(|host| {
+                rollout
+                    .ready_since
+                    .get(host)
+                    .is_some_and(|since| self.has_elapsed(*since, MIN_READY_TIME))
+            })
+    }
+
+    fn is_placed(&self, service: &str, host: &str) -> bool {
+        self.placements
+            .get(service)
+            .is_some_and(|placement| placement.placed.contains_key(host))
+    }
+
+    /// Lists the nodes on which a service has yet to change, in the order of their updates. The other nodes get
+    /// the release at the end.
+    fn pending_hosts(&self, rollout: &Rollout, changed: &BTreeSet<String>) -> Vec<String> {
+        let is_superseded = |host: &str| rollout.superseded_nodes.contains_key(host);
+        let pending = self.input.nodes.iter().filter(|(host, node)| {
+            node.is_up
+                && !rollout.updated_nodes.contains_key(*host)
+                && (is_superseded(host) || changed.iter().any(|service| self.is_placed(service, host)))
+        });
+        let mut hosts = Vec::from_iter(pending.map(|(host, _)| host.clone()));
+        // A changed data store precedes its clients. Otherwise the first node should test as many services as possible.
+        hosts.sort_by_cached_key(|host| {
+            let services = changed.iter().filter(|service| self.is_placed(service, host));
+            let changes_data = services.clone().any(|name| {
+                self.records
+                    .service(&rollout.to, name)
+                    .is_some_and(|service| service.spec.has_volume)
+            });
+            Reverse((
+                is_superseded(host),
+                changes_data,
+                services.count(),
+                self.settings.data.as_ref() == Some(host),
+            ))
+        });
+        hosts
+    }
+
+    /// Returns the number of nodes on which a service may be replaced at the same time. Memory is no limit,
+    /// because each node has at most one spare instance in either case.
+    fn max_parallel_nodes(&self, rollout: &Rollout, service: &str) -> usize {
+        let mut healthy = rollout
+            .ready_since
+            .keys()
+            .filter_map(|host| self.input.previous_entry(host, service));
+        match healthy.next() {
+            None => 1,
+            Some(entry) if entry.surge => usize::MAX,
+            Some(_) => self
+                .placements
+                .get(service)
+                .map_or(1, |placement| (placement.placed.len() / 2).max(1)),
+        }
+    }
+
+    fn update_next_nodes(&mut self, rollout: &mut Rollout, changed: &BTreeSet<String>, pending: &[String]) {
+        let mut batch: Vec<&String> = Vec::new();
+        for host in pending.iter().filter(|host| self.has_images(host, &rollout.to)) {
+            let has_capacity = |service: &String| {
+                batch
+                    .iter()
+                    .filter(|other| self.is_placed(service, other))
+                    .count()
+                    < self.max_parallel_nodes(rollout, service)
+            };
+            let mut services = changed.iter().filter(|service| self.is_placed(service, host));
+            if batch.is_empty() || !rollout.updated_nodes.is_empty() && services.all(has_capacity) {
+                batch.push(host);
+            }
+        }
+        if batch.is_empty() {
+            rollout.wait_reason = pending.iter().find_map(|host| {
+                let (image, fraction) = self.missing_image(host, &rollout.to)?;
+                Some(format!(
+                    "image {image} is not on {host} ({:.0} %) yet",
+                    fraction * 100.0
+                ))
+            });
+        }
+        for host in batch {
+            let errors = rollout
+                .superseded_nodes
+                .remove(host)
+                .map_or(self.release_errors(host, changed), |node| node.errors);
+            rollout.updated_nodes.insert(host.clone(), errors);
+            rollout.updated_at.insert(host.clone(), self.now);
+            rollout.last_update_at = self.now;
+            self.effects.changes.push(format!("{} on {host}", rollout.to));
+        }
+    }
+
+    /// Returns the time since which every changed service has had a ready instance of the release.
+    fn stability_start(&self, rollout: &Rollout, changed: &BTreeSet<String>) -> Option<UnixTime> {
+        changed.iter().try_fold(UnixTime::ZERO, |latest, service| {
+            let nodes = rollout
+                .ready_since
+                .iter()
+                .filter(|(host, _)| self.is_placed(service, host));
+            Some(latest.max(nodes.map(|(_, since)| *since).min()?))
+        })
+    }
+
+    fn finish_rollout(&mut self, rollout: Rollout, ready_since: Option<UnixTime>) {
+        let version = rollout.to;
+        self.record_result(&version, ApplicationReleaseOutcome::Deployed, None);
+        if version == self.state.candidate {
+            self.state.phase = Phase::Stabilizing { ready_since };
+            self.records.early_services.clear();
+        }
+        let previous = std::mem::replace(&mut self.state.running, version.clone());
+        if !previous.is_empty() {
+            self.effects.changes.push(format!("{version} is on all nodes"));
+            self.state.watch = Some(CrashWatch {
+                version,
+                previous,
+                since: self.now,
+                errors: rollout.updated_nodes,
+                ..CrashWatch::default()
+            });
+        }
+    }
+}

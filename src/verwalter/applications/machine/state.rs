@@ -1,0 +1,180 @@
+//! The state that an application keeps from one step to the next.
+//!
+//! The serialized names are those of 0.11, because the leader can have either version during an upgrade.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::data_node::DataNodeRecord;
+use super::data_stores::ReadyImage;
+use super::health::DependencyOutage;
+use super::jobs::JobRun;
+use super::process::{ScheduledRelease, VariableSets};
+use super::removal::RetainedState;
+use super::timers::CommandTimer;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::status::ApplicationReleaseResult;
+
+/// The progress of the newest release.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub enum Phase {
+    /// The application has no release.
+    #[default]
+    Empty,
+    /// The jobs run, after the services that they need.
+    Preparing {
+        since: UnixTime,
+        /// The time since which a service that must start first has been failing.
+        unhealthy_since: Option<UnixTime>,
+    },
+    RollingOut,
+    /// Every node has the release, whose instances must now stay ready.
+    Stabilizing {
+        ready_since: Option<UnixTime>,
+    },
+    Deployed,
+    /// Only a request leaves this phase.
+    Failed {
+        reason: String,
+    },
+}
+
+/// The releases in use. As in the schedule, an empty version name means that there is no such release.
+#[derive(Debug, Default)]
+pub struct ReleaseState {
+    /// The newest release.
+    pub candidate: String,
+    pub phase: Phase,
+    /// The last release that reached all nodes.
+    pub running: String,
+    /// The rollout of the candidate. Until the candidate's jobs have succeeded, an earlier rollout continues.
+    pub rollout: Option<Rollout>,
+    pub watch: Option<CrashWatch>,
+    /// The last release that failed since a rollout began.
+    pub last_failure: Option<FailedRelease>,
+}
+
+impl ReleaseState {
+    /// Returns the release to which the nodes are being updated, or else the running one.
+    pub fn target(&self) -> &str {
+        match (&self.phase, &self.rollout) {
+            (Phase::RollingOut, _) => &self.candidate,
+            (_, Some(rollout)) => &rollout.to,
+            (_, None) => &self.running,
+        }
+    }
+
+    pub fn version_for(&self, host: &str) -> &str {
+        match &self.rollout {
+            Some(rollout) if rollout.updated_nodes.contains_key(host) => &rollout.to,
+            Some(rollout) => rollout
+                .superseded_nodes
+                .get(host)
+                .map_or(&self.running, |node| &node.version),
+            None => &self.running,
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct FailedRelease {
+    pub version: String,
+    pub reason: String,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rollout {
+    #[serde(skip)]
+    pub to: String,
+    /// The nodes that have `to`, each with its number of errors before the update.
+    #[serde(rename = "done")]
+    pub updated_nodes: BTreeMap<String, u32>,
+    #[serde(rename = "at")]
+    pub updated_at: BTreeMap<String, UnixTime>,
+    #[serde(rename = "since")]
+    pub last_update_at: UnixTime,
+    #[serde(rename = "well")]
+    pub ready_since: BTreeMap<String, UnixTime>,
+    #[serde(rename = "failing")]
+    pub failing_since: BTreeMap<String, UnixTime>,
+    /// The nodes that still have the release of a rollout that this one has replaced.
+    #[serde(rename = "between")]
+    pub superseded_nodes: BTreeMap<String, SupersededNode>,
+    /// The services that those rollouts changed. They restart even if `to` has their running definition.
+    pub superseded_services: BTreeSet<String>,
+    #[serde(rename = "waits")]
+    pub wait_reason: Option<String>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SupersededNode {
+    pub version: String,
+    pub errors: u32,
+}
+
+/// The period after a rollout in which a crash loop still causes a rollback.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CrashWatch {
+    pub version: String,
+    pub previous: String,
+    pub since: UnixTime,
+    /// The number of errors of each updated node before the rollout.
+    pub errors: BTreeMap<String, u32>,
+    /// The start of the crash loop on each node.
+    pub crashing: BTreeMap<String, UnixTime>,
+}
+
+/// The state that is stored in every phase.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationRecords {
+    /// The releases in use, which a new leader may not have received.
+    pub releases: BTreeMap<String, ScheduledRelease>,
+    /// `None` in a schedule whose role has the sets.
+    pub variable_sets: Option<VariableSets>,
+    /// The services that run from the candidate before its rollout, because a job or a new service needs them.
+    #[serde(rename = "early")]
+    pub early_services: BTreeMap<String, bool>,
+    pub skips_jobs: bool,
+    pub results: BTreeMap<String, ApplicationReleaseResult>,
+    /// The results of the releases whose images are gone, oldest first.
+    pub archived_results: Vec<(String, ApplicationReleaseResult)>,
+    /// The time of each recent automatic rollback, by the failed release.
+    pub rolled_back_at: BTreeMap<String, UnixTime>,
+    pub ready_images: BTreeMap<String, ReadyImage>,
+    /// The last copy of an earlier release that must not downgrade a data store.
+    pub restored_release: Option<String>,
+    pub outage: Option<DependencyOutage>,
+
+    /// The latest run of each job and scheduled command.
+    pub runs: BTreeMap<String, JobRun>,
+    /// The fingerprint with which each job last succeeded.
+    pub succeeded: BTreeMap<String, String>,
+    /// Whether the data node was replaced after the jobs last ran.
+    pub needs_jobs: bool,
+    pub timers: BTreeMap<String, CommandTimer>,
+    pub command_failures: BTreeMap<String, String>,
+
+    pub data: Option<DataNodeRecord>,
+    /// The machine ID of each node that has created the application's network.
+    pub connected: BTreeMap<String, String>,
+    /// The last byte of each service's address.
+    #[serde(rename = "numbers")]
+    pub service_numbers: BTreeMap<String, u8>,
+    /// The last bytes of each process's addresses, which are the same on all nodes.
+    pub slots: BTreeMap<String, Vec<u8>>,
+    pub last_slot: Option<u8>,
+    /// The time at which a service left a node, by `SERVICE/NODE`.
+    pub draining: BTreeMap<String, UnixTime>,
+
+    /// The machine ID of the last leader that had the sandbox.
+    pub seen_by: Option<String>,
+    pub missing_since: Option<UnixTime>,
+    pub is_removed: bool,
+    /// The time at which the last node removed the application's role.
+    pub emptied_at: Option<UnixTime>,
+    pub retained: Option<Box<RetainedState>>,
+}

@@ -1,0 +1,157 @@
+//! Converts between [`ReleaseState`] and the fields of a schedule.
+//!
+//! The phase is encoded in the fields of 0.11 instead of being stored by name. A leader of that version updates
+//! only those fields, and would leave a stored name outdated.
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::output::ApplicationSchedule;
+use super::state::{ApplicationRecords, FailedRelease, Phase, ReleaseState, Rollout};
+use crate::sys::time::UnixTime;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoredState {
+    candidate: Option<String>,
+    /// The newest release whose jobs have succeeded.
+    released: Option<String>,
+    failure: Option<String>,
+    candidate_since: UnixTime,
+    unhealthy_since: Option<UnixTime>,
+    stability: Option<StoredStability>,
+    #[serde(flatten)]
+    pub records: ApplicationRecords,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct StoredStability {
+    version: String,
+    ready_since: Option<UnixTime>,
+    is_stable: bool,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoredRollout {
+    from: Option<String>,
+    to: Option<String>,
+    failed: Option<String>,
+    why: Option<String>,
+    #[serde(flatten)]
+    progress: Option<Rollout>,
+}
+
+pub fn load(schedule: &ApplicationSchedule) -> (ReleaseState, ApplicationRecords) {
+    let stored = schedule.state.clone().unwrap_or_default();
+    let rollout = schedule.rollout.clone().unwrap_or_default();
+    let phase = decode_phase(&stored, &rollout);
+    let running = rollout.from.or(stored.released).unwrap_or_default();
+    let target = rollout.to.filter(|to| *to != running);
+    let state = ReleaseState {
+        candidate: stored.candidate.unwrap_or_default(),
+        phase,
+        rollout: target.map(|to| Rollout {
+            to,
+            ..rollout.progress.unwrap_or_default()
+        }),
+        watch: schedule.watch.clone().filter(|watch| watch.version == running),
+        last_failure: rollout.failed.map(|version| FailedRelease {
+            version,
+            reason: rollout.why.unwrap_or_default(),
+        }),
+        running,
+    };
+    let mut records = stored.records;
+    if records.variable_sets.is_none() {
+        records.variable_sets = schedule.variables.as_ref().map(|role| role.variable_sets.clone());
+    }
+    (state, records)
+}
+
+fn decode_phase(stored: &StoredState, rollout: &StoredRollout) -> Phase {
+    let Some(candidate) = &stored.candidate else {
+        return Phase::Empty;
+    };
+    if let Some(reason) = stored.failure.clone() {
+        return Phase::Failed { reason };
+    }
+    if stored.released != stored.candidate {
+        return Phase::Preparing {
+            since: stored.candidate_since,
+            unhealthy_since: stored.unhealthy_since,
+        };
+    }
+    if rollout.from.as_ref().is_some_and(|running| running != candidate) {
+        if rollout.failed == stored.candidate {
+            return Phase::Failed {
+                reason: rollout.why.clone().unwrap_or_default(),
+            };
+        }
+        return Phase::RollingOut;
+    }
+    match stored
+        .stability
+        .as_ref()
+        .filter(|stability| stability.version == *candidate)
+    {
+        Some(stability) if stability.is_stable => Phase::Deployed,
+        stability => Phase::Stabilizing {
+            ready_since: stability.and_then(|stability| stability.ready_since),
+        },
+    }
+}
+
+/// Returns a schedule that has only the state.
+pub fn save(mut state: ReleaseState, records: ApplicationRecords) -> ApplicationSchedule {
+    let named = |version: &str| (!version.is_empty()).then(|| version.to_owned());
+    let mut stored = StoredState {
+        candidate: named(&state.candidate),
+        released: named(state.target()),
+        records,
+        ..StoredState::default()
+    };
+    let version = state.candidate;
+    match state.phase {
+        Phase::Empty | Phase::RollingOut => {}
+        Phase::Preparing {
+            since,
+            unhealthy_since,
+        } => (stored.candidate_since, stored.unhealthy_since) = (since, unhealthy_since),
+        Phase::Stabilizing { ready_since } => {
+            stored.stability = Some(StoredStability {
+                version,
+                ready_since,
+                is_stable: false,
+            })
+        }
+        Phase::Deployed => {
+            stored.stability = Some(StoredStability {
+                version,
+                ready_since: None,
+                is_stable: true,
+            })
+        }
+        Phase::Failed { reason } => {
+            stored.failure = Some(reason.clone());
+            state.last_failure = Some(FailedRelease { version, reason });
+        }
+    }
+    let (failed, why) = state
+        .last_failure
+        .map(|failure| (failure.version, failure.reason))
+        .unzip();
+    let rollout = StoredRollout {
+        from: named(&state.running),
+        to: stored.released.clone(),
+        failed,
+        why,
+        progress: state.rollout,
+    };
+    ApplicationSchedule {
+        state: Some(stored),
+        rollout: Some(rollout).filter(|rollout| rollout.from.is_some() || rollout.failed.is_some()),
+        watch: state.watch,
+        ..ApplicationSchedule::default()
+    }
+}

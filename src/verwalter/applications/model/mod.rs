@@ -1,0 +1,8 @@
+//! The data that the scheduler and the nodes exchange about an application.
+
+pub mod input;
+pub mod network_settings;
+pub mod output_log;
+pub mod status;
+pub mod variable_sets;
+pub mod variables;

@@ -1,0 +1,272 @@
+//! The status of each application, which the built-in scheduler publishes in the schedule.
+//!
+//! Lua encodes an empty table as an array, so the scheduler omits empty maps.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use serde::Deserialize as _;
+use serde_derive::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::sys::time::UnixTime;
+use crate::verwalter::events::ClusterEvent;
+
+/// The schedule key that maps application names to [`ApplicationStatus`].
+pub const KEY: &str = "application_status";
+
+/// The schedule key under which `toolbox/applications` keeps its own state from one run to the next.
+pub const STATE_KEY: &str = "application_state";
+
+/// The time for which the instances of a release must stay ready before it counts as deployed.
+pub const STABILITY_PERIOD: Duration = Duration::from_secs(5);
+
+/// Returns whether `toolbox/applications` contributed to `schedule`. A custom scheduler may use the same keys for
+/// other data.
+pub fn has_application_state(schedule: &Map<String, Value>) -> bool {
+    schedule
+        .get(STATE_KEY)
+        .is_some_and(|state| state["written_by"] == "toolbox/applications")
+}
+
+/// Returns the `changes` of `schedule` and of the schedules shortly before it.
+pub fn recent_changes(schedule: &Map<String, Value>) -> Vec<ClusterEvent> {
+    let state = schedule
+        .get(STATE_KEY)
+        .filter(|_| has_application_state(schedule));
+    state
+        .and_then(|state| Vec::deserialize(&state["recent_changes"]).ok())
+        .unwrap_or_default()
+}
+
+/// Returns the time at which the next scheduled command or timeout of any application is due.
+pub fn next_command_time(schedule: &Map<String, Value>) -> Option<UnixTime> {
+    schedule.get(STATE_KEY)?["next_run_at"]
+        .as_u64()
+        .map(UnixTime::from_millis)
+}
+
+pub fn has_release_in_progress(schedule: &Map<String, Value>) -> bool {
+    let mut releases = ApplicationStatus::all(schedule)
+        .into_values()
+        .filter_map(|status| status.newest);
+    releases.any(|release| !matches!(release.phase, ReleasePhase::Deployed | ReleasePhase::Failed))
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationStatus {
+    /// The release whose jobs are running or waiting, before its rollout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preparing: Option<String>,
+    /// The latest run of each release job and scheduled command.
+    pub jobs: BTreeMap<String, ApplicationJobStatus>,
+    /// The outcome of each known release whose rollout has ended.
+    pub results: BTreeMap<String, ApplicationReleaseResult>,
+    /// The problems that need the operator, each with its next step.
+    pub problems: Vec<ApplicationProblem>,
+    /// The releases whose automatic rollback raises an alert.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub recent_rollbacks: Vec<String>,
+    /// Whether the data node was replaced after the release jobs last ran.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_jobs: bool,
+    /// `None` before the first release, and while the leader runs 0.11.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest: Option<NewestRelease>,
+    /// The data stores that a rollback has left unchanged, each with the release of its image.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_services: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NewestRelease {
+    pub version: String,
+    pub phase: ReleasePhase,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReleasePhase {
+    Preparing,
+    RollingOut,
+    Stabilizing,
+    Deployed,
+    Failed,
+    /// A phase from a newer scheduler.
+    #[serde(other)]
+    Unknown,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ApplicationProblem {
+    pub severity: ApplicationProblemSeverity,
+    /// For display only.
+    pub message: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ApplicationProblemSeverity {
+    /// Every service and domain keeps working.
+    Warning,
+    /// A service or domain may be unavailable. A severity from a newer scheduler also counts as an error.
+    #[serde(other)]
+    Error,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationJobStatus {
+    /// The release to which the run belongs.
+    pub version: String,
+    /// Empty before the first run.
+    pub node: String,
+    pub state: ApplicationJobState,
+    pub exit_code: Option<i32>,
+    pub since: Option<UnixTime>,
+    /// Set only for a scheduled command.
+    pub next_run_at: Option<UnixTime>,
+}
+
+impl ApplicationJobStatus {
+    /// Returns whether a run has been assigned to a node and has not ended.
+    pub fn is_active(&self) -> bool {
+        !self.node.is_empty()
+            && matches!(
+                self.state,
+                ApplicationJobState::Waiting | ApplicationJobState::Running
+            )
+    }
+}
+
+/// The state of a run in the cluster, which includes the stages before a node reports the run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ApplicationJobState {
+    #[default]
+    Waiting,
+    Running,
+    Done,
+    Failed,
+    Interrupted,
+    /// The job had no reason to run.
+    Skipped,
+    /// A state from a newer scheduler.
+    #[serde(other)]
+    Unknown,
+}
+
+impl fmt::Display for ApplicationJobState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ApplicationReleaseResult {
+    pub result: ApplicationReleaseOutcome,
+    /// For display only.
+    pub reason: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ApplicationReleaseOutcome {
+    Deployed,
+    #[serde(rename = "rolled back")]
+    RolledBack,
+    /// A release job, or a service that must start before it, failed. The rollout did not begin.
+    #[serde(rename = "job failed")]
+    JobFailed,
+    Superseded,
+    Cancelled,
+    /// An outcome from a newer scheduler.
+    #[serde(other)]
+    Unknown,
+}
+
+impl fmt::Display for ApplicationReleaseOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
+
+impl ApplicationStatus {
+    /// Returns the problems that may keep a service or domain from working.
+    pub fn errors(&self) -> impl Iterator<Item = &ApplicationProblem> {
+        let problems = self.problems.iter();
+        problems.filter(|problem| problem.severity == ApplicationProblemSeverity::Error)
+    }
+
+    /// Returns a line for each of the `kept_services`.
+    pub fn kept_service_notes(&self, application: &str, running: &str) -> Vec<String> {
+        let notes = self.kept_services.iter().map(|(service, version)| {
+            format!(
+                "{service} stays on the image of {version}, which may have upgraded its data; to restore the older \
+                 image, run `vagga --on {application} _rollback --downgrade-data-stores {running}`"
+            )
+        });
+        notes.collect()
+    }
+
+    pub fn add_error(&mut self, message: String) {
+        self.problems.push(ApplicationProblem {
+            severity: ApplicationProblemSeverity::Error,
+            message,
+        });
+    }
+
+    /// Reads the status of each application from the data of a schedule. A status that cannot be decoded is
+    /// replaced by one with that error as its only problem, so that `deploy` and `app ps` report it.
+    pub fn all(schedule: &Map<String, Value>) -> BTreeMap<String, ApplicationStatus> {
+        let statuses = schedule.get(KEY).and_then(Value::as_object).into_iter().flatten();
+        let decoded = statuses.map(|(name, value)| {
+            let status = ApplicationStatus::deserialize(value).unwrap_or_else(|error| {
+                let mut status = ApplicationStatus::default();
+                status.add_error(format!(
+                    "cannot read `{KEY}.{name}` in the schedule: {error}; run the same version of verwalter on \
+                     all nodes, and do not change that key in a custom scheduler"
+                ));
+                status
+            });
+            (name.clone(), status)
+        });
+        decoded.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn read(status: Value) -> ApplicationStatus {
+        let schedule = json!({KEY: {"shop": status}});
+        ApplicationStatus::all(schedule.as_object().unwrap())["shop"].clone()
+    }
+
+    #[test]
+    fn an_invalid_status_is_reported_as_an_error() {
+        let status = read(json!({"jobs": {"migrate": {"since": "today"}}}));
+        let message = &status.errors().next().unwrap().message;
+        assert!(
+            message.starts_with("cannot read `application_status.shop`"),
+            "{message}"
+        );
+        assert_eq!(read(json!([])), ApplicationStatus::default());
+    }
+
+    #[test]
+    fn values_from_a_newer_scheduler_are_accepted() {
+        let status = read(json!({
+            "jobs": {"migrate": {"state": "paused"}}, "results": {"v1": {"result": "paused"}},
+            "problems": [{"severity": "fatal", "message": "x"}],
+        }));
+        assert_eq!(status.jobs["migrate"].state, ApplicationJobState::Unknown);
+        assert_eq!(status.results["v1"].result, ApplicationReleaseOutcome::Unknown);
+        assert_eq!(status.errors().count(), 1);
+    }
+}

@@ -1,0 +1,135 @@
+//! The role variables of the two built-in templates.
+//!
+//! Lua encodes an empty table as an array, so the scheduler omits empty maps.
+//!
+//! In an application's network `10.201.0.0/16`, the addresses are:
+//!
+//! | Address | Owner |
+//! |---|---|
+//! | `10.201.0.1` | The gateway, on every node |
+//! | `10.201.0.N` | A service. Every node forwards this address to the nodes that run the service. |
+//! | `10.201.M.1` | Node number M |
+//! | `10.201.M.N` | A container on node M, or the address that node M forwards to its instances of one service |
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::variable_sets::VariableSet;
+
+/// The `template` of an application's role, which has the application's name.
+pub const APPLICATION_TEMPLATE: &str = "builtin/application";
+/// The `template` of [`NETWORK_ROLE`].
+pub const NETWORK_TEMPLATE: &str = "builtin/network";
+/// The role that configures bridges, WireGuard, nftables and Caddy on every node.
+pub const NETWORK_ROLE: &str = "application-network";
+
+/// The variables of an application's role on one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationRoleVariables {
+    /// The entries of the node's processes file.
+    pub entries: BTreeMap<String, ScheduledProcessEntry>,
+    /// The address of each service, for the hosts file.
+    pub hosts: BTreeMap<String, Ipv4Addr>,
+    /// The variables of the entries, by digest.
+    pub variable_sets: BTreeMap<String, VariableSet>,
+}
+
+/// An entry of a lithos processes file.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScheduledProcessEntry {
+    pub kind: ScheduledProcessKind,
+    pub image: String,
+    /// The process of the release, which selects the container file. It differs from the entry's name for
+    /// the runs of a scheduled command.
+    pub process: String,
+    pub has_private_config: bool,
+    pub instances: u32,
+    /// The addresses by instance number, including the spare one of a rolling update.
+    pub addresses: Vec<Ipv4Addr>,
+    /// Whether a rolling update starts the new instance before it stops the old one.
+    pub surge: bool,
+    /// Whether the extra instance stays in place of an old one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_surge: bool,
+    /// Whether an instance gets time to finish its requests before SIGTERM, which `surge` implies.
+    pub drains: bool,
+    /// Whether two instances must not overlap. It keeps the scheduler from setting `surge`.
+    pub stops_first: bool,
+    /// Whether `instances` is 0 only until the predecessors of a single writer have exited.
+    pub awaits_exits: bool,
+    pub revision: Option<String>,
+    pub memory: Option<u64>,
+    pub environ: BTreeMap<String, String>,
+    pub secrets: BTreeMap<String, String>,
+    pub secret_variables: BTreeMap<String, String>,
+    /// The keys of the role's `variable_sets` that add to the three maps above.
+    pub variable_sets: Vec<String>,
+}
+
+/// The `kind` of an entry in a lithos processes file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScheduledProcessKind {
+    #[default]
+    Daemon,
+    Job,
+    Command,
+}
+
+/// The variables of [`NETWORK_ROLE`], which are the same on all nodes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkRoleVariables {
+    pub members: BTreeMap<String, NetworkMember>,
+    pub networks: BTreeMap<String, ApplicationNetwork>,
+}
+
+/// A node of the private network.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkMember {
+    /// The third byte of the node's addresses, from 1 to 254.
+    pub number: u8,
+    pub address: Option<IpAddr>,
+    pub wireguard_key: Option<String>,
+    /// Connections to an unreachable node are reset, so that their clients connect again.
+    pub is_unreachable: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationNetwork {
+    /// A /16 network, such as `10.201.0.0/16`.
+    pub network: String,
+    pub bridge: String,
+    pub services: BTreeMap<String, NetworkService>,
+    /// The service of each domain. It is empty while no release has such a service.
+    pub domains: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NetworkService {
+    pub address: Ipv4Addr,
+    /// The port to which Caddy sends requests.
+    #[serde(default)]
+    pub port: Option<u16>,
+    /// Whether the service has no instance for a while during each rollout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stops_first: bool,
+    /// The instances by node.
+    #[serde(default)]
+    pub nodes: BTreeMap<String, ServiceInstancesOnNode>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServiceInstancesOnNode {
+    /// The address that the node forwards to its ready instances.
+    pub address: Ipv4Addr,
+    /// The node's share of new connections. It is 0 while the node has no ready instance.
+    pub weight: u32,
+    /// The addresses by instance number, including the spare one of a rolling update.
+    pub instances: Vec<Ipv4Addr>,
+}

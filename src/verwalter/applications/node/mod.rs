@@ -1,0 +1,7 @@
+//! The logs, health reports, keys and external programs of one node.
+
+pub mod health_report;
+pub mod log_reader;
+pub mod programs;
+pub mod protocol;
+pub mod wireguard_key;

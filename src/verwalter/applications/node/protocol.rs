@@ -1,0 +1,147 @@
+//! The messages between `verwalter app logs`, `run` or `exec` on a workstation and `verwalter app enter` on a node.
+//!
+//! The ssh command is a request as base64-encoded JSON, so it means nothing to a shell. The response to a logs
+//! request is one JSON message per line. A command uses the ssh session's own streams and exit code.
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::application::process::is_process_name;
+use crate::secrets::base64;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::output_log::ApplicationLogLine;
+use crate::verwalter::distribution::manifest::is_application_name;
+
+const REQUEST_PREFIX: &str = "verwalter-app-v1 ";
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ApplicationSshRequest {
+    pub application: String,
+    pub action: ApplicationSshAction,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ApplicationSshAction {
+    Logs(ApplicationLogQuery),
+    Run { command: String, arguments: Vec<String> },
+    Exec { service: String, arguments: Vec<String> },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ApplicationLogQuery {
+    pub process: Option<String>,
+    /// The number of recent lines to send. Ignored if `after` is set.
+    pub tail: usize,
+    pub follow: bool,
+    pub after: Option<ApplicationLogCursor>,
+}
+
+/// A position in a log: `count` lines after the start of the first line that has the timestamp `time`.
+///
+/// Unlike a byte offset, the position stays valid when the log is rotated.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct ApplicationLogCursor {
+    pub time: UnixTime,
+    pub count: usize,
+}
+
+impl ApplicationLogCursor {
+    /// Moves past a line with the timestamp `time`. Concurrent writers can leave timestamps out of order.
+    pub fn advance(&mut self, time: UnixTime) {
+        if time > self.time {
+            *self = ApplicationLogCursor { time, count: 0 };
+        }
+        self.count += 1;
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ApplicationLogMessage {
+    /// The position after `line`.
+    pub cursor: ApplicationLogCursor,
+    /// `None` means that all lines so far have been sent.
+    pub line: Option<ApplicationLogLine>,
+}
+
+impl ApplicationSshRequest {
+    pub fn encode(&self) -> String {
+        format!(
+            "{REQUEST_PREFIX}{}",
+            base64::encode(serde_json::json!(self).to_string().as_bytes())
+        )
+    }
+
+    /// Decodes an ssh command, and checks that the names in it are safe in paths and command lines.
+    pub fn decode(text: &str) -> Result<ApplicationSshRequest, String> {
+        let json = text.strip_prefix(REQUEST_PREFIX).and_then(base64::decode);
+        let json =
+            json.ok_or("this account has no shell; use `vagga --on APP _logs` or `vagga --on APP _run`")?;
+        let request: ApplicationSshRequest = serde_json::from_slice(&json)
+            .map_err(|e| format!("invalid request: {e}; use the same verwalter version as the nodes"))?;
+        if !is_application_name(&request.application) {
+            return Err(format!("invalid application name {:?}", request.application));
+        }
+        match &request.action {
+            ApplicationSshAction::Run { command, .. } if !is_process_name(command) => {
+                Err(format!("invalid command name {command:?}"))
+            }
+            ApplicationSshAction::Exec { service, .. } if !is_process_name(service) => {
+                Err(format!("invalid service name {service:?}"))
+            }
+            _ => Ok(request),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn run_request(application: &str, command: &str) -> ApplicationSshRequest {
+        let arguments = ["", "a b", "'\"\\", "$(id);`id`", "--", "line\nbreak", "é"];
+        ApplicationSshRequest {
+            application: application.into(),
+            action: ApplicationSshAction::Run {
+                command: command.into(),
+                arguments: arguments.map(String::from).into(),
+            },
+        }
+    }
+
+    #[test]
+    fn arguments_arrive_unchanged_and_contain_no_shell_syntax() {
+        let request = run_request("shop", "manage");
+        let text = request.encode();
+        assert!(
+            text.chars()
+                .all(|c| c.is_ascii_alphanumeric() || " -+/=".contains(c)),
+            "{text}"
+        );
+        assert_eq!(ApplicationSshRequest::decode(&text), Ok(request));
+    }
+
+    #[test]
+    fn other_commands_and_unsafe_names_are_refused() {
+        for (text, expected) in [
+            (String::new(), "no shell"),
+            ("bash -i".into(), "no shell"),
+            (format!("{REQUEST_PREFIX}e30="), "invalid request"),
+            (
+                run_request("../shop", "manage").encode(),
+                "invalid application name",
+            ),
+            (
+                run_request("--master", "manage").encode(),
+                "invalid application name",
+            ),
+            (run_request("shop", "--image").encode(), "invalid command name"),
+        ] {
+            assert!(
+                ApplicationSshRequest::decode(&text)
+                    .unwrap_err()
+                    .contains(expected),
+                "{text}"
+            );
+        }
+    }
+}

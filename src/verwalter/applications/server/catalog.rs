@@ -1,0 +1,92 @@
+//! Remembers the last valid settings of each application in `STORAGE/carry/applications.json`, so that an
+//! invalid sandbox file does not stop its application, even after a restart.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::config::document::read_limited;
+use crate::lithos_config::master::LithosDirectories;
+use crate::lithos_config::sandboxes;
+use crate::verwalter::applications::admission::sandbox_rules::{self, ApplicationSettingsByName};
+use crate::verwalter::applications::model::input::ApplicationSettings;
+use crate::verwalter::distribution::store::{load_state, save_state};
+
+type SandboxFileContents = BTreeMap<PathBuf, Vec<u8>>;
+
+#[derive(Debug)]
+pub struct LocalApplicationCatalog {
+    file: PathBuf,
+    pub settings: ApplicationSettingsByName,
+    /// The error of each invalid sandbox, by name.
+    pub errors: BTreeMap<String, String>,
+    /// The files from which `settings` was parsed. `None` if one of them was unreadable.
+    parsed_files: Option<SandboxFileContents>,
+}
+
+impl LocalApplicationCatalog {
+    pub fn open(file: &Path) -> LocalApplicationCatalog {
+        LocalApplicationCatalog {
+            file: file.into(),
+            settings: load_state(file),
+            errors: BTreeMap::new(),
+            parsed_files: None,
+        }
+    }
+
+    pub fn get(&self, application: &str) -> Option<&ApplicationSettings> {
+        self.settings.get(application)
+    }
+
+    /// Parses the sandbox files again if they have changed.
+    pub fn refresh(&mut self) {
+        self.refresh_from(&LithosDirectories::of_this_host().sandboxes);
+    }
+
+    fn refresh_from(&mut self, dir: &Path) {
+        let files = read_files(dir);
+        // A conflict may disappear in a second scan, because its result depends on the previous settings.
+        if files.is_some() && files == self.parsed_files && self.errors.is_empty() {
+            return;
+        }
+        self.parsed_files = files;
+        let scanned = sandbox_rules::scan(dir, &self.settings);
+        self.errors = scanned.errors;
+        if scanned.applications != self.settings {
+            self.settings = scanned.applications;
+            save_state(&self.file, &self.settings).unwrap_or_else(|reason| log::error!("{reason}"));
+        }
+    }
+}
+
+/// Returns `None` after an error, which the scan of the directory then reports.
+fn read_files(dir: &Path) -> Option<SandboxFileContents> {
+    let files = sandboxes::list(dir).ok()?.into_iter();
+    files
+        .map(|file| read_limited(&file.path).ok().map(|bytes| (file.path, bytes)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn only_changed_files_are_parsed_again() {
+        let dir = TestTempDir::new();
+        let write = |bridge: &str| {
+            let text =
+                format!("bridged-network: {{bridge: {bridge}, network: 10.1.0.0/16}}\napplication: {{}}");
+            std::fs::write(dir.0.join("shop.yaml"), text).unwrap();
+        };
+        let mut catalog = LocalApplicationCatalog::open(&dir.0.join("applications.json"));
+        write("app-1");
+        catalog.refresh_from(&dir.0);
+        assert_eq!(catalog.settings.remove("shop").unwrap().bridge, "app-1");
+        catalog.refresh_from(&dir.0);
+        assert!(catalog.settings.is_empty());
+        write("app-2");
+        catalog.refresh_from(&dir.0);
+        assert_eq!(catalog.settings["shop"].bridge, "app-2");
+    }
+}

@@ -1,0 +1,206 @@
+//! Removes the applications that a deployed configuration drops.
+//!
+//! lithos needs an application's sandbox file to stop its containers. A node therefore hides the application
+//! from the scheduler first, installs the sandbox files after the application's role has left, and then
+//! deletes the releases and images. Volumes are never deleted.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::sys::fs::remove_tree;
+use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::applications::admission::sandbox_rules::{self, ApplicationSettingsByName};
+use crate::verwalter::distribution::ipc::DaemonToDistributionUpdate;
+use crate::verwalter::distribution::manifest::{application_of, is_image_name};
+use crate::verwalter::distribution::process::PROCESS_NAME;
+use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+use crate::verwalter::distribution::store::{load_state, save_state, ImageStore};
+
+/// The first argument of the child process that deletes images. The second one is the image directory.
+pub const DELETE_IMAGES_ARG: &str = "--delete-removed-images";
+/// An image is renamed before its deletion, so that a partly deleted image never counts as complete.
+const REMOVED_IMAGE_PREFIX: &str = ".removed.";
+/// Maximum time for which the sandbox files wait for containers to stop. The cluster may have no leader.
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct RemovedApplicationRecord {
+    /// The signing time of the last release. A peer that was offline may offer the releases again.
+    last_release_at: UnixTime,
+    /// Set until the deletion of the images has started.
+    image_dir: Option<PathBuf>,
+}
+
+#[derive(Debug)]
+pub struct ApplicationRemovalTracker {
+    file: PathBuf,
+    removed: BTreeMap<String, RemovedApplicationRecord>,
+    /// The image directory of each application that the received configuration drops.
+    stopping: BTreeMap<String, Option<PathBuf>>,
+    stop_deadline: Option<MonotonicTime>,
+    deleters: Vec<Child>,
+}
+
+impl ApplicationRemovalTracker {
+    pub fn open(file: &Path) -> ApplicationRemovalTracker {
+        ApplicationRemovalTracker {
+            file: file.into(),
+            removed: load_state(file),
+            stopping: BTreeMap::new(),
+            stop_deadline: None,
+            deleters: Vec::new(),
+        }
+    }
+
+    pub fn is_stopping(&self, application: &str) -> bool {
+        self.stopping.contains_key(application)
+    }
+
+    /// Compares the `current` applications with the sandbox files in `incoming`, which are not installed yet.
+    /// Returns whether those files may be installed now.
+    pub fn prepare(
+        &mut self,
+        incoming: &Path,
+        current: &ApplicationSettingsByName,
+        inputs: &DaemonToDistributionUpdate,
+        now: MonotonicTime,
+    ) -> bool {
+        let remaining = sandbox_rules::scan(incoming, current).applications;
+        let dropped = current.keys().filter(|name| !remaining.contains_key(*name));
+        let image_dir = |name: &str| Some(SandboxImageSettings::read(name).ok()?.image_dir);
+        self.stopping = dropped.map(|name| (name.clone(), image_dir(name))).collect();
+        let is_running = self.stopping.keys().any(|name| inputs.local_roles.contains(name));
+        self.stop_deadline = is_running.then(|| self.stop_deadline.unwrap_or(now + STOP_TIMEOUT));
+        self.stop_deadline.is_none_or(|deadline| now >= deadline)
+    }
+
+    /// Deletes the releases and images of the applications that have lost their sandbox and their role.
+    pub fn clean_up(
+        &mut self,
+        current: &ApplicationSettingsByName,
+        store: &mut ImageStore,
+        inputs: &DaemonToDistributionUpdate,
+    ) {
+        self.deleters
+            .retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+        let before = self.removed.clone();
+        for (name, image_dir) in self
+            .stopping
+            .iter()
+            .filter(|(name, _)| !current.contains_key(*name))
+        {
+            let newest = store.releases.for_application(name).first().copied();
+            let record = RemovedApplicationRecord {
+                last_release_at: newest.map_or(UnixTime::ZERO, |release| release.manifest.signed_at()),
+                image_dir: image_dir.clone(),
+            };
+            self.removed.insert(name.clone(), record);
+        }
+        self.stopping.retain(|name, _| current.contains_key(name));
+        self.stop_deadline.take_if(|_| self.stopping.is_empty());
+        for (name, record) in &mut self.removed {
+            if current.contains_key(name) {
+                // The application was created again, and may already use one of the images.
+                record.image_dir = None;
+            }
+            if let Some(dir) = record.image_dir.take_if(|_| !inputs.local_roles.contains(name)) {
+                match start_deletion(&dir, name) {
+                    Ok(child) => self.deleters.push(child),
+                    Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
+                    Err(e) => log::warn!(
+                        "cannot delete the images of the removed application {name} in {}: {e}; delete them by hand",
+                        dir.display()
+                    ),
+                }
+            }
+            store.releases.remove_until(name, record.last_release_at);
+        }
+        if self.removed != before {
+            save_state(&self.file, &self.removed).unwrap_or_else(|reason| log::error!("{reason}"));
+        }
+    }
+
+    pub fn deadline(&self) -> Option<MonotonicTime> {
+        self.stop_deadline
+    }
+}
+
+/// Renames the images of `application` and their signature files. Other applications may share `dir`.
+fn rename_images(dir: &Path, application: &str) -> std::io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        let image = name.strip_suffix(".sig").unwrap_or(&name);
+        if is_image_name(image) && application_of(image) == Some(application) {
+            fs::rename(dir.join(&name), dir.join(format!("{REMOVED_IMAGE_PREFIX}{name}")))?;
+        }
+    }
+    Ok(())
+}
+
+/// A child process deletes the files, because large images would block the event loop for seconds.
+fn start_deletion(dir: &Path, application: &str) -> std::io::Result<Child> {
+    rename_images(dir, application)?;
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(PROCESS_NAME).arg(DELETE_IMAGES_ARG).arg(dir);
+    command.stdin(Stdio::null()).spawn()
+}
+
+/// Deletes the images in `dir` that [`rename_images`] has renamed.
+pub fn delete_renamed_images(dir: &Path) {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| {
+        entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with(REMOVED_IMAGE_PREFIX)
+    }) {
+        if let Err(e) = remove_tree(&entry.path()) {
+            log::warn!("cannot delete {}: {e}; delete it by hand", entry.path().display());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::verwalter::applications::model::input::ApplicationSettings;
+
+    #[test]
+    fn sandbox_files_wait_for_the_role_to_leave() {
+        let dir = TestTempDir::new();
+        let mut tracker = ApplicationRemovalTracker::open(&dir.0.join("removed.json"));
+        let current = [("shop".to_string(), ApplicationSettings::default())].into();
+        let mut inputs = DaemonToDistributionUpdate {
+            local_roles: ["shop".into()].into(),
+            ..DaemonToDistributionUpdate::default()
+        };
+        let start = MonotonicTime::ZERO;
+        assert!(!tracker.prepare(&dir.0, &current, &inputs, start) && tracker.is_stopping("shop"));
+        assert!(tracker.prepare(&dir.0, &current, &inputs, start + STOP_TIMEOUT));
+        inputs.local_roles.clear();
+        assert!(tracker.prepare(&dir.0, &current, &inputs, start));
+        fs::write(dir.0.join("shop.yaml"), "application: [").unwrap();
+        assert!(tracker.prepare(&dir.0, &current, &inputs, start) && !tracker.is_stopping("shop"));
+    }
+
+    #[test]
+    fn only_the_images_of_the_application_are_deleted() {
+        let dir = TestTempDir::new();
+        let kept = ["blog.3f9a12c4d5e6", "shop.data", "shop.eu.3f9a12c4d5e6"];
+        for name in kept.iter().chain(&["shop.3f9a12c4d5e6"]) {
+            fs::create_dir_all(dir.0.join(name).join("bin")).unwrap();
+        }
+        fs::write(dir.0.join("shop.3f9a12c4d5e6.sig"), "").unwrap();
+        rename_images(&dir.0, "shop").unwrap();
+        delete_renamed_images(&dir.0);
+        assert_eq!(fs::read_dir(&dir.0).unwrap().count(), kept.len());
+        assert!(kept.iter().all(|name| dir.0.join(name).exists()));
+    }
+}

@@ -1,0 +1,107 @@
+//! The response of `GET /v1/application/APPLICATION`. It is sent unencrypted, so it never contains the values
+//! of environment variables or secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::application::process::ReleaseProcessKind;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::status::{ApplicationReleaseOutcome, ApplicationStatus};
+use crate::verwalter::instances::ServiceInstanceStatus;
+use crate::verwalter::schedule::rollout::RolloutSummary;
+
+/// The state of one application, as seen by one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationReport {
+    /// The name of the responding node.
+    pub node: String,
+    /// All nodes of the cluster, including the responding node.
+    pub nodes: BTreeMap<String, ApplicationReportNode>,
+    pub no_leader_reason: Option<String>,
+    /// The reason why the responding node cannot reload `accept.yaml` or the cluster key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rules_error: Option<String>,
+    /// The processes of the current release and of a release that is being rolled out.
+    pub processes: BTreeMap<String, ApplicationReportProcess>,
+    /// The instances on the responding node, by process.
+    pub instances: BTreeMap<String, Vec<ServiceInstanceStatus>>,
+    /// Whether `instances` is empty only because lithos is not reporting.
+    pub has_unknown_instances: bool,
+    pub status: ApplicationStatus,
+    pub rollout: Option<RolloutSummary>,
+    /// The reason why the rollout is not advancing.
+    pub wait_reason: Option<String>,
+    /// The service of each domain. An empty name selects the release's only web service.
+    pub domains: BTreeMap<String, String>,
+    pub data_node: Option<String>,
+    /// The releases, newest first.
+    pub releases: Vec<ApplicationReportRelease>,
+    /// The public key for which secrets are encrypted, as in a `.pub` file.
+    pub secrets_key: Option<String>,
+    /// The last output lines of each release job whose latest run was on the responding node.
+    pub job_output: BTreeMap<String, Vec<String>>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationReportNode {
+    /// The node's distribution port in the cluster's network. `None` for the responding node.
+    pub address: Option<SocketAddr>,
+    /// Whether the responding node can reach the node.
+    pub is_reachable: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationReportProcess {
+    pub kind: ReleaseProcessKind,
+    /// The number of instances that the release requests.
+    pub instances: u32,
+    pub has_volume: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stopped: bool,
+    /// For a `run-` command, the services and jobs whose variables and volumes it has. A node of 0.11 does not send
+    /// this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runs_as: Option<BTreeSet<String>>,
+    pub schedule: Option<String>,
+    /// The number of scheduled instances by node. For a command, the nodes that can run it.
+    pub placement: BTreeMap<String, u32>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ApplicationReportRelease {
+    pub version: String,
+    pub commit: Option<String>,
+    pub commit_subject: Option<String>,
+    /// Whether the project had uncommitted changes.
+    pub dirty: bool,
+    pub author: Option<String>,
+    /// The name of the key that signed the release, or its fingerprint if the key has been revoked.
+    pub key: String,
+    pub time: UnixTime,
+    /// The outcome of the rollout. `None` until the rollout has ended.
+    pub result: Option<ApplicationReleaseOutcome>,
+    pub reason: Option<String>,
+    pub rollback_of: Option<String>,
+    pub restart_of: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_cancellation: bool,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_services: BTreeSet<String>,
+}
+
+impl ApplicationReportRelease {
+    /// Returns the rollback with which an operator replaced this release after its successful rollout.
+    /// `releases` is sorted newest first.
+    pub fn undone_by<'a>(&self, releases: &'a [Self]) -> Option<&'a Self> {
+        let is_deployed = |release: &Self| release.result == Some(ApplicationReleaseOutcome::Deployed);
+        let newer = releases.iter().take_while(|other| other.version != self.version);
+        let successor = newer.filter(|other| is_deployed(other)).last();
+        successor.filter(|successor| is_deployed(self) && successor.rollback_of.is_some())
+    }
+}

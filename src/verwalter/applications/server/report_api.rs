@@ -1,0 +1,278 @@
+//! Builds the report on one application for `verwalter app`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::{fs, io};
+
+use serde::Deserialize as _;
+use serde_derive::Deserialize;
+use serde_json::{Map, Value};
+
+use super::report::{
+    ApplicationReport, ApplicationReportNode, ApplicationReportProcess, ApplicationReportRelease,
+};
+use crate::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RUN_COMMAND_PREFIX};
+use crate::cluster::ClockReading;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::verwalter::applications::admission::release_rules::{
+    stopped_services, CANCEL_JOB_VARIABLE, CANCEL_VARIABLE,
+};
+use crate::verwalter::applications::admission::volume_rules::processes_with_volumes;
+use crate::verwalter::applications::model::output_log;
+use crate::verwalter::applications::model::status::ApplicationStatus;
+use crate::verwalter::applications::model::variables::ApplicationRoleVariables;
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::verwalter::distribution::process::routes::DistributionApiRejection;
+use crate::verwalter::distribution::process::{deploy_api, reports, ImageDistributionProcess};
+use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+use crate::verwalter::distribution::store::ImageStore;
+use crate::verwalter::instances::lithos::{LithosInstanceStatusReader, DEFAULT_METRICS_PREFIX};
+use crate::verwalter::schedule::rollout::RoleRolloutProgress;
+use crate::verwalter::secrets_key;
+
+/// Number of bytes at the end of the output log that are searched for the output of jobs.
+const JOB_OUTPUT_SEARCH_BYTES: u64 = 512 << 10;
+const MAX_JOB_OUTPUT_LINES: usize = 50;
+
+/// The parts of the saved schedule that describe one application.
+#[derive(Default)]
+struct ScheduledApplicationState {
+    wait_reason: Option<String>,
+    /// The application's role on each node.
+    roles: BTreeMap<String, ApplicationRoleVariables>,
+}
+
+impl ScheduledApplicationState {
+    fn read(path: &Path, application: &str) -> Result<ScheduledApplicationState, String> {
+        #[derive(Deserialize)]
+        struct SavedScheduleData {
+            data: Map<String, Value>,
+        }
+        let explain = |problem: String| {
+            format!(
+                "cannot read the schedule {}: {problem}; see `verwalter status`",
+                path.display()
+            )
+        };
+        let SavedScheduleData { data } = match fs::read(path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| explain(e.to_string()))?,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(ScheduledApplicationState::default()),
+            Err(e) => return Err(explain(e.to_string())),
+        };
+        let mut roles = BTreeMap::new();
+        for (node, variables) in data.get("nodes").and_then(Value::as_object).into_iter().flatten() {
+            if let Some(role) = variables["roles"].get(application) {
+                let role = ApplicationRoleVariables::deserialize(role);
+                roles.insert(
+                    node.clone(),
+                    role.map_err(|e| explain(format!("role {application} on {node}: {e}")))?,
+                );
+            }
+        }
+        let rollout = RoleRolloutProgress::for_role(&data, application)?;
+        Ok(ScheduledApplicationState {
+            wait_reason: rollout.and_then(|rollout| rollout.wait_reason),
+            roles,
+        })
+    }
+}
+
+pub fn require_sandbox(
+    process: &ImageDistributionProcess,
+    application: &str,
+) -> Result<(), DistributionApiRejection> {
+    if SandboxImageSettings::names()
+        .iter()
+        .any(|name| name == application)
+    {
+        return Ok(());
+    }
+    let node = &process.settings.hostname;
+    Err((
+        404,
+        format!("{node} has no application {application}; create it with `verwalter new {application}`"),
+    ))
+}
+
+pub fn handle_request(
+    process: &mut ImageDistributionProcess,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    deploy_api::authorize_request(process, application, request, now)?;
+    let node = &process.settings.hostname;
+    require_sandbox(process, application)?;
+    let mut status = reports::application_status(process, application).unwrap_or_default();
+    let scheduled =
+        ScheduledApplicationState::read(&process.settings.schedule, application).unwrap_or_else(|error| {
+            status.add_error(error);
+            ScheduledApplicationState::default()
+        });
+    let settings = process.applications.get(application);
+    let mut lithos = instance_reader(process);
+    let mut instances = lithos.poll(|_| true, now);
+    let releases = process.store.releases.for_application(application).into_iter();
+    let mut report = ApplicationReport {
+        node: node.clone(),
+        nodes: nodes(process),
+        rules_error: process.rules_error.clone(),
+        no_leader_reason: process.inputs.no_leader_reason.clone(),
+        // The files of a lithos that has exited show states that may be long out of date.
+        instances: instances
+            .remove(application)
+            .filter(|_| lithos.is_reporting())
+            .unwrap_or_default(),
+        has_unknown_instances: !lithos.is_reporting(),
+        rollout: process.inputs.rollouts.get(application).cloned(),
+        wait_reason: scheduled.wait_reason,
+        domains: settings
+            .map(|settings| settings.domains.clone())
+            .unwrap_or_default(),
+        data_node: settings.and_then(|settings| settings.data.clone()),
+        releases: releases
+            .map(|release| describe_release(process, release, &status))
+            .collect(),
+        secrets_key: fs::read_to_string(secrets_key::PUBLIC_KEY_FILE).ok(),
+        status,
+        ..ApplicationReport::default()
+    };
+    let rollout = report
+        .rollout
+        .iter()
+        .flat_map(|rollout| [&rollout.from, &rollout.to]);
+    for version in report.status.preparing.iter().chain(rollout) {
+        if let Some(release) = process.store.releases.get(&format!("{application}/{version}")) {
+            report
+                .processes
+                .extend(describe_processes(release, &process.store, &scheduled.roles));
+        }
+    }
+    // After a failed first release, no version is current, but its database may be running.
+    if let (true, Some(newest)) = (
+        report.processes.is_empty(),
+        process.store.releases.for_application(application).first(),
+    ) {
+        report.processes = describe_processes(newest, &process.store, &scheduled.roles);
+    }
+    report.job_output = job_output(&report, application);
+    Ok(HttpResponse::json(&report))
+}
+
+fn nodes(process: &ImageDistributionProcess) -> BTreeMap<String, ApplicationReportNode> {
+    let node = |address, is_reachable| ApplicationReportNode {
+        address,
+        is_reachable,
+    };
+    let peers = process.inputs.peers.iter().map(|(name, address)| {
+        let is_reachable = !process.inputs.unreachable_nodes.contains(name);
+        (name.clone(), node(Some(*address), is_reachable))
+    });
+    peers
+        .chain([(process.settings.hostname.clone(), node(None, true))])
+        .collect()
+}
+
+pub fn describe_release(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+    status: &ApplicationStatus,
+) -> ApplicationReportRelease {
+    let manifest = &release.manifest;
+    let text = |name: &str| manifest.variables.get(name)?.as_str().map(String::from);
+    let outcome = status.results.get(&manifest.version);
+    ApplicationReportRelease {
+        version: manifest.version.clone(),
+        commit: text("commit"),
+        commit_subject: text("commit_subject"),
+        dirty: manifest.variables.get("dirty") == Some(&Value::Bool(true)),
+        author: text("author"),
+        key: reports::signer_name(&process.rules, release).into(),
+        time: manifest.signed_at(),
+        result: outcome.map(|outcome| outcome.result),
+        reason: outcome.and_then(|outcome| outcome.reason.clone()),
+        rollback_of: text("rollback_of"),
+        restart_of: text("restart_of"),
+        is_cancellation: [CANCEL_VARIABLE, CANCEL_JOB_VARIABLE]
+            .iter()
+            .any(|name| manifest.variables.contains_key(*name)),
+        stopped_services: stopped_services(manifest),
+    }
+}
+
+/// Returns the processes of `release`, each with its placement according to `roles`, which is indexed by node.
+fn describe_processes(
+    release: &SignedReleaseManifest,
+    store: &ImageStore,
+    roles: &BTreeMap<String, ApplicationRoleVariables>,
+) -> BTreeMap<String, ApplicationReportProcess> {
+    let placement = |name: &str| {
+        let counts = roles
+            .iter()
+            .filter_map(|(node, role)| Some((node.clone(), role.entries.get(name)?.instances)));
+        counts.filter(|(_, count)| *count > 0).collect()
+    };
+    let stopped = stopped_services(&release.manifest);
+    let with_volumes = processes_with_volumes(release, store).ok();
+    let described = release.processes().into_iter().flatten().map(|(name, process)| {
+        let description = ApplicationReportProcess {
+            kind: process.kind,
+            instances: process.instances,
+            has_volume: process.has_volume,
+            is_stopped: stopped.contains(name),
+            runs_as: with_volumes.as_ref().and_then(|all| runs_as(name, all)),
+            schedule: process.schedule.clone(),
+            placement: placement(name),
+        };
+        (name.clone(), description)
+    });
+    described.collect()
+}
+
+/// Returns the services and jobs whose settings the command `name` has, or `None` if it is not a `run-` command.
+fn runs_as(name: &str, all: &ReleaseProcesses) -> Option<BTreeSet<String>> {
+    let is_command = |process: &ReleaseProcess| process.kind == ReleaseProcessKind::Command;
+    let suffix = name.strip_prefix(RUN_COMMAND_PREFIX)?;
+    let command = all.get(name).filter(|process| is_command(process))?;
+    let originals = all.iter().filter(|(name, process)| {
+        // 0.11 named the command after a container, and copied the first service of that container.
+        let is_copy = if command.has_private_config {
+            *name == suffix
+        } else {
+            process.image == command.image
+                && process.volumes == command.volumes
+                && process.variables().eq(command.variables())
+        };
+        is_copy && !is_command(process)
+    });
+    Some(originals.map(|(name, _)| name.clone()).collect())
+}
+
+fn job_output(report: &ApplicationReport, application: &str) -> BTreeMap<String, Vec<String>> {
+    // A job of a failed release may be missing from `processes`.
+    let is_release_job = |name: &str| {
+        report
+            .processes
+            .get(name)
+            .is_none_or(|job| job.kind == ReleaseProcessKind::Job)
+    };
+    let jobs = report.status.jobs.iter();
+    let jobs: Vec<_> = jobs
+        .filter(|(name, job)| job.node == report.node && is_release_job(name))
+        .collect();
+    if jobs.is_empty() {
+        return BTreeMap::new();
+    }
+    let (log, _) =
+        output_log::read_end(&output_log::path(application), JOB_OUTPUT_SEARCH_BYTES).unwrap_or_default();
+    let log = String::from_utf8_lossy(&log);
+    let output = |name: &str| output_log::latest_run(&log, application, name, MAX_JOB_OUTPUT_LINES);
+    jobs.into_iter()
+        .map(|(name, _)| (name.clone(), output(name)))
+        .collect()
+}
+
+pub fn instance_reader(process: &ImageDistributionProcess) -> LithosInstanceStatusReader {
+    let metrics = process.settings.lithos_metrics.clone();
+    LithosInstanceStatusReader::new(metrics.unwrap_or(DEFAULT_METRICS_PREFIX.into()))
+}

@@ -1,0 +1,176 @@
+//! Describes the running release of an application, and protects its volumes from a new release.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::report_api;
+use crate::application::process::{DeployedApplication, RULES_VARIABLE};
+use crate::cluster::ClockReading;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::lithos_config::host_resources::SandboxHostPaths;
+use crate::lithos_config::master::LithosDirectories;
+use crate::verwalter::applications::admission::release_rules::{has_0_11_format, repeated_version};
+use crate::verwalter::applications::admission::volume_rules::{detached, processes_with_volumes};
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::verwalter::distribution::messages::require_upgrade;
+use crate::verwalter::distribution::process::routes::DistributionApiRejection;
+use crate::verwalter::distribution::process::{deploy_api, reports, ImageDistributionProcess};
+
+/// Returns the running release, followed by a release that is being rolled out. Fails if they are unknown.
+pub fn active_releases<'a>(
+    process: &'a ImageDistributionProcess,
+    application: &str,
+) -> Result<Vec<&'a SignedReleaseManifest>, String> {
+    if process.applications.get(application).is_none() {
+        return process
+            .applications
+            .errors
+            .get(application)
+            .cloned()
+            .map_or(Ok(Vec::new()), Err);
+    }
+    let (inputs, releases) = (&process.inputs, &process.store.releases);
+    let unknown = |missing: &str| {
+        format!(
+            "cannot determine the running release of {application}: {} has not received {missing}; check \
+             `verwalter status` there and try again",
+            process.settings.hostname
+        )
+    };
+    if !inputs.application_status.contains_key(application) {
+        return Err(unknown("a schedule with this application"));
+    }
+    let rollout = inputs.rollouts.get(application).into_iter();
+    let mut versions = Vec::from_iter(rollout.flat_map(|rollout| [&rollout.from, &rollout.to]));
+    versions.dedup();
+    let find = |version: &String| {
+        releases
+            .get(&format!("{application}/{version}"))
+            .map(|release| &**release)
+            .ok_or_else(|| unknown(version))
+    };
+    versions
+        .into_iter()
+        .filter(|version| !version.is_empty())
+        .map(find)
+        .collect()
+}
+
+/// Responds with status 503 if another node or a later request may succeed.
+pub fn describe(
+    process: &mut ImageDistributionProcess,
+    application: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    deploy_api::authorize_request(process, application, request, now)?;
+    report_api::require_sandbox(process, application)?;
+    process.applications.refresh();
+    require_upgrade(reports::nodes_before_0_12(process)).map_err(|reason| (409, reason))?;
+    if let Some(reason) = &process.inputs.no_leader_reason {
+        return Err((
+            503,
+            format!("cannot determine the running release of {application}: {reason}"),
+        ));
+    }
+    let settings = process.applications.get(application);
+    let mut deployed = DeployedApplication {
+        domains: settings
+            .map(|settings| settings.domains.clone())
+            .unwrap_or_default(),
+        ..DeployedApplication::default()
+    };
+    if let Some(release) = active_releases(process, application)
+        .map_err(|reason| (503, reason))?
+        .first()
+    {
+        let rules = release.manifest.variables.get(RULES_VARIABLE);
+        deployed.version = Some(release.manifest.version.clone());
+        deployed.rules = rules.and_then(|rules| rules.as_str()).map(String::from);
+        deployed.processes =
+            processes_with_volumes(release, &process.store).map_err(|reason| (503, reason))?;
+    }
+    Ok(HttpResponse::json(&deployed))
+}
+
+/// Fails if `release` detaches a volume without a confirmation. Status 507 makes a client try the next node.
+pub fn check_volumes(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+) -> Result<(), DistributionApiRejection> {
+    let (manifest, application) = (&release.manifest, &release.manifest.application);
+    let is_first = process.store.releases.for_application(application).is_empty()
+        && !process.inputs.rollouts.contains_key(application);
+    if is_first || release.processes().is_none() {
+        return Ok(());
+    }
+    let is_0_11 = |release: &SignedReleaseManifest| release.processes().is_some_and(has_0_11_format);
+    let with_volumes =
+        |release| processes_with_volumes(release, &process.store).map_err(|reason| (507, reason));
+    let repeated = repeated_version(manifest);
+    // The images, which name the volumes of such a release, arrive only after this check.
+    let has_unknown_volumes = is_0_11(release) && repeated.is_none();
+    let mut lost = BTreeMap::new();
+    for running in active_releases(process, application).map_err(|reason| (507, reason))? {
+        let is_0_11_workflow =
+            is_0_11(running) && (has_unknown_volumes || manifest.detached_volumes.is_none());
+        if is_0_11_workflow || repeated == Some(&running.manifest.version) {
+            continue;
+        }
+        let old = with_volumes(running)?;
+        if old.values().all(|process| process.volumes.is_empty()) {
+            continue;
+        }
+        if has_unknown_volumes {
+            return Err((409, format!(
+                "cannot check that this release keeps the volumes of {application} {}, which a newer vagga has \
+                 deployed; upgrade vagga and verwalter on this computer to 0.12.0 or later",
+                running.manifest.version
+            )));
+        }
+        lost.extend(detached(&old, &with_volumes(release)?));
+    }
+    let options = Vec::from_iter(lost.keys().map(|name| format!("--detach-volume {name}"))).join(" ");
+    lost.retain(|name, _| {
+        !manifest
+            .detached_volumes
+            .as_ref()
+            .is_some_and(|names| names.contains(name))
+    });
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let volumes = describe_volumes(process, application, &lost).map_err(|reason| (507, reason))?;
+    let command = repeated.map_or("_deploy".into(), |version| format!("_rollback {version}"));
+    let upgrade = if manifest.detached_volumes.is_none() {
+        " (needs vagga 0.12.0 or later)"
+    } else {
+        ""
+    };
+    Err((409, format!("the release would detach {volumes}; keep each mount, or confirm with `vagga --on {application} {command} {options}`{upgrade}")))
+}
+
+fn describe_volumes(
+    process: &ImageDistributionProcess,
+    application: &str,
+    mounts: &BTreeMap<String, String>,
+) -> Result<String, String> {
+    let paths = SandboxHostPaths::read(&LithosDirectories::of_this_host().sandbox_file(application))?;
+    let dir = paths
+        .writable_paths
+        .get(Path::new("/"))
+        .cloned()
+        .unwrap_or_default();
+    let node = process
+        .applications
+        .get(application)
+        .and_then(|settings| settings.data.as_deref())
+        .unwrap_or("the data node");
+    let volumes = mounts.iter().map(|(name, mount)| {
+        format!(
+            "the volume {name} from {mount} (its data stays in {} on {node})",
+            dir.join(name).display()
+        )
+    });
+    Ok(Vec::from_iter(volumes).join(" and "))
+}

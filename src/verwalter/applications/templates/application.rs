@@ -1,0 +1,256 @@
+//! The template `builtin/application`, which hands an application's scheduled processes to lithos.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::Path;
+
+use serde_json::{json, Value};
+
+use super::topology::SavedNetworkState;
+use super::{failed, refused, BuiltinRenderSteps};
+use crate::application::process::is_process_name;
+use crate::daemon::executable;
+use crate::lithos_config::host_resources::SandboxHostPaths;
+use crate::lithos_config::master::LithosDirectories;
+use crate::verwalter::applications::model::variable_sets::VariableField;
+use crate::verwalter::applications::model::variables::{
+    ApplicationRoleVariables, ScheduledProcessEntry, NETWORK_ROLE,
+};
+use crate::verwalter::render::RoleRenderError;
+
+/// The time between an instance's removal from the load balancer and its SIGTERM.
+const DRAIN_TIMEOUT_SECS: u32 = 2;
+
+pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {
+    let input = steps.session.input;
+    let application = input.role.as_str();
+    let lithos = executable::sibling("lithos").unwrap_or_else(|_| "lithos".into());
+    if input.is_removal {
+        // The sandbox file may already be gone. The data directory stays.
+        let empty = steps.write_input("processes.yaml", "{}\n").map_err(refused)?;
+        steps
+            .run(&lithos, &["switch", "--wait", application, &empty])
+            .map_err(failed)?;
+        if !steps.is_dry_run() {
+            // A leftover hosts file is harmless.
+            let _ = fs::remove_file(input.storage_dir.join("hosts").join(application));
+        }
+        return Ok(());
+    }
+    let variables: ApplicationRoleVariables = steps.variables()?;
+    let hosts = hosts_file(&variables).map_err(refused)?;
+    let processes = processes_file(&variables).map_err(refused)?;
+    let paths = read_host_paths(application).map_err(refused)?;
+    if !steps.is_dry_run() {
+        // The daemon renders the network role first, so the network is missing only if that role failed.
+        let saved = SavedNetworkState::load(&input.storage_dir).map_err(refused)?;
+        if !variables.entries.is_empty()
+            && !saved.is_some_and(|saved| saved.topology.has_application(application))
+        {
+            return Err(refused(format!(
+                "the network of {application} is not set up on this node; see the errors of {application} \
+                 and {NETWORK_ROLE} in `verwalter status`"
+            )));
+        }
+        let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());
+        for dir in data_dir.into_iter().chain(paths.hosts_file.parent()) {
+            // lithos creates each volume in the data directory, and gives it to the container's user.
+            DirBuilder::new()
+                .recursive(true)
+                .mode(0o755)
+                .create(dir)
+                .map_err(|e| {
+                    failed(format!(
+                        "cannot create {}: {e}; check free space and permissions",
+                        dir.display()
+                    ))
+                })?;
+        }
+        // A directory with another name may be shared with other programs of the host.
+        if let Some(dir) = data_dir.filter(|dir| dir.ends_with(application)) {
+            close_to_other_users(dir).map_err(failed)?;
+        }
+    }
+    steps.write(&paths.hosts_file, &hosts, 0o644).map_err(failed)?;
+    let processes = steps.write_input("processes.yaml", &processes).map_err(failed)?;
+    steps
+        .run(&lithos, &["switch", application, &processes])
+        .map_err(failed)
+}
+
+/// The group keeps its permissions, so that an operator can admit a backup program.
+fn close_to_other_users(dir: &Path) -> Result<(), String> {
+    fs::metadata(dir)
+        .and_then(|metadata| {
+            fs::set_permissions(
+                dir,
+                Permissions::from_mode(metadata.permissions().mode() & !0o007),
+            )
+        })
+        .map_err(|e| {
+            format!(
+                "cannot close {} to other users: {e}; check that root owns it and can write to it",
+                dir.display()
+            )
+        })
+}
+
+fn read_host_paths(application: &str) -> Result<SandboxHostPaths, String> {
+    let path = LithosDirectories::of_this_host().sandbox_file(application);
+    let paths = SandboxHostPaths::read(&path)?;
+    // This check protects /etc/hosts, which is the default of `hosts-file`.
+    if !paths.hosts_file.is_absolute() || !paths.hosts_file.ends_with(Path::new("hosts").join(application)) {
+        return Err(format!(
+            "{}: an application needs its own hosts file; set `hosts-file: /var/lib/verwalter/hosts/{application}`",
+            path.display()
+        ));
+    }
+    Ok(paths)
+}
+
+fn check_name(name: &str) -> Result<(), String> {
+    if is_process_name(name) {
+        return Ok(());
+    }
+    Err(format!(
+        "invalid process name {name:?}; use lowercase letters, digits, \"-\" and \"_\""
+    ))
+}
+
+pub(super) fn hosts_file(variables: &ApplicationRoleVariables) -> Result<String, String> {
+    let mut text = String::from("127.0.0.1 localhost\n");
+    for (service, address) in &variables.hosts {
+        check_name(service)?;
+        text += &format!("{address} {service}\n");
+    }
+    Ok(text)
+}
+
+/// Generates the processes file. All values are written as JSON, which is valid YAML and keeps every string as
+/// text. A variable set appears once, with an anchor, because the file's size is limited.
+pub(super) fn processes_file(variables: &ApplicationRoleVariables) -> Result<String, String> {
+    let (mut entries, mut anchors) = (Vec::new(), BTreeSet::new());
+    for (name, entry) in &variables.entries {
+        check_name(&entry.process)?;
+        let settings = entry_settings(entry);
+        let settings = settings
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(_, value)| !value.is_null());
+        let mut lines = Vec::from_iter(settings.map(|(key, value)| format!("{key:?}: {value}")));
+        lines.extend(variable_lines(variables, entry, &mut anchors)?);
+        entries.push(format!(
+            "\n  {}: {{\n    {}\n  }}",
+            json!(name),
+            lines.join(",\n    ")
+        ));
+    }
+    let mut text = String::new();
+    for character in format!("{{{}}}\n", entries.join(",")).chars() {
+        // JSON leaves these characters unescaped, but YAML rejects them or reads them as line breaks.
+        match character {
+            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+                text += &format!("\\u{:04x}", u32::from(character));
+            }
+            _ => text.push(character),
+        }
+    }
+    Ok(text)
+}
+
+/// Returns the keys with the variables of `entry`. `anchors` has the positions of the sets that are already written.
+fn variable_lines(
+    variables: &ApplicationRoleVariables,
+    entry: &ScheduledProcessEntry,
+    anchors: &mut BTreeSet<usize>,
+) -> Result<Vec<String>, String> {
+    if let Some(digest) = entry
+        .variable_sets
+        .iter()
+        .find(|digest| !variables.variable_sets.contains_key(*digest))
+    {
+        return Err(format!(
+            "the schedule lacks the variable set {digest:?} of {}; deploy a new release",
+            entry.process
+        ));
+    }
+    let mut lines = Vec::new();
+    for (key, field, own) in [
+        ("environ", VariableField::Environ, &entry.environ),
+        ("secret-environ", VariableField::Secrets, &entry.secrets),
+        (
+            "secret-variables",
+            VariableField::SecretVariables,
+            &entry.secret_variables,
+        ),
+    ] {
+        let mut sets = Vec::new();
+        for (position, (digest, set)) in variables.variable_sets.iter().enumerate() {
+            if set.field == field && entry.variable_sets.contains(digest) {
+                sets.push(if anchors.insert(position) {
+                    format!("&set{position} {}", flow_mapping(&set.values))
+                } else {
+                    format!("*set{position}")
+                });
+            }
+        }
+        if !sets.is_empty() {
+            lines.push(format!(
+                "{key:?}: {{<<: [{}, {}]}}",
+                sets.join(", "),
+                flow_mapping(own)
+            ));
+        } else if !own.is_empty() {
+            lines.push(format!("{key:?}: {}", flow_mapping(own)));
+        }
+    }
+    Ok(lines)
+}
+
+/// Unlike compact JSON, YAML needs a space after each colon.
+fn flow_mapping(values: &BTreeMap<String, String>) -> String {
+    format!("{:#}", json!(values))
+}
+
+fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
+    // The struct is spelled out, so that a new setting does not compile until it is passed to lithos.
+    let ScheduledProcessEntry {
+        kind,
+        image,
+        process,
+        has_private_config,
+        instances,
+        addresses,
+        surge,
+        keeps_surge,
+        drains,
+        revision,
+        memory,
+        stops_first: _,
+        awaits_exits: _,
+        // `variable_lines` writes the variables.
+        environ: _,
+        secrets: _,
+        secret_variables: _,
+        variable_sets: _,
+    } = entry;
+    let config_dir = if *has_private_config {
+        "/.lithos/config"
+    } else {
+        "/config"
+    };
+    json!({
+        "kind": kind,
+        "image": image,
+        "config": format!("{config_dir}/{process}.yaml"),
+        "instances": instances,
+        "ip-addresses": addresses,
+        "max-surge": surge.then_some(1),
+        "keep-surge": keeps_surge.then_some(true),
+        "drain-timeout": (*surge || *drains).then_some(DRAIN_TIMEOUT_SECS),
+        "revision": revision,
+        "memory-limit": memory,
+    })
+}

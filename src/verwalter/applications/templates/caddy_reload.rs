@@ -1,0 +1,73 @@
+//! Reloads Caddy without failing requests.
+//!
+//! A plain reload of Caddy 2.6.2 fails requests in three ways:
+//!
+//! * The old server closes its idle HTTP/1.1 connections, while a client may be sending its next request.
+//! * The old server closes its listening socket, which resets the connections that it has not accepted yet.
+//! * The new server accepts connections before it has loaded its certificates, so their TLS handshakes fail.
+//!
+//! Before the reload, Caddy therefore ends the busy HTTP/1.1 connections with `Connection: close`. During the
+//! reload, nftables drops SYN packets, which clients send again after a second. HTTP/2 has its own graceful shutdown.
+
+use std::thread;
+use std::time::Duration;
+
+use super::BuiltinRenderSteps;
+use crate::verwalter::applications::node::programs::{CADDY, NFT};
+
+/// Caddy disables keep-alive while this file exists. Caddy checks it for each request, which needs no reload.
+const MARKER: &str = "/run/verwalter-caddy-reload";
+/// Time for which keep-alive is disabled before the reload.
+const KEEP_ALIVE_DRAIN_TIME: Duration = Duration::from_secs(1);
+/// Time for the TCP handshakes in progress to complete. With the reload, it should stay below one second.
+const HANDSHAKE_TIME: Duration = Duration::from_millis(300);
+
+/// Adding the table first keeps the deletion from failing if the table does not exist.
+const DELETE_TABLE: &str = "add table inet verwalter-reload\ndelete table inet verwalter-reload\n";
+/// The timeouts reopen the ports if Caddy hangs or the renderer is killed.
+const DELAY_CONNECTIONS: &str = "table inet verwalter-reload {
+\tset ports { type inet_service; flags timeout; elements = { 80 timeout 5s, 443 timeout 5s }; }
+\tchain input { type filter hook input priority 0; tcp dport @ports tcp flags syn / syn,ack drop; }
+}
+";
+
+/// Returns the directives that each site needs for a graceful reload. A WebSocket handshake must keep its own
+/// `Connection` header.
+pub(super) fn site_directives() -> String {
+    format!(
+        "\t@reloading {{
+\t\tprotocol http/1.1
+\t\theader !Upgrade
+\t\tfile {{
+\t\t\troot /
+\t\t\ttry_files {MARKER}
+\t\t}}
+\t}}
+\theader @reloading Connection close
+"
+    )
+}
+
+pub(super) fn reload(steps: &mut BuiltinRenderSteps<'_, '_>, caddyfile: &str) -> Result<(), String> {
+    let (caddy, nft) = (CADDY.find()?, NFT.find()?);
+    let delay = steps.write_input("delay.nft", &format!("{DELETE_TABLE}{DELAY_CONNECTIONS}"))?;
+    let resume = steps.write_input("resume.nft", DELETE_TABLE)?;
+    let is_dry_run = steps.is_dry_run();
+    let wait = |time| thread::sleep(if is_dry_run { Duration::ZERO } else { time });
+
+    steps.write_unlogged(MARKER.as_ref(), "", 0o644)?;
+    wait(KEEP_ALIVE_DRAIN_TIME);
+    let reloaded = steps.run(&nft, &["-f", &delay]).and_then(|()| {
+        wait(HANDSHAKE_TIME);
+        steps.run(
+            &caddy,
+            &["reload", "--config", caddyfile, "--adapter", "caddyfile"],
+        )
+    });
+    if !is_dry_run {
+        // A leftover marker only disables keep-alive until the next reload.
+        let _ = std::fs::remove_file(MARKER);
+    }
+    let resumed = steps.run(&nft, &["-f", &resume]);
+    reloaded.and(resumed)
+}

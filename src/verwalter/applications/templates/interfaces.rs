@@ -1,0 +1,139 @@
+//! Configures the bridges, routes and WireGuard tunnel of the private network.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use super::topology::{is_wireguard_key, NetworkTopology};
+use super::BuiltinRenderSteps;
+use crate::sys::netlink::NetlinkSocket;
+use crate::verwalter::applications::node::programs::{WG, WIREGUARD_GO};
+use crate::verwalter::applications::node::wireguard_key;
+
+pub(super) const WIREGUARD_INTERFACE: &str = "wg-apps";
+const WIREGUARD_PORT: u16 = 51820;
+/// Leaves space for WireGuard's headers in cloud networks with an MTU of 1450.
+const WIREGUARD_MTU: u32 = 1380;
+
+fn exists(interface: &str) -> bool {
+    NetlinkSocket::route()
+        .and_then(|mut socket| socket.link(interface))
+        .is_ok()
+}
+
+/// Returns whether the interfaces of `topology` exist. The tunnel disappears if `wireguard-go` exits.
+pub fn has_all_interfaces(topology: &NetworkTopology) -> bool {
+    topology.networks().all(|(_, _, network)| exists(&network.bridge))
+        && (topology.peers().is_empty() || exists(WIREGUARD_INTERFACE))
+}
+
+/// Creates the WireGuard interface if it is needed and missing. Returns whether the interface is new.
+pub(super) fn create_tunnel(
+    steps: &mut BuiltinRenderSteps<'_, '_>,
+    ip: &Path,
+    topology: &NetworkTopology,
+) -> Result<bool, String> {
+    if topology.peers().is_empty() || exists(WIREGUARD_INTERFACE) {
+        return Ok(false);
+    }
+    if steps
+        .run(
+            ip,
+            &["link", "add", "name", WIREGUARD_INTERFACE, "type", "wireguard"],
+        )
+        .is_err()
+    {
+        let program = WIREGUARD_GO
+            .find()
+            .map_err(|e| format!("the kernel lacks WireGuard: {e}"))?;
+        // The program forks into the background and outlives the renderer.
+        steps.run(&program, &[WIREGUARD_INTERFACE])?;
+    }
+    Ok(true)
+}
+
+/// Returns the `[Peer]` sections of the WireGuard configuration.
+pub(super) fn tunnel_peers(topology: &NetworkTopology) -> String {
+    let mut text = String::new();
+    for peer in topology.peers() {
+        let key = peer.wireguard_key.as_deref().unwrap_or_default();
+        let subnets: Vec<String> = topology
+            .networks()
+            .map(|(_, subnet, _)| subnet.of_node(peer.number))
+            .collect();
+        text += &format!("[Peer]\nPublicKey = {key}\nAllowedIPs = {}\n", subnets.join(", "));
+        if let Some(address) = peer.address {
+            text += &format!("Endpoint = {}\n", SocketAddr::new(address, WIREGUARD_PORT));
+        }
+    }
+    text
+}
+
+pub(super) fn configure_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, peers: &str) -> Result<(), String> {
+    steps.session.log_line(peers.trim_end());
+    let path = steps.scratch_dir.join("wireguard.conf");
+    if !steps.is_dry_run() {
+        let key_file = wireguard_key::path(&steps.session.input.storage_dir);
+        let key = std::fs::read_to_string(&key_file).unwrap_or_default();
+        let key = key.trim();
+        if !is_wireguard_key(key) {
+            return Err(format!(
+                "cannot read a WireGuard key from {}; remove the file if it exists, and restart verwalter",
+                key_file.display()
+            ));
+        }
+        let text = format!("[Interface]\nPrivateKey = {key}\nListenPort = {WIREGUARD_PORT}\n{peers}");
+        steps.write_unlogged(&path, &text, 0o600)?;
+    }
+    steps.run(
+        &WG.find()?,
+        &["syncconf", WIREGUARD_INTERFACE, &path.display().to_string()],
+    )
+}
+
+/// Returns the `ip -batch` commands that remove the parts of `previous` that `topology` no longer has.
+pub(super) fn cleanup_commands(previous: &NetworkTopology, topology: &NetworkTopology) -> String {
+    let mut commands = String::new();
+    for (_, old_subnet, old) in previous.networks().filter(|(_, _, old)| exists(&old.bridge)) {
+        let bridge = &old.bridge;
+        // The kernel removes an application's route together with the bridge's address.
+        match topology.networks().find(|(_, _, new)| new.bridge == *bridge) {
+            None => commands += &format!("link delete dev {bridge} type bridge\n"),
+            Some((_, subnet, _))
+                if (subnet, topology.own_number()) != (old_subnet, previous.own_number()) =>
+            {
+                commands += &format!("address flush dev {bridge}\n");
+            }
+            Some(_) => {}
+        }
+    }
+    if topology.peers().is_empty() && !previous.peers().is_empty() && exists(WIREGUARD_INTERFACE) {
+        commands += &format!("link delete dev {WIREGUARD_INTERFACE}\n");
+    }
+    commands
+}
+
+/// Returns the `ip -batch` commands that create or complete the bridges and routes.
+pub(super) fn setup_commands(topology: &NetworkTopology) -> String {
+    let mut commands = String::new();
+    // The node answers ARP requests for the addresses that it routes away from the bridge. A lone node has no
+    // tunnel, so it needs another interface for that route. nftables refuses packets that would really take it.
+    let mut remote_interface = "lo";
+    if !topology.peers().is_empty() {
+        remote_interface = WIREGUARD_INTERFACE;
+        commands += &format!("link set dev {WIREGUARD_INTERFACE} mtu {WIREGUARD_MTU} up\n");
+    }
+    for (_, subnet, network) in topology.networks() {
+        let bridge = &network.bridge;
+        let (gateway, own_address) = (subnet.address(0, 1), subnet.address(topology.own_number(), 1));
+        if !exists(bridge) {
+            commands += &format!("link add name {bridge} type bridge\n");
+        }
+        commands += &format!(
+            "address replace {own_address}/24 dev {bridge}\n\
+             address replace {gateway}/32 dev {bridge}\n\
+             link set dev {bridge} up\n\
+             route replace {subnet} dev {remote_interface} src {own_address}\n"
+        );
+    }
+    commands
+}

@@ -1,0 +1,137 @@
+//! The built-in templates, which apply the schedule of applications to this node.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `application` | `builtin/application`: data directory, hosts file and processes file |
+//! | `network` | `builtin/network`: applies the three generated configurations below |
+//! | `topology` | validates the variables of `builtin/network`, and saves them for the daemon and the next boot |
+//! | `interfaces` | bridges, routes and WireGuard |
+//! | `ruleset` | the nftables table, which isolates applications and balances connections |
+//! | `caddy` | the Caddyfile |
+//! | `caddy_reload` | reloads Caddy without failing requests |
+//! | `host_checks` | finds host settings that break the containers' network |
+
+mod application;
+mod caddy;
+mod caddy_reload;
+mod host_checks;
+mod interfaces;
+mod network;
+pub mod ruleset;
+pub mod service_backends;
+#[cfg(test)]
+mod tests;
+pub mod topology;
+
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+pub use self::caddy::served_domains;
+pub use self::interfaces::has_all_interfaces;
+pub use self::network::restore as restore_network;
+use super::model::variables::{APPLICATION_TEMPLATE, NETWORK_TEMPLATE};
+use crate::sys::fs::replace;
+use crate::verwalter::render::commands::PreparedRenderCommand;
+use crate::verwalter::render::run::RoleRenderSession;
+use crate::verwalter::render::{exit, RoleRenderError};
+
+/// A template that is implemented in Rust instead of a directory under `templates/`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BuiltinTemplate {
+    Application,
+    Network,
+}
+
+impl BuiltinTemplate {
+    /// Returns the built-in template that a role's `variables` select, if any.
+    pub fn selected_by(variables: &Map<String, Value>) -> Option<BuiltinTemplate> {
+        match variables.get("template")?.as_str()? {
+            APPLICATION_TEMPLATE => Some(BuiltinTemplate::Application),
+            NETWORK_TEMPLATE => Some(BuiltinTemplate::Network),
+            _ => None,
+        }
+    }
+
+    pub fn apply(self, steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {
+        match self {
+            BuiltinTemplate::Application => application::apply(steps),
+            BuiltinTemplate::Network => network::apply(steps),
+        }
+    }
+}
+
+/// Performs and logs the changes of a built-in template. A dry run only logs them.
+pub struct BuiltinRenderSteps<'a, 'b> {
+    pub session: &'a mut RoleRenderSession<'b>,
+    /// A private directory for the input files of programs.
+    pub scratch_dir: &'a Path,
+}
+
+impl BuiltinRenderSteps<'_, '_> {
+    fn variables<T: DeserializeOwned>(&self) -> Result<T, RoleRenderError> {
+        T::deserialize(&self.session.input.variables).map_err(|e| {
+            refused(format!(
+                "invalid variables: {e}; correct the role in the scheduler"
+            ))
+        })
+    }
+
+    fn is_dry_run(&self) -> bool {
+        self.session.input.dry_run
+    }
+
+    fn run(&mut self, program: &Path, arguments: &[&str]) -> Result<(), String> {
+        let mut argv = vec![program.display().to_string()];
+        argv.extend(arguments.iter().map(ToString::to_string));
+        self.session.failure_output.clear();
+        let result = self.session.run_step(&PreparedRenderCommand::Run(argv));
+        result.map_err(|reason| match self.session.failure_output.as_str() {
+            "" => reason,
+            output => format!("{reason}: {output}"),
+        })
+    }
+
+    /// Replaces a file atomically, without logging its content.
+    fn write_unlogged(&mut self, path: &Path, text: &str, mode: u32) -> Result<(), String> {
+        if self.is_dry_run() {
+            return Ok(());
+        }
+        replace(path, text.as_bytes(), mode).map_err(|e| {
+            format!(
+                "cannot write {}: {e}; check free space and permissions",
+                path.display()
+            )
+        })
+    }
+
+    fn write(&mut self, path: &Path, text: &str, mode: u32) -> Result<(), String> {
+        self.session
+            .log_line(&format!("+++ {} +++\n{}", path.display(), text.trim_end()));
+        self.write_unlogged(path, text, mode)
+    }
+
+    /// Writes the input file of a program, and returns its path.
+    fn write_input(&mut self, name: &str, text: &str) -> Result<String, String> {
+        let path: PathBuf = self.scratch_dir.join(name);
+        self.write(&path, text, 0o600)?;
+        Ok(path.display().to_string())
+    }
+}
+
+/// Returns the error for a problem that was found before anything changed.
+fn refused(message: String) -> RoleRenderError {
+    RoleRenderError {
+        code: exit::INVALID_TEMPLATES,
+        message,
+    }
+}
+
+/// Returns the error for a step that failed after earlier steps may have changed the node.
+fn failed(message: String) -> RoleRenderError {
+    RoleRenderError {
+        code: exit::COMMAND_FAILED,
+        message,
+    }
+}

@@ -1,0 +1,160 @@
+//! The template `builtin/network`, which sets up the private network and the HTTPS proxy of this node.
+
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use super::ruleset::{self, HostFirewallFacts};
+use super::topology::{NetworkTopology, SavedNetworkState};
+use super::{caddy, failed, host_checks, interfaces, refused, BuiltinRenderSteps};
+use crate::cluster::WallAndMonotonicClock;
+use crate::sys::fs::lock_waiting;
+use crate::verwalter::applications::node::programs::{CADDY, IP, NFT, WG};
+use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
+use crate::verwalter::instances::InstancesByRole;
+use crate::verwalter::render::RoleRenderError;
+
+const FORWARDING_SYSCTL: &str = "/proc/sys/net/ipv4/ip_forward";
+/// Exists if verwalter has enabled IP forwarding since the boot. systemd deletes /run/verwalter whenever the
+/// daemon stops, so the file is outside that directory.
+const FORWARDING_MARKER: &str = "/run/verwalter-forwarding";
+/// Delay before reading lithos's metric files again, which are briefly inconsistent while lithos recreates them.
+const METRICS_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {
+    let node = steps
+        .session
+        .input
+        .variables
+        .get("node")
+        .and_then(|node| node.as_str());
+    let topology =
+        NetworkTopology::new(node.unwrap_or_default().into(), steps.variables()?).map_err(refused)?;
+    if caddy::has_domains(&topology) {
+        CADDY.find().map_err(refused)?;
+    }
+    configure(steps, &topology)?;
+    caddy::apply(steps, &topology).map_err(failed)
+}
+
+/// Applies the saved variables after a boot. Caddy starts from its own file.
+pub fn restore(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {
+    match SavedNetworkState::load(&steps.session.input.storage_dir).map_err(refused)? {
+        Some(saved) if !saved.topology.is_empty() => configure(steps, &saved.topology),
+        _ => Ok(()),
+    }
+}
+
+fn configure(
+    steps: &mut BuiltinRenderSteps<'_, '_>,
+    topology: &NetworkTopology,
+) -> Result<(), RoleRenderError> {
+    let input = steps.session.input;
+    // A damaged file is replaced below.
+    let saved = SavedNetworkState::load(&input.storage_dir).ok().flatten();
+    if saved.is_none() && topology.is_empty() {
+        return Ok(());
+    }
+    let previous = saved.map(|saved| saved.topology).unwrap_or_default();
+    let (ip, nft) = (IP.find().map_err(refused)?, NFT.find().map_err(refused)?);
+    let peers = interfaces::tunnel_peers(topology);
+    if !peers.is_empty() {
+        WG.find().map_err(refused)?;
+    }
+    // Only this step can find out whether wireguard-go is needed, so it comes before all other changes.
+    let is_tunnel_new = interfaces::create_tunnel(steps, &ip, topology).map_err(refused)?;
+
+    // No bridge may exist without its firewall rules: old bridges go first, and new ones come last.
+    run_ip(steps, &ip, &interfaces::cleanup_commands(&previous, topology)).map_err(failed)?;
+    load_table(steps, &nft, topology).map_err(failed)?;
+    let own_key = |topology: &NetworkTopology| topology.member(topology.node())?.wireguard_key.clone();
+    let has_changed = peers != interfaces::tunnel_peers(&previous) || own_key(topology) != own_key(&previous);
+    // wireguard-go reopens its socket whenever it is configured, which loses packets.
+    if !peers.is_empty() && (has_changed || is_tunnel_new || input.previous_unfinished) {
+        interfaces::configure_tunnel(steps, &peers).map_err(failed)?;
+    }
+    run_ip(steps, &ip, &interfaces::setup_commands(topology)).map_err(failed)?;
+    for (_, _, network) in topology.networks() {
+        let bridge = &network.bridge;
+        for (path, value) in [
+            (FORWARDING_SYSCTL.to_string(), "1"),
+            (format!("/proc/sys/net/ipv4/conf/{bridge}/proxy_arp"), "1"),
+            (format!("/proc/sys/net/ipv4/neigh/{bridge}/proxy_delay"), "0"),
+        ] {
+            if !steps.is_dry_run() {
+                std::fs::write(&path, value).map_err(|e| {
+                    failed(format!(
+                        "cannot set {path}: {e}; run verwalter as root on the host"
+                    ))
+                })?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn run_ip(steps: &mut BuiltinRenderSteps<'_, '_>, ip: &Path, commands: &str) -> Result<(), String> {
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let file = steps.write_input("ip-commands", commands)?;
+    steps.run(ip, &["-batch", &file])
+}
+
+/// Replaces the nftables table and the saved state.
+fn load_table(
+    steps: &mut BuiltinRenderSteps<'_, '_>,
+    nft: &Path,
+    topology: &NetworkTopology,
+) -> Result<(), String> {
+    let input = steps.session.input;
+    let is_forwarding_off = std::fs::read_to_string(FORWARDING_SYSCTL).is_ok_and(|value| value.trim() == "0");
+    if is_forwarding_off {
+        steps.write_unlogged(FORWARDING_MARKER.as_ref(), "", 0o644)?;
+    }
+    let resolvers = host_checks::resolvers();
+    let mut warnings = Vec::new();
+    if !topology.is_empty() && !steps.is_dry_run() {
+        warnings.extend(host_checks::forwarding_warning(nft));
+    }
+    for warning in &warnings {
+        steps.session.log_line(&format!("warning: {warning}"));
+    }
+    if resolvers.is_empty() {
+        steps.session.log_line(
+            "warning: containers cannot resolve public names, because the host has no IPv4 DNS server outside \
+             127.0.0.0/8; set `resolv-conf` in each sandbox to a file that lists one",
+        );
+    }
+    let host = HostFirewallFacts {
+        owns_forwarding: is_forwarding_off || Path::new(FORWARDING_MARKER).exists(),
+        link_local_resolvers: resolvers
+            .into_iter()
+            .filter(|address| address.is_link_local())
+            .collect(),
+    };
+
+    let lock_path = SavedNetworkState::lock_path(&input.storage_dir);
+    let _lock = (!steps.is_dry_run())
+        .then(|| lock_waiting(&lock_path, || {}))
+        .transpose()
+        .map_err(|e| format!("cannot lock {}: {e}; check --storage-dir", lock_path.display()))?;
+    let states = instance_states(&input.lithos_metrics);
+    let file = steps.write_input("ruleset.nft", &ruleset::table(topology, &host, &states))?;
+    steps.run(nft, &["-f", &file])?;
+    let saved = SavedNetworkState {
+        topology: topology.clone(),
+        warnings,
+    };
+    let text = serde_json::to_string(&saved).map_err(|e| e.to_string())?;
+    steps.write_unlogged(&SavedNetworkState::path(&input.storage_dir), &text, 0o644)
+}
+
+fn instance_states(metrics: &Path) -> InstancesByRole {
+    let mut reader = LithosInstanceStatusReader::new(metrics.into());
+    let mut clock = WallAndMonotonicClock::default();
+    // The reader keeps the first result if the second attempt finds the files inconsistent.
+    reader.poll(|_| true, clock.read());
+    thread::sleep(METRICS_RETRY_INTERVAL);
+    reader.poll(|_| true, clock.read())
+}

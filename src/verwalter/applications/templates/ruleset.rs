@@ -1,0 +1,343 @@
+//! Generates the nftables table that isolates applications and balances their connections.
+//!
+//! A new connection to a service's address passes two levels. The chain `service-ADDRESS` on the client's node
+//! selects a node. The chain `instances-ADDRESS` on that node selects an instance. Connection tracking stores
+//! both choices, so replacing the table does not affect established connections.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use super::interfaces::WIREGUARD_INTERFACE;
+use super::topology::NetworkTopology;
+use crate::metrics::instance::ServiceInstancePhase;
+use crate::verwalter::applications::model::network_settings::ApplicationSubnet;
+use crate::verwalter::applications::model::variables::{
+    ApplicationNetwork, NetworkService, ServiceInstancesOnNode,
+};
+use crate::verwalter::instances::state::ReportedInstancePhase;
+use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
+
+const TABLE: &str = "inet verwalter";
+/// The default ports of verwalter and cantal. They are blocked at every destination, because a node may have
+/// more addresses than the one in the schedule.
+const CLUSTER_PORTS: &str = "{ 8379, 8380, 22682 }";
+
+/// With br_netfilter, the kernel sends a reset to a container without translating it. The first rule therefore
+/// restores the address to which the client has connected.
+const REFUSE_RULES: [&str; 3] = [
+    "meta l4proto tcp ct status dnat ct direction original ip daddr set ct original ip daddr",
+    "meta l4proto tcp reject with tcp reset",
+    "reject",
+];
+/// The rules for traffic within one application. An invalid packet is not translated, so its receiver would reset
+/// a healthy connection.
+const INTERNAL_RULES: [&str; 4] = [
+    "ct state invalid drop",
+    "jump routable",
+    "tcp flags syn / syn,rst tcp option maxseg size set rt mtu",
+    "accept",
+];
+/// The rules for traffic from an application to this node.
+const TO_NODE_RULES: [&str; 4] = [
+    "ct state invalid drop",
+    "ct state established,related accept",
+    "tcp dport { 80, 443 } accept",
+    "goto refuse",
+];
+
+/// The facts about the host that affect the rules.
+#[derive(Debug, Default)]
+pub(super) struct HostFirewallFacts {
+    /// Whether IP forwarding was off until verwalter enabled it.
+    pub owns_forwarding: bool,
+    /// The host's DNS servers with link-local addresses, which some cloud providers use.
+    pub link_local_resolvers: Vec<Ipv4Addr>,
+}
+
+/// The rules of the base chains, and of the chains that they share.
+#[derive(Default)]
+struct FirewallChainRules {
+    sources: Vec<String>,
+    balance: Vec<String>,
+    masquerade: Vec<String>,
+    routable: Vec<String>,
+    input: Vec<String>,
+    forward: Vec<String>,
+    egress: Vec<String>,
+}
+
+fn chain(name: &str, hook: Option<(&str, &str, i32)>, rules: &[String]) -> String {
+    let hook = hook.map_or(String::new(), |(kind, hook, priority)| {
+        format!(" {{ type {kind} hook {hook} priority {priority}; }}")
+    });
+    format!("add chain {TABLE} {name}{hook}\n") + &add_rules(name, rules)
+}
+
+fn add_rules(chain: &str, rules: &[String]) -> String {
+    let lines = rules
+        .iter()
+        .map(|rule| format!("add rule {TABLE} {chain} {rule}\n"));
+    lines.collect::<Vec<_>>().concat()
+}
+
+/// Returns an `nft` script that replaces the table in one transaction.
+pub(super) fn table(
+    topology: &NetworkTopology,
+    host: &HostFirewallFacts,
+    states: &InstancesByRole,
+) -> String {
+    // Adding the table first keeps the deletion from failing if the table does not exist.
+    let mut script = format!("add table {TABLE}\ndelete table {TABLE}\nadd table {TABLE}\n");
+    script += &chain("refuse", None, &REFUSE_RULES.map(String::from));
+    let mut rules = FirewallChainRules::default();
+    for (_, subnet, network) in topology.networks() {
+        rules.isolate(topology, subnet, network);
+        for service in network.services.values() {
+            if let Some(local) = service.nodes.get(topology.node()) {
+                script += &chain(&instances_chain(local), None, &[]);
+                rules.balance.push(format!(
+                    "ip daddr {} goto {}",
+                    local.address,
+                    instances_chain(local)
+                ));
+            }
+            let name = format!("service-{}", service.address);
+            script += &chain(&name, None, &round_robin(&node_choices(topology, service)));
+            rules
+                .balance
+                .push(format!("ip daddr {} goto {name}", service.address));
+        }
+    }
+    rules.add_common(topology, host);
+    let balance = ["jump balance".to_string()];
+    for (name, hook, rules) in [
+        ("balance", None, &rules.balance[..]),
+        ("routable", None, &rules.routable),
+        ("internal", None, &INTERNAL_RULES.map(String::from)),
+        ("to-node", None, &TO_NODE_RULES.map(String::from)),
+        ("egress", None, &rules.egress),
+        ("sources", Some(("filter", "prerouting", -300)), &rules.sources),
+        ("balance-received", Some(("nat", "prerouting", -100)), &balance),
+        ("balance-local", Some(("nat", "output", -100)), &balance),
+        ("source-nat", Some(("nat", "postrouting", 100)), &rules.masquerade),
+        ("input", Some(("filter", "input", 0)), &rules.input),
+        ("forward", Some(("filter", "forward", 0)), &rules.forward),
+        (
+            "output",
+            Some(("filter", "output", 0)),
+            &["jump routable".to_string()],
+        ),
+    ] {
+        script += &chain(name, hook, rules);
+    }
+    script + &backends(topology, states)
+}
+
+impl FirewallChainRules {
+    fn isolate(
+        &mut self,
+        topology: &NetworkTopology,
+        subnet: ApplicationSubnet,
+        network: &ApplicationNetwork,
+    ) {
+        let bridge = format!("\"{}\"", network.bridge);
+        let tunnel = format!("\"{WIREGUARD_INTERFACE}\"");
+        let local = subnet.of_node(topology.own_number());
+        let own_address = subnet.address(topology.own_number(), 1);
+        self.sources.extend([
+            format!("iifname {bridge} ip saddr {local} accept"),
+            // This rule drops forged source addresses and all of IPv6.
+            format!("iifname {bridge} drop"),
+            // WireGuard has checked that the source address belongs to the peer.
+            format!("iifname {tunnel} ip saddr {subnet} ip daddr {local} accept"),
+        ]);
+        self.masquerade.extend([
+            // Without source NAT, an instance on the client's bridge would reply to the client directly, from an
+            // address that the client did not connect to.
+            format!("ct status dnat ip saddr {local} ip daddr {local} snat ip to {own_address}"),
+            format!("ip saddr {local} ip daddr != {subnet} oifname != {bridge} masquerade"),
+        ]);
+        self.input.push(format!("iifname {bridge} goto to-node"));
+        self.forward.extend([
+            format!("ip saddr {subnet} ip daddr {subnet} goto internal"),
+            format!("iifname {bridge} goto egress"),
+            format!("oifname {bridge} ct state established,related accept"),
+        ]);
+        self.egress.push(format!("ip daddr {subnet} goto refuse"));
+
+        let mut routable = vec![local];
+        for peer in topology.peers() {
+            routable.push(subnet.of_node(peer.number));
+            if !peer.is_unreachable {
+                continue;
+            }
+            // A node also counts as unreachable while only its daemon is down. Its services therefore keep their
+            // connections as long as no other node can take them.
+            let mut rule = format!("ct direction original ip daddr {}", subnet.of_node(peer.number));
+            for service in network.services.values() {
+                for (_, node) in selected_nodes(topology, service) {
+                    if node.address.octets()[2] == peer.number {
+                        rule += &format!(" ip daddr != {}", node.address);
+                    }
+                }
+            }
+            self.routable.push(rule + " goto refuse");
+        }
+        // A service without instances keeps its own address as the destination, and is refused here.
+        let exceptions: Vec<String> = routable.iter().map(|net| format!("ip daddr != {net}")).collect();
+        self.routable
+            .push(format!("ip daddr {subnet} {} goto refuse", exceptions.join(" ")));
+    }
+
+    /// Adds the rules that follow those of the individual applications.
+    fn add_common(&mut self, topology: &NetworkTopology, host: &HostFirewallFacts) {
+        let tunnel = format!("iifname \"{WIREGUARD_INTERFACE}\"");
+        self.sources
+            .extend([format!("{tunnel} drop"), "iifname \"lo\" accept".into()]);
+        self.input.push(format!("{tunnel} goto to-node"));
+        for (_, subnet, _) in topology.networks() {
+            self.sources.extend([
+                format!("ip saddr {subnet} drop"),
+                format!("ip daddr {subnet} drop"),
+            ]);
+            self.forward.push(format!("ip daddr {subnet} drop"));
+        }
+        if host.owns_forwarding {
+            // The host was not a router before. The bridges and published ports of Docker and libvirt stay usable.
+            self.forward.extend(
+                [
+                    "ct state established,related accept",
+                    "ct status dnat accept",
+                    "iifname \"docker*\" accept",
+                    "iifname \"br-*\" accept",
+                    "iifname \"virbr*\" accept",
+                    "meta nfproto ipv4 drop",
+                ]
+                .map(String::from),
+            );
+        }
+        // A port that another program forwards from this node, such as Docker, is still a port of this node.
+        self.egress.push("ct status dnat goto refuse".into());
+        for member in topology.other_members() {
+            if let Some(IpAddr::V4(address)) = member.address {
+                self.egress
+                    .push(format!("ip daddr {address} tcp dport {{ 80, 443 }} accept"));
+                self.egress.push(format!("ip daddr {address} goto refuse"));
+            }
+        }
+        for resolver in &host.link_local_resolvers {
+            self.egress.push(format!(
+                "ip daddr {resolver} meta l4proto {{ tcp, udp }} th dport 53 accept"
+            ));
+        }
+        self.egress.extend([
+            "ip daddr 169.254.0.0/16 goto refuse".into(),
+            format!("meta l4proto {{ tcp, udp }} th dport {CLUSTER_PORTS} goto refuse"),
+        ]);
+    }
+}
+
+/// Returns the nodes that receive new connections to `service`.
+fn selected_nodes<'a>(
+    topology: &NetworkTopology,
+    service: &'a NetworkService,
+) -> Vec<(&'a String, &'a ServiceInstancesOnNode)> {
+    let rank = |(name, node): &(&String, &ServiceInstancesOnNode)| {
+        let is_unreachable = topology.member(name).is_none_or(|member| member.is_unreachable);
+        (is_unreachable && *name != topology.node(), node.weight == 0)
+    };
+    let best = service.nodes.iter().map(|node| rank(&node)).min();
+    service
+        .nodes
+        .iter()
+        .filter(|node| Some(rank(node)) == best)
+        .collect()
+}
+
+fn node_choices(topology: &NetworkTopology, service: &NetworkService) -> Vec<(u64, String)> {
+    let choice = |(name, node): (&String, &ServiceInstancesOnNode)| {
+        // A connection is translated only once on each node, so both levels share a hook for local instances.
+        let action = if name == topology.node() {
+            format!("goto {}", instances_chain(node))
+        } else {
+            format!("dnat ip to {}", node.address)
+        };
+        (u64::from(node.weight.clamp(1, 1000)), action)
+    };
+    selected_nodes(topology, service)
+        .into_iter()
+        .map(choice)
+        .collect()
+}
+
+/// Returns rules that take turns among weighted actions. Each rule counts only the connections that reach it.
+fn round_robin(choices: &[(u64, String)]) -> Vec<String> {
+    let mut remaining: u64 = choices.iter().map(|(weight, _)| weight).sum();
+    let rule = |(weight, action): &(u64, String)| {
+        let total = remaining;
+        remaining -= weight;
+        match remaining {
+            0 => action.clone(),
+            _ => format!("numgen inc mod {total} < {weight} {action}"),
+        }
+    };
+    choices.iter().map(rule).collect()
+}
+
+fn instances_chain(node: &ServiceInstancesOnNode) -> String {
+    format!("instances-{}", node.address)
+}
+
+/// Returns an `nft` script that replaces the rules of all `instances-ADDRESS` chains in one transaction.
+pub fn backends(topology: &NetworkTopology, states: &InstancesByRole) -> String {
+    // This command makes the script fail without the table, even on a node that has no instances.
+    let mut script = format!("add chain {TABLE} balance\n");
+    for (application, _, network) in topology.networks() {
+        for (name, service) in &network.services {
+            let Some(local) = service.nodes.get(topology.node()) else {
+                continue;
+            };
+            let states = states.get(application).and_then(|services| services.get(name));
+            let states = states.map_or(&[][..], Vec::as_slice);
+            let mut addresses = select_backends(&local.instances, states);
+            // Caddy retries a connection that fails, but not a POST request that an exiting instance resets.
+            let stopping = ReportedInstancePhase::Reported(ServiceInstancePhase::Stopping);
+            let is_draining = !states.is_empty() && states.iter().all(|status| status.state == stopping);
+            if is_draining && service.stops_first && network.domains.values().any(|public| public == name) {
+                addresses.clear();
+            }
+            let choices: Vec<_> = addresses
+                .iter()
+                .map(|address| (1, format!("dnat ip to {address}")))
+                .collect();
+            let chain = instances_chain(local);
+            script += &format!("flush chain {TABLE} {chain}\n");
+            script += &add_rules(&chain, &round_robin(&choices));
+        }
+    }
+    script
+}
+
+/// Returns the addresses of the ready instances. If there are none, falls back to the draining instances, then to
+/// the running ones, and then to all `addresses`, which are indexed by instance number.
+pub(super) fn select_backends(addresses: &[Ipv4Addr], states: &[ServiceInstanceStatus]) -> Vec<Ipv4Addr> {
+    use ServiceInstancePhase::{Restarting, Stopping, Waiting};
+    let rank = |number: u32| match states.iter().find(|status| status.number == number) {
+        Some(status) if status.is_ready() => 0,
+        Some(status) => match status.state {
+            ReportedInstancePhase::Reported(Stopping) => 1,
+            ReportedInstancePhase::Reported(Waiting | Restarting) => 3,
+            _ => 2,
+        },
+        None => 3,
+    };
+    let ranked = || {
+        (0..)
+            .zip(addresses)
+            .map(|(number, address)| (rank(number), *address))
+    };
+    let best = ranked().map(|(rank, _)| rank).min();
+    ranked()
+        .filter(|(rank, _)| Some(*rank) == best)
+        .map(|(_, address)| address)
+        .collect()
+}

@@ -1,0 +1,172 @@
+//! Keeps the nftables load balancer in step with the states of this node's instances.
+//!
+//! lithos publishes an instance as stopping two seconds before the instance receives SIGTERM. The update must be
+//! done by then, so it depends on neither the leader nor the renderer.
+
+use std::io::Seek;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use super::topology::SavedNetworkState;
+use super::{has_all_interfaces, ruleset};
+use crate::cluster::ClockReading;
+use crate::sys::fs::{lock, FileLock};
+use crate::sys::handover;
+use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::node::programs::NFT;
+use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
+
+/// lithos before 0.12 sends no event when a state changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval for checking that no other program has removed the table or an interface.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Updates the `instances-ADDRESS` chains of the table that the network role has loaded.
+pub struct ServiceBackendUpdater {
+    storage: PathBuf,
+    dry_run: bool,
+    lithos: LithosInstanceStatusReader,
+    saved: Option<SavedNetworkState>,
+    /// The inode and modification time of the file from which `saved` was read.
+    saved_version: Option<(u64, i64, i64)>,
+    /// The script of the last update. `None` if the rules in the kernel are unknown.
+    applied: Option<String>,
+    running: Option<(Child, FileLock)>,
+    next_poll_at: MonotonicTime,
+    next_verify_at: MonotonicTime,
+    needs_render: bool,
+}
+
+impl ServiceBackendUpdater {
+    pub fn new(storage: &Path, lithos_metrics: &Path, dry_run: bool) -> ServiceBackendUpdater {
+        let mut updater = ServiceBackendUpdater {
+            storage: storage.into(),
+            dry_run,
+            lithos: LithosInstanceStatusReader::new(lithos_metrics.into()),
+            saved: None,
+            saved_version: None,
+            applied: None,
+            running: None,
+            next_poll_at: MonotonicTime::ZERO,
+            next_verify_at: MonotonicTime::ZERO,
+            needs_render: false,
+        };
+        updater.reload();
+        updater
+    }
+
+    /// Reads the saved state if the renderer has replaced it. Returns whether the file has changed.
+    pub fn reload(&mut self) -> bool {
+        let metadata = SavedNetworkState::path(&self.storage).metadata().ok();
+        let version = metadata.map(|file| (file.ino(), file.mtime(), file.mtime_nsec()));
+        if self.dry_run || version == self.saved_version {
+            return false;
+        }
+        let saved = SavedNetworkState::load(&self.storage).inspect_err(|e| log::warn!("{e}"));
+        self.saved = saved.ok().flatten().filter(|saved| !saved.topology.is_empty());
+        (self.saved_version, self.applied) = (version, None);
+        self.next_poll_at = MonotonicTime::ZERO;
+        true
+    }
+
+    /// Returns `None` on a node without applications.
+    pub fn deadline(&self) -> Option<MonotonicTime> {
+        (self.saved.is_some() || self.running.is_some()).then_some(self.next_poll_at)
+    }
+
+    /// Returns whether the network is damaged, so that its role must be rendered again.
+    pub fn needs_render(&self) -> bool {
+        self.needs_render
+    }
+
+    pub fn request_poll(&mut self) {
+        self.next_poll_at = MonotonicTime::ZERO;
+    }
+
+    pub fn clear_render_request(&mut self) {
+        self.needs_render = false;
+    }
+
+    pub fn warning(&self) -> Option<String> {
+        self.saved.as_ref()?.warnings.first().cloned()
+    }
+
+    pub fn turn(&mut self, now: ClockReading) {
+        if self.deadline().is_none_or(|due| now.monotonic < due) {
+            return;
+        }
+        if let Err(problem) = self.poll(now) {
+            log::warn!("{problem}; setting up the network of the applications again");
+            self.needs_render = true;
+        }
+        let is_busy = self.running.is_some()
+            || self.applied.is_none()
+            || self
+                .saved
+                .as_ref()
+                .is_some_and(|saved| saved.topology.has_local_instances());
+        self.next_poll_at = match self.running {
+            // The renderer waits for the lock that the running update holds.
+            Some(_) => now.monotonic + POLL_INTERVAL / 8,
+            None if is_busy => now.monotonic + POLL_INTERVAL,
+            None => self.next_verify_at,
+        };
+    }
+
+    fn poll(&mut self, now: ClockReading) -> Result<(), String> {
+        if let Some((child, _)) = &mut self.running {
+            let Some(result) = child.try_wait().transpose() else {
+                return Ok(());
+            };
+            self.running = None;
+            if !result.is_ok_and(|status| status.success()) {
+                return Err("nft cannot update the load balancer".into());
+            }
+        }
+        self.reload();
+        let Some(saved) = &self.saved else { return Ok(()) };
+        if now.monotonic >= self.next_verify_at {
+            self.next_verify_at = now.monotonic + VERIFY_INTERVAL;
+            // A renderer that has just saved the state may not have created the interfaces yet.
+            if self.applied.is_some() && !has_all_interfaces(&saved.topology) {
+                return Err("a bridge or the WireGuard interface has disappeared".into());
+            }
+            // Repeating the update fails if the table is gone.
+            self.applied = None;
+        }
+        let script = ruleset::backends(&saved.topology, &self.lithos.poll(|_| true, now));
+        if self.applied.as_ref() == Some(&script) {
+            return Ok(());
+        }
+        let held = lock(&SavedNetworkState::lock_path(&self.storage), true, false);
+        // If the renderer is replacing the table or has just done so, the next poll uses its new state.
+        if matches!(held, Ok(None)) || self.reload() {
+            return Ok(());
+        }
+        let started = held.map_err(|e| e.to_string()).and_then(|held| {
+            self.running = Some(start_nft(&script)?).zip(held);
+            Ok(())
+        });
+        // A failed update is not repeated at every poll. The render that follows the error resets this field.
+        self.applied = Some(script);
+        started.map_err(|e| format!("cannot update the load balancer: {e}"))
+    }
+}
+
+fn start_nft(script: &str) -> Result<Child, String> {
+    let nft = NFT.find()?;
+    let start = || {
+        let mut input = handover::data(c"rules", script.as_bytes())?;
+        handover::inheritable(input.as_fd(), false)?;
+        input.rewind()?;
+        Command::new(nft)
+            .args(["-f", "-"])
+            .stdin(input)
+            .stdout(Stdio::null())
+            .spawn()
+    };
+    start().map_err(|e: std::io::Error| format!("cannot start nft: {e}"))
+}
