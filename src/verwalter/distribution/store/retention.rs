@@ -43,7 +43,12 @@ pub struct ImageRetentionTracker {
     reasons: BTreeMap<String, ImageRetentionReason>,
     /// The retained and removable images at the time of the last cleanup.
     last_lists: ImageRetentionLists,
+    /// The images that the roles needed at that time. The schedule on disk may have named an image that no role has
+    /// ever needed, so the lists alone do not show when that image becomes removable.
+    last_needed: BTreeSet<String>,
     cleaner: Option<Child>,
+    /// Whether a cleanup was due while `cleaner` was still running.
+    is_cleanup_deferred: bool,
     /// Time of the next check if nothing changes before then.
     next_check_at: Option<MonotonicTime>,
     error: Option<String>,
@@ -62,7 +67,9 @@ impl ImageRetentionTracker {
             probation: BTreeMap::new(),
             reasons: BTreeMap::new(),
             last_lists: ImageRetentionLists::new(),
+            last_needed: BTreeSet::new(),
             cleaner: None,
+            is_cleanup_deferred: false,
             next_check_at: None,
             error: None,
         }
@@ -121,7 +128,10 @@ impl ImageRetentionTracker {
         let mut reasons = self.current_reasons(store, rules);
         let current_lists = retention_lists(store, &reasons);
         let is_due = self.next_check_at.take_if(|at| *at <= now).is_some();
-        if current_lists != self.last_lists || is_due {
+        let has_changed = current_lists != self.last_lists || store.needed != self.last_needed;
+        if has_changed || is_due || has_exited && self.is_cleanup_deferred {
+            self.last_needed.clone_from(&store.needed);
+            self.is_cleanup_deferred = self.cleaner.is_some() && (has_changed || self.is_cleanup_deferred);
             self.error = self.clean(store, schedule_reader, &mut reasons, now).err();
             (self.last_lists, self.reasons) = (current_lists, reasons);
         } else {
@@ -283,4 +293,41 @@ fn retention_lists(
         };
     }
     lists
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+    use crate::verwalter::distribution::accept::tests::load_rules;
+    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
+    use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+    use crate::verwalter::distribution::store::image::{ImageDownloadPhase, LocallyStoredImage};
+
+    #[test]
+    fn an_image_that_only_a_skipped_schedule_named_is_released_with_the_next_one() {
+        let (dir, now) = (TestTempDir::new(), MonotonicTime::ZERO);
+        let rules = load_rules(&dir.0, "").unwrap().unwrap();
+        let release = Rc::new(SignedReleaseManifest::new(sample_manifest("v1"), &keys()[0]).unwrap());
+        let reference = &release.manifest.images[0];
+        let mut image = LocallyStoredImage::new(reference, &release, now);
+        (image.dir, image.state) = (Some(dir.0.clone()), ImageDownloadPhase::Complete);
+        let mut store = ImageStore::open(&dir.0).unwrap();
+        store.images.insert(reference.name.clone(), image);
+
+        let schedule = dir.0.join("schedule/schedule.json");
+        fs::create_dir(dir.0.join("schedule")).unwrap();
+        let mut tracker = ImageRetentionTracker::open(&dir.0.join("good.json"));
+        let mut retained = |store: &ImageStore, scheduled: &str| {
+            fs::write(&schedule, format!(r#"{{"image": "{scheduled}"}}"#)).unwrap();
+            tracker.collect_garbage(store, &rules, &ScheduledImageNameReader::new(&schedule), now);
+            fs::read_to_string(dir.0.join(NEEDED_IMAGES_FILE)).unwrap()
+        };
+        assert_eq!(retained(&store, &reference.name).trim(), reference.name);
+        store.needed.insert("shop.0123456789ab".into());
+        assert_eq!(retained(&store, "shop.0123456789ab"), "");
+    }
 }
