@@ -189,6 +189,16 @@ function tests.errors_of_the_role_or_of_its_differently_named_sandbox_cause_a_ro
     end
 end
 
+function tests.a_crash_loop_that_replaces_another_error_causes_a_rollback()
+    local unready = func.merge_tables(SHOP_CRASHES, { instances = { shop = { total = 1, ready = 0, crashing = 0 } } })
+    for before, failed in pairs { [unready] = "v2", [SHOP_CRASHES] = false } do
+        local run = shop()
+        run { state = { versions = V1 } }
+        run { nodes = { a = before } }
+        same(repeated(run, 3, { nodes = { a = SHOP_CRASHES } }).upgrades.shop.failed or false, failed)
+    end
+end
+
 function tests.a_failing_role_does_not_block_the_moves_of_a_drain()
     local run = new_cluster(function(plan)
         plan:spread("shop", "mailer", 1, {}, { once = true })

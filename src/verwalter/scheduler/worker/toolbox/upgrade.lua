@@ -5,6 +5,7 @@
 -- are ready there, which are in trouble since when, and whether the version is tried for the second time. `waits` says why it does not go on;
 -- `between`, {host = {version, errors}}, are machines with a version that a newer one has overtaken. Between upgrades `from` and `to` are the
 -- same, `failed` is a version not to be tried again, `why` says what it did, and `missing` is a list of machines: when these answer again, it is.
+-- `crashed`, {host = true}, lists the nodes that had a crash loop before they received the new version.
 local func = require "toolbox/func"
 local upgrade = {}
 
@@ -20,6 +21,10 @@ local function past(times, now)
     return func.map_pairs(function(_, time) return math.min(time, now) end, times or {})
 end
 
+local function is_crashing(machine)
+    return machine and machine.instances and (machine.instances.crashing or 0) > 0
+end
+
 -- Of the machines that have the new version those in trouble, since when; nil: there is none. More is wrong on them than before, or they fell
 -- silent soon after they got it.
 local function failing(state, options)
@@ -27,7 +32,9 @@ local function failing(state, options)
     for host, errors in pairs(state.done) do
         local machine, since = options.machines[host], state.failing[host]
         local is_victim = options.silent[host] and (since or options.now - (state.at[host] or state.since) < math.max(SOON, options.pause * 1000))
-        if machine and machine.errors > errors or is_victim then
+        -- A crash loop may replace an earlier error, which leaves the number of errors unchanged.
+        local has_new_crashes = errors > 0 and is_crashing(machine) and not (state.crashed or {})[host]
+        if machine and machine.errors > errors or has_new_crashes or is_victim then
             result = result or {}
             result[host] = since or options.now
         end
@@ -171,6 +178,7 @@ function upgrade.step(state, options)
     if host then
         local between = func.copy(state.between or {})
         state.done = func.merge_tables(state.done, { [host] = (between[host] or machines[host]).errors })
+        if is_crashing(machines[host]) then state.crashed = func.merge_tables(state.crashed or {}, { [host] = true }) end
         between[host] = nil
         state.at, state.since, state.between = func.merge_tables(state.at, { [host] = now }), now, func.dict_or_nil(between)
         return state, state.to .. " on " .. host .. (state.again and ", second attempt" or "")
