@@ -55,6 +55,7 @@ has_no_other_data() { [ -z "$(find "$CLUSTER"/{alpha,beta}/lib/lithos-data -path
     cluster_set_up
     within 90 prints 'action shop data host=gamma' shop _ps
     holds_for 15 has_instances 0 db
+    [ ! -e "$CLUSTER/gamma/lib/lithos-data/shop/db" ]
     on alpha verwalter action shop data host=gamma
     within 60 has_instances 1 db
 }

@@ -4,6 +4,8 @@
 Sends 100 HTTPS requests per second, alternately GET $GET_PATH and POST $POST_PATH, to the addresses in turn. It never retries a
 request, and a POST succeeds only if the response is its own body. It stops at SIGTERM, or after ten minutes.
 
+$REQUESTS_PER_SECOND changes the rate. The file $ACKNOWLEDGED receives the first clause of each successful POST.
+
 The output has a line for each failure and for the first response of each version. The last line is `N requests, M failed`.
 """
 
@@ -19,7 +21,8 @@ import time
 
 GET_PATH = os.environ.get("GET_PATH") or "/version"
 POST_PATH = os.environ.get("POST_PATH") or "/cgi-bin/echo"
-REQUESTS_PER_SECOND = 100
+ACKNOWLEDGED = os.environ.get("ACKNOWLEDGED")
+REQUESTS_PER_SECOND = int(os.environ.get("REQUESTS_PER_SECOND") or 100)
 MAX_SECONDS = 600
 TIMEOUT_SECONDS = 15
 CLIENTS = 12
@@ -49,6 +52,9 @@ class Client(threading.Thread):
         content = response.read()
         if response.status != 200 or not content or (body and content != body):
             raise http.client.HTTPException(f"status {response.status}, body {content[:80]!r}")
+        if body and ACKNOWLEDGED:
+            with open(ACKNOWLEDGED, "ab") as file:
+                file.write(body.partition(b";")[0] + b"\n")
         if not body and content not in versions:
             versions.add(content)
             report(f"version {content.decode().strip()}")

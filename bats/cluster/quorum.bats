@@ -80,7 +80,7 @@ start_cluster() {
 # bats test_tags=long
 @test "actions survive leader changes between 0.11.0 and this release" {
     local name
-    [ -d "${RELEASE_0_11:-}/bin" ] || skip 'needs RELEASE_0_11, the directory that bats/fixtures/previous-release 0.11.0 prints'
+    [ -x "${RELEASE_0_11:-}/bin/verwalter" ] || skip 'needs RELEASE_0_11, the directory that bats/fixtures/previous-release 0.11.0 prints'
     for name in beta gamma; do
         share "$name" "$RELEASE_0_11/bin" /usr/local/bin
         # A node without a scheduler leaves the election to the others.

@@ -109,6 +109,20 @@ has_stopped_everything() {
     [ "$(instances '[a-z]+')" = "$containers" ]
 }
 
+@test "systemd restarts a killed Caddy and a frozen lithos, and the containers keep running" {
+    containers=$(instances '[a-z]+')
+    restarts=$(on gamma systemctl show --value --property NRestarts lithos)
+    on gamma systemctl kill --kill-whom main --signal STOP lithos
+    on gamma systemctl kill --kill-whom main --signal KILL caddy
+    eventually prints '^1$' on gamma systemctl show --value --property NRestarts caddy
+    within 60 prints "^$((restarts + 1))$" on gamma systemctl show --value --property NRestarts lithos
+    within 30 serves one
+    [ "$(instances '[a-z]+')" = "$containers" ]
+    # The daemons of this node have been running for longer than their timeouts, and lithos has re-executed itself.
+    has_healthy_units alpha
+    for unit in cantal verwalter; do prints '^1min$' on alpha systemctl show --value --property WatchdogUSec "$unit"; done
+}
+
 @test "leader changes, releases, rollbacks, failed roles and alerts reach the journal" {
     echo 'exit 1' >worker.sh
     run -10 release broken

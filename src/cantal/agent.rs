@@ -246,8 +246,10 @@ impl MonitoringAgent {
             )
         })?;
         service_manager::notify_ready();
+        let mut watchdog = service_manager::ServiceWatchdog::from_environment();
         loop {
             let deadlines = [
+                watchdog.deadline(),
                 Some(self.next_scan),
                 Some(self.next_refresh),
                 self.state.gossip.as_ref().map(GossipStateMachine::deadline),
@@ -278,6 +280,7 @@ impl MonitoringAgent {
                 }
             }
             let now = self.clock.read();
+            watchdog.ping_if_due(now.monotonic);
             self.server.process_events(&events);
             self.serve(now);
             for (id, response) in self.fan_out.tick(&events) {

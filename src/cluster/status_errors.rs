@@ -25,6 +25,8 @@ pub enum StatusErrorKind {
     Scheduling,
     /// A recent automatic rollback, which is an event and not an error in the status.
     RolledBack,
+    /// Requests may fail because of the proxy, a certificate or the network of `node`.
+    RequestPath,
     /// The leader cannot reach `node`.
     NodeUnreachable,
     /// `node` has errors, which it reports to its own agent.

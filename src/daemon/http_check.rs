@@ -2,6 +2,10 @@
 //!
 //! A check sends `GET PATH` with `Host: localhost` and passes on a status from 200 to 399. It does not follow
 //! redirects and does not support TLS.
+//!
+//! The check of a public service has the headers that the proxy sends. Otherwise a redirect to HTTPS would hide
+//! a broken service. If the service rejects that request, the check falls back to `localhost`, because some
+//! services hide their health endpoint from visitors.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -26,6 +30,8 @@ pub struct HttpCheckTarget {
     pub port: u16,
     /// Starts with `/` and contains only visible ASCII characters, so it cannot add lines to the request.
     path: String,
+    /// The domain under which visitors reach the service. It contains only visible ASCII characters too.
+    domain: Option<String>,
 }
 
 impl FromStr for HttpCheckTarget {
@@ -49,6 +55,7 @@ impl FromStr for HttpCheckTarget {
         Ok(HttpCheckTarget {
             port,
             path: format!("/{path}"),
+            domain: None,
         })
     }
 }
@@ -56,6 +63,24 @@ impl FromStr for HttpCheckTarget {
 impl HttpCheckTarget {
     pub fn path(&self) -> &str {
         &self.path
+    }
+
+    pub fn set_domain(&mut self, domain: &str) {
+        let is_valid = domain.len() <= MAX_PATH_BYTES && domain.bytes().all(|byte| byte.is_ascii_graphic());
+        self.domain = is_valid.then(|| domain.into());
+    }
+
+    fn request(&self) -> String {
+        let origin = match &self.domain {
+            Some(domain) => {
+                format!("Host: {domain}\r\nX-Forwarded-Host: {domain}\r\nX-Forwarded-Proto: https")
+            }
+            None => "Host: localhost".into(),
+        };
+        format!(
+            "GET {} HTTP/1.1\r\n{origin}\r\nUser-Agent: health-check\r\nAccept: */*\r\nConnection: close\r\n\r\n",
+            self.path
+        )
     }
 
     /// Runs the check against `address` and waits for the result.
@@ -106,6 +131,8 @@ pub struct HttpCheckRequest {
     request: Option<String>,
     response: Vec<u8>,
     deadline: Instant,
+    /// The arguments of `begin` for the check with `localhost`.
+    fallback: Option<(SocketAddr, HttpCheckTarget, Instant)>,
 }
 
 impl HttpCheckRequest {
@@ -115,13 +142,12 @@ impl HttpCheckRequest {
         target: &HttpCheckTarget,
         deadline: Instant,
     ) -> Result<HttpCheckRequest, HttpCheckError> {
-        let request = format!(
-            "GET {} HTTP/1.1\r\nHost: localhost\r\nUser-Agent: health-check\r\nAccept: */*\r\nConnection: close\r\n\r\n",
-            target.path
-        );
+        let mut local = target.clone();
+        let fallback = local.domain.take().map(|_| (address, local, deadline));
         Ok(HttpCheckRequest {
             stream: connect::begin(address).map_err(HttpCheckError::Io)?,
-            request: Some(request),
+            request: Some(target.request()),
+            fallback,
             response: Vec::new(),
             deadline,
         })
@@ -148,6 +174,13 @@ impl HttpCheckRequest {
                 self.deadline = self.deadline.min(now + DRAIN_TIMEOUT);
             }
             return None;
+        }
+        let is_rejected = status.map_or(!is_pending, |status| (400..500).contains(&status));
+        if let Some((address, target, deadline)) = self.fallback.take().filter(|_| is_rejected) {
+            return HttpCheckRequest::begin(address, &target, deadline)
+                .map(|next| *self = next)
+                .err()
+                .map(Err);
         }
         Some(match (status, transferred) {
             (Some(200..=399), _) => Ok(()),
@@ -274,6 +307,36 @@ mod tests {
             server.write_all(response.as_bytes()).unwrap();
             server.shutdown(Shutdown::Write).unwrap();
             assert_eq!(finish(request), expected.map_err(String::from), "{response:?}");
+        }
+    }
+
+    #[test]
+    fn a_public_service_gets_the_headers_of_the_proxy() {
+        for (to_visitors, to_localhost, expected) in [
+            (500, 301, Err("status 500")),
+            (200, 400, Ok(())),
+            (403, 200, Ok(())),
+            (404, 404, Err("status 404")),
+        ] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = listener.local_addr().unwrap();
+            let server = std::thread::spawn(move || {
+                for _ in 0..1 + usize::from((400..500).contains(&to_visitors)) {
+                    let (mut stream, _) = listener.accept().unwrap();
+                    let mut received = [0; 512];
+                    let length = stream.read(&mut received).unwrap();
+                    let request = String::from_utf8_lossy(&received[..length]);
+                    let headers = ["\nHost: shop.example.com\r", "\nX-Forwarded-Proto: https\r"];
+                    let is_public = headers.iter().all(|header| request.contains(header));
+                    let status = if is_public { to_visitors } else { to_localhost };
+                    write!(stream, "HTTP/1.1 {status}\r\n\r\n").unwrap();
+                }
+            });
+            let mut target: HttpCheckTarget = "1/up".parse().unwrap();
+            target.set_domain("shop.example.com");
+            let result = target.check(address, Duration::from_secs(30));
+            assert_eq!(result.map_err(|e| e.to_string()), expected.map_err(String::from));
+            server.join().unwrap();
         }
     }
 

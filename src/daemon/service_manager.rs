@@ -1,14 +1,20 @@
-//! Reports a daemon's readiness to systemd, for units with `Type=notify`. See sd_notify(3).
+//! Reports a daemon's readiness and liveness to systemd, for units with `Type=notify` and `WatchdogSec=`. See
+//! sd_notify(3).
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
 use crate::cli::output::print_stderr;
+use crate::sys::time::MonotonicTime;
 
 const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
+/// Keeps the address for a daemon that re-executes itself. Child processes ignore a variable with this name.
+const WATCHDOG_SOCKET_VARIABLE: &str = "WATCHDOG_NOTIFY_SOCKET";
+const PINGS_PER_TIMEOUT: u32 = 4;
 
 /// Reports that the daemon has finished starting. Does nothing without a service manager, or when called again.
 ///
@@ -18,7 +24,10 @@ pub fn notify_ready() {
         return;
     };
     std::env::remove_var(SOCKET_VARIABLE);
-    if let Err(e) = send_ready(&address) {
+    if watchdog_timeout().is_some() {
+        std::env::set_var(WATCHDOG_SOCKET_VARIABLE, &address);
+    }
+    if let Err(e) = send(&address, "READY=1") {
         print_stderr(&format!(
             "Warning: cannot report readiness to {address:?}: {e}; check {SOCKET_VARIABLE}, or the service \
              manager may stop this daemon\n"
@@ -26,13 +35,52 @@ pub fn notify_ready() {
     }
 }
 
-fn send_ready(address: &OsStr) -> io::Result<()> {
+/// Shows systemd that the event loop still runs. systemd restarts a daemon that stops doing so.
+#[derive(Debug)]
+pub struct ServiceWatchdog {
+    /// The address of systemd and the interval between pings, if the unit has a watchdog.
+    target: Option<(OsString, Duration)>,
+    next_ping_at: MonotonicTime,
+}
+
+impl ServiceWatchdog {
+    /// Must be called after `notify_ready`.
+    pub fn from_environment() -> ServiceWatchdog {
+        let interval = watchdog_timeout().map(|timeout| timeout / PINGS_PER_TIMEOUT);
+        ServiceWatchdog {
+            target: std::env::var_os(WATCHDOG_SOCKET_VARIABLE).zip(interval),
+            next_ping_at: MonotonicTime::ZERO,
+        }
+    }
+
+    pub fn deadline(&self) -> Option<MonotonicTime> {
+        self.target.as_ref().map(|_| self.next_ping_at)
+    }
+
+    pub fn ping_if_due(&mut self, now: MonotonicTime) {
+        if let Some((address, interval)) = self.target.as_ref().filter(|_| now >= self.next_ping_at) {
+            // One lost ping is harmless, and systemd logs the timeout.
+            let _ = send(address, "WATCHDOG=1");
+            self.next_ping_at = now + *interval;
+        }
+    }
+}
+
+fn watchdog_timeout() -> Option<Duration> {
+    let number = |name| std::env::var(name).ok()?.parse::<u64>().ok();
+    let is_for_this_process = number("WATCHDOG_PID") == Some(std::process::id().into());
+    number("WATCHDOG_USEC")
+        .filter(|_| is_for_this_process)
+        .map(Duration::from_micros)
+}
+
+fn send(address: &OsStr, message: &str) -> io::Result<()> {
     let address = match address.as_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(address)?,
     };
     UnixDatagram::unbound()?
-        .send_to_addr(b"READY=1", &address)
+        .send_to_addr(message.as_bytes(), &address)
         .map(drop)
 }
 
@@ -46,13 +94,13 @@ mod tests {
         let directory = TestTempDir::new();
         let path = directory.0.join("notify");
         let name = path.to_str().unwrap();
-        assert!(send_ready(name.as_ref()).is_err());
+        assert!(send(name.as_ref(), "READY=1").is_err());
         for (text, address) in [
             (name.to_string(), SocketAddr::from_pathname(name)),
             (format!("@{name}"), SocketAddr::from_abstract_name(name)),
         ] {
             let manager = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
-            send_ready(text.as_ref()).unwrap();
+            send(text.as_ref(), "READY=1").unwrap();
             let mut message = [0; 16];
             let length = manager.recv(&mut message).unwrap();
             assert_eq!(&message[..length], b"READY=1");

@@ -12,7 +12,7 @@ const INSTANCE_LIMIT: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, m
 keys! {
     /// The settings of an application that only the cluster's owner can choose.
     pub struct SandboxApplicationConfig {
-        /// Maps each domain to the service that receives its requests. An empty name selects the release's only web service.
+        /// Maps each domain, or `DOMAIN/PATH`, to the service that receives its requests. An empty name selects the release's only web service.
         domains: BTreeMap<String, String>,
         /// Node that stores the application's volumes and runs the services that use them.
         data: Option<String>,

@@ -15,6 +15,7 @@ pub mod output_log;
 pub mod rlimits;
 pub mod sandbox;
 pub mod sandboxes;
+pub mod sites;
 
 use std::path::Path;
 

@@ -19,6 +19,7 @@ use crate::lithos_config::host_resources::{DEFAULT_HOSTS_FILE, VOLUME_PATH_MAP};
 use crate::lithos_config::images::{
     DEFAULT_IMAGE_DIR, DEFAULT_IMAGE_DIR_LEVELS, IMAGE_DIR_LEVELS, IMAGE_KEYS,
 };
+use crate::lithos_config::sites::SiteConfig;
 
 /// Schema for the age at which a log is rotated. The minimum is one second.
 const ROTATE_AGE: ConfigValueSchema = ConfigValueSchema::Duration {
@@ -86,8 +87,10 @@ keys! {
         secrets_namespaces: Vec<String>,
         /// Allows the processes file to set `environ`, `secret-environ` and `secret-variables`.
         allow_environ: bool,
-        /// Lets verwalter's built-in scheduler run the sandbox's application. lithos ignores this key.
+        /// Lets verwalter's built-in scheduler run the sandbox's application. lithos uses only its domains, for health checks.
         application: Option<SandboxApplicationConfig>,
+        /// Proxy settings by domain of the application.
+        sites: BTreeMap<String, SiteConfig>,
         /// System call filter. Use `off` for programs that need system calls that the default filter blocks.
         seccomp: SeccompMode,
         /// Maximum memory per container, in bytes.
@@ -187,6 +190,7 @@ pub const FINGERPRINT_EXCLUDED_KEYS: &[&str] = &[
     "output-rotate-size",
     "output-rotate-age",
     "output-rotate-keep",
+    "sites",
 ];
 
 impl SandboxConfig {

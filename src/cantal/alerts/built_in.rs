@@ -23,6 +23,7 @@ const INSTANCES_MISSING: &str = "instances-missing";
 const SCHEDULING_PROBLEM: &str = "scheduling-problem";
 const VERWALTER_ERROR: &str = "verwalter-error";
 const RELEASE_ROLLED_BACK: &str = "release-rolled-back";
+const REQUEST_PATH_BROKEN: &str = "request-path-broken";
 const LITHOS_DOWN: &str = "lithos-down";
 const DISK_FULL: &str = "disk-full";
 const DISK_READ_ONLY: &str = "disk-read-only";
@@ -33,7 +34,7 @@ const CLOCK_OFF: &str = "clock-off";
 const RULES_LOAD_FAILED: &str = "rules-refused";
 pub const NODE_UNREACHABLE: &str = "machine-silent";
 pub const NOTIFICATION_FAILED: &str = "notification-failed";
-pub const RULE_NAMES: [&str; 17] = [
+pub const RULE_NAMES: [&str; 18] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE_NOT_APPLIED,
@@ -41,6 +42,7 @@ pub const RULE_NAMES: [&str; 17] = [
     SCHEDULING_PROBLEM,
     VERWALTER_ERROR,
     RELEASE_ROLLED_BACK,
+    REQUEST_PATH_BROKEN,
     LITHOS_DOWN,
     DISK_FULL,
     DISK_READ_ONLY,
@@ -447,6 +449,7 @@ fn check_missing_instances(state: &StateMetricSample) -> Option<MonitoringAlert>
 fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
     let (rule, severity) = match error.kind {
         StatusErrorKind::RolledBack => (RELEASE_ROLLED_BACK, Warning),
+        StatusErrorKind::RequestPath => (REQUEST_PATH_BROKEN, Critical),
         StatusErrorKind::Scheduling => (SCHEDULING_PROBLEM, Warning),
         StatusErrorKind::NoLeader | StatusErrorKind::NodeUnreachable => (VERWALTER_ERROR, Critical),
         StatusErrorKind::NodeHasErrors | StatusErrorKind::Other => (VERWALTER_ERROR, Warning),
@@ -456,6 +459,11 @@ fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
     let text = match error.kind {
         StatusErrorKind::RolledBack => {
             return built_in_alert(rule, &key, severity, 1.0, (0, 0), error.text.clone())
+        }
+        // verwalter reports only the failures that have lasted for a while.
+        StatusErrorKind::RequestPath => {
+            let text = format!("{} {}", error.node.as_deref().unwrap_or("this node"), error.text);
+            return built_in_alert(rule, &key, severity, 1.0, (0, 1), text);
         }
         StatusErrorKind::NodeUnreachable => format!("verwalter on {} is unreachable", error.subject),
         _ => format!("verwalter reports an error ({}: {})", error.subject, error.text),

@@ -9,7 +9,7 @@ use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
 
-use super::message::NetlinkMessageBuilder;
+use super::message::{attribute, NetlinkMessageBuilder};
 use super::NetlinkSocket;
 
 /// `NFNL_SUBSYS_NFTABLES`, shifted into the high byte of the nfnetlink message type.
@@ -20,6 +20,16 @@ const NEW_TABLE: u16 = SUBSYSTEM;
 const DELETE_TABLE: u16 = SUBSYSTEM | 2;
 const NEW_CHAIN: u16 = SUBSYSTEM | 3;
 const NEW_RULE: u16 = SUBSYSTEM | 6;
+const GET_OBJECT: u16 = SUBSYSTEM | 19;
+/// Attribute types from `NFTA_OBJ_*` and `NFTA_COUNTER_*`, and the object type `NFT_OBJECT_COUNTER`.
+const OBJECT_TABLE: u16 = 1;
+const OBJECT_NAME: u16 = 2;
+const OBJECT_TYPE: u16 = 3;
+const OBJECT_DATA: u16 = 4;
+const COUNTER_PACKETS: u16 = 2;
+const NFT_OBJECT_COUNTER: u32 = 1;
+/// Size of `struct nfgenmsg`.
+const FAMILY_HEADER_BYTES: usize = 4;
 /// Attribute types from `NFTA_TABLE_*`, `NFTA_CHAIN_*` and `NFTA_RULE_*`.
 const TABLE_NAME: u16 = 1;
 const TABLE_FLAGS: u16 = 2;
@@ -151,6 +161,24 @@ impl NetfilterHook {
 }
 
 impl NetlinkSocket {
+    /// Returns the number of packets in a named counter of an `inet` table. Fails with `NotFound` if the table
+    /// or the counter does not exist.
+    pub fn counted_packets(&mut self, table: &str, counter: &str) -> io::Result<u64> {
+        let mut message = nftables_message(GET_OBJECT, libc::NFPROTO_INET as u8, libc::NLM_F_ACK);
+        message
+            .put_str(OBJECT_TABLE, table)
+            .put_str(OBJECT_NAME, counter)
+            .put_be32(OBJECT_TYPE, NFT_OBJECT_COUNTER);
+        let parse = |body: &[u8]| {
+            let data = attribute(body.get(FAMILY_HEADER_BYTES..)?, OBJECT_DATA)?;
+            Some(u64::from_be_bytes(
+                attribute(data, COUNTER_PACKETS)?.try_into().ok()?,
+            ))
+        };
+        let mut counts = self.query("read an nftables counter", message, parse)?;
+        counts.pop().ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+
     /// Creates `table`, atomically replacing any table of the same name. If `owned` is true, the kernel
     /// deletes the table when this socket is closed, even if the process is killed.
     ///

@@ -10,6 +10,7 @@
 //! | `machine` | The state machine that decides releases and jobs |
 //! | `templates` | The built-in templates, which configure lithos, the network and Caddy |
 //! | `node` | The logs, health reports, keys and external programs of one node |
+//! | `probes` | The checks of the path that requests take through one node |
 //! | `web` | The daemon's request handlers for the web UI |
 
 pub mod admission;
@@ -18,6 +19,7 @@ pub mod client;
 pub mod machine;
 pub mod model;
 pub mod node;
+pub mod probes;
 pub mod server;
 pub mod templates;
 pub mod web;

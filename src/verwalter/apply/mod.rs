@@ -218,6 +218,9 @@ impl ScheduleApplier {
         scheduler_output: Option<String>,
         now: MonotonicTime,
     ) {
+        if let Some(id) = self.settings.machine_id {
+            roles.retain(|_, variables| !BuiltinTemplate::is_for_other_installation(variables, id));
+        }
         once::mark(&mut roles, schedule.data());
         self.has_unlogged_schedule = true;
         self.target = Some(ScheduleToApply {

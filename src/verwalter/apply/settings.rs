@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::queue::RenderQueueLimits;
 use super::renderer::RendererLaunchMethod;
+use crate::cluster::MachineId;
 use crate::verwalter::logs::LogRetentionLimits;
 
 /// The directories, node name and limits that are used to apply schedules.
@@ -12,6 +13,7 @@ use crate::verwalter::logs::LogRetentionLimits;
 pub struct ScheduleApplierSettings {
     /// The name of this node in schedules (`--hostname`).
     pub hostname: String,
+    pub machine_id: Option<MachineId>,
     /// The configuration directory (`--config-dir`).
     pub config_dir: PathBuf,
     /// The log directory (`--log-dir`), which must exist.
@@ -43,6 +45,7 @@ impl ScheduleApplierSettings {
     ) -> ScheduleApplierSettings {
         ScheduleApplierSettings {
             hostname: hostname.to_string(),
+            machine_id: None,
             config_dir: config_dir.into(),
             log_dir: log_dir.into(),
             storage_dir: storage_dir.into(),

@@ -15,6 +15,7 @@ impl VerwalterDaemon {
     /// Runs the event loop until SIGTERM, SIGINT or a system error. The error message is meant for the user.
     pub fn run(&mut self) -> Result<(), String> {
         service_manager::notify_ready();
+        let mut watchdog = service_manager::ServiceWatchdog::from_environment();
         let mut events = EpollEventBuffer::new();
         loop {
             // If the previous iteration handled any event other than election packets, it may have left work
@@ -26,6 +27,8 @@ impl VerwalterDaemon {
             if events.iter().any(|event| event.token == SIGNALS_TOKEN) && !self.signals.drain().is_empty() {
                 return Ok(());
             }
+            // The poll of cantal's node list runs an iteration every few seconds.
+            watchdog.ping_if_due(now.monotonic);
             self.turn(&events, now);
         }
     }
@@ -37,11 +40,11 @@ impl VerwalterDaemon {
     fn wait(&mut self, events: &mut EpollEventBuffer, may_stay_idle: bool) -> std::io::Result<ClockReading> {
         let due = self.deadline();
         loop {
-            let wake_at = due.min(self.network.deadline());
-            let wake_at = self
-                .backends
-                .deadline()
-                .map_or(wake_at, |poll_at| poll_at.min(wake_at));
+            let polls = [self.backends.deadline(), self.request_path.deadline()];
+            let wake_at = polls
+                .into_iter()
+                .flatten()
+                .fold(due.min(self.network.deadline()), MonotonicTime::min);
             self.poller.wait(events, Some(wake_at))?;
             let now = self.clock.read();
             if events.iter().any(|event| event.token == INSTANCE_EVENTS_TOKEN) {
@@ -49,7 +52,8 @@ impl VerwalterDaemon {
                 self.instances.request_scan(now);
                 self.backends.request_poll();
             }
-            // The load balancer polls too often to run a full iteration each time.
+            // The probes and the load balancer poll too often to run a full iteration each time.
+            let has_path_changed = self.check_request_path(now);
             self.backends.turn(now);
             // Handle packets before timers. If a new leader was elected while this node was suspended, its
             // packet must be processed before the timeout for the old leader fires.
@@ -57,7 +61,10 @@ impl VerwalterDaemon {
                 self.network.receive(now.monotonic);
             }
             let is_routine = may_stay_idle && has_only_packets(events) && now.monotonic + TIMER_SLACK < due;
-            if self.backends.needs_render() || !(is_routine && self.network.heartbeat(now.monotonic)) {
+            if has_path_changed
+                || self.backends.needs_render()
+                || !(is_routine && self.network.heartbeat(now.monotonic))
+            {
                 return Ok(now);
             }
         }

@@ -51,6 +51,7 @@ use crate::http::{HttpClient, HttpLimits, HttpRequestId, HttpServer};
 use crate::sys::monotonic;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::applications::probes::RequestPathMonitor;
 use crate::verwalter::applications::templates::service_backends::ServiceBackendUpdater;
 
 const PACKETS_TOKEN: u64 = 1;
@@ -85,6 +86,7 @@ pub struct VerwalterDaemon {
     metrics: SchedulerInputMetrics,
     active_schedule: ActiveScheduleManager,
     backends: ServiceBackendUpdater,
+    request_path: RequestPathMonitor,
     pub distribution: ImageDistributionSupervisor,
     pub instances: InstanceHealthTracker,
     instance_events: InstanceEvents,
@@ -184,6 +186,7 @@ impl VerwalterDaemon {
         Ok(VerwalterDaemon {
             distribution: ImageDistributionSupervisor::new(&poller, DISTRIBUTION_TOKEN),
             backends: ServiceBackendUpdater::new(&options.storage, &options.lithos, options.dry_run),
+            request_path: RequestPathMonitor::default(),
             client: HttpClient::new(&poller, CLIENT_POLLER_ID),
             scheduling: SchedulerDriver::new(&options, &poller, SCHEDULER_TOKEN),
             metrics: SchedulerInputMetrics::default(),

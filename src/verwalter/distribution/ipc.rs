@@ -100,6 +100,9 @@ pub struct NodeProxyStatus {
     pub domains: BTreeSet<String>,
     /// The reason why Caddy is not running with the current configuration, with the next step.
     pub error: Option<String>,
+    /// The domains for which the node has not completed a TLS handshake with a valid certificate.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unverified_domains: BTreeSet<String>,
 }
 
 impl NodeProxyStatus {

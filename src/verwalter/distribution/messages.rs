@@ -273,6 +273,9 @@ pub struct NodeRolloutStatus {
     /// The reason why the node's Caddy does not serve the application's domains.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_error: Option<String>,
+    /// The domains of all applications for which the node has no valid certificate.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unverified_domains: BTreeSet<String>,
 }
 
 /// The settings that a new node needs to join the cluster.

@@ -72,7 +72,8 @@ pub struct ClusterProblem {
     pub node: String,
     /// The affected role (application), or empty if the problem concerns the node itself.
     pub role: String,
-    /// The affected service of the application `role`, or empty if the problem concerns the node itself.
+    /// The affected service of the application `role`. Without a role, it is a domain, the name of a check of
+    /// the request path, or empty.
     pub daemon: String,
     /// The human-readable description, such as `is in a crash loop: exit code 1, 27 restarts`.
     pub text: String,
@@ -97,19 +98,34 @@ pub enum ClusterProblemKind {
     /// Another host has the node's machine ID. Only other nodes can detect this.
     #[serde(rename = "copy")]
     DuplicateId,
+    /// The node's Caddy serves no domain.
+    Proxy,
+    /// The node cannot serve one domain as configured.
+    Domain,
+    /// The certificate of a domain expires soon.
+    Renewal,
+    /// The node's tunnel or packet forwarding fails.
+    Network,
     /// Any other problem, including kinds that only a later version of verwalter defines.
     #[default]
     #[serde(other)]
     Other,
 }
 
+impl ClusterProblemKind {
+    /// Returns whether a node finds this kind of problem by checking its own request path.
+    pub fn is_on_request_path(self) -> bool {
+        matches!(self, Self::Proxy | Self::Domain | Self::Renewal | Self::Network)
+    }
+}
+
 impl ClusterProblem {
-    /// Returns the affected object, such as `shop/web on beta` or `beta`.
+    /// Returns the affected object, such as `shop/web on beta`, `tunnel on beta` or `beta`.
     pub fn subject(&self) -> String {
-        if self.role.is_empty() {
-            self.node.clone()
-        } else {
-            format!("{}/{} on {}", self.role, self.daemon, self.node)
+        match (&*self.role, &*self.daemon) {
+            ("", "") => self.node.clone(),
+            ("", check) => format!("{check} on {}", self.node),
+            (role, service) => format!("{role}/{service} on {}", self.node),
         }
     }
 
@@ -133,6 +149,9 @@ pub struct NodeHealthReport {
     /// The problems of the whole cluster, if the reporting node is the leader.
     #[serde(rename = "troubles")]
     pub problems: Vec<ClusterProblem>,
+    /// The problems of the reporting node's request path.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub request_path: Vec<ClusterProblem>,
     /// The node's progress in applying its roles (applications). Absent if the node runs verwalter 0.10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub roles: Option<roles::RoleApplyProgress>,

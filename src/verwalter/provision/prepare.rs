@@ -16,6 +16,10 @@ const EXIT_WOULD_CHANGE: i32 = 10;
 const SSHD_DROP_IN: &str = "/etc/ssh/sshd_config.d/verwalter.conf";
 const SUDO_RULE: &str = "/etc/sudoers.d/verwalter";
 const CADDY_OPTIONS_DIR: &str = "/etc/caddy/global.d";
+const CADDY_DROP_IN: &str = "/etc/systemd/system/caddy.service.d/verwalter.conf";
+/// Caddy's own unit leaves it stopped after a crash or an OOM kill.
+const CADDY_RESTART_SETTINGS: &str =
+    "[Unit]\nStartLimitIntervalSec=0\n\n[Service]\nRestart=always\nRestartSec=1\n";
 const NEEDRESTART_RULE: &str = "/etc/needrestart/conf.d/lithos.conf";
 const HEADER: &str = "# Written by `verwalter prepare`, which overwrites changes to this file.\n";
 const UNITS: [(&str, &str); 4] = [
@@ -180,6 +184,13 @@ impl NodePreparation {
         self.change(&format!("write {}", path.display()), install)
     }
 
+    fn change_unit_file(&mut self, path: &Path, text: &str) -> Result<(), String> {
+        self.change_file(path, text, || {
+            write_file(path, text, 0o644)?;
+            systemctl("daemon-reload")
+        })
+    }
+
     fn install_packages(&mut self) -> Result<(), String> {
         let has_kernel_wireguard = Path::new("/sys/module/wireguard").exists()
             || run("modprobe", ["--dry-run", "wireguard"]).is_ok();
@@ -223,11 +234,12 @@ impl NodePreparation {
                 None if packaged.starts_with("/usr") && packaged.exists() => (packaged, unit),
                 _ => (local, format!("{HEADER}{unit}")),
             };
-            self.change_file(&path, &text, || {
-                write_file(&path, &text, 0o644)?;
-                systemctl("daemon-reload")
-            })?;
+            self.change_unit_file(&path, &text)?;
         }
+        self.change_unit_file(
+            Path::new(CADDY_DROP_IN),
+            &format!("{HEADER}{CADDY_RESTART_SETTINGS}"),
+        )?;
         let rule = Path::new(NEEDRESTART_RULE);
         if rule.parent().is_some_and(Path::is_dir) && !rule.exists() {
             let text = include_str!("../../../packaging/lithos.needrestart");

@@ -18,7 +18,7 @@ use crate::lithos::image::{trust::ImageVerificationMode, OpenedImage};
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, PlaintextSecrets,
-    SecretVariables, SubstitutedContainerConfig,
+    SecretVariables, SubstitutedContainerConfig, SubstitutedProbe,
 };
 use crate::lithos::knot::planning::account::ContainerUserAccount;
 use crate::lithos::knot::planning::compose::{compose, PRIVATE_IMAGE_DIR};
@@ -119,6 +119,11 @@ impl LoadedContainerConfig {
             values.environ.extend(self.instance.environ.clone());
         }
         values.arguments.extend_from_slice(arguments);
+        for probe in [&mut values.ready_probe, &mut values.health_probe] {
+            if let (Some(SubstitutedProbe::Http(target)), Some(domain)) = (probe, self.public_domain()) {
+                target.set_domain(domain);
+            }
+        }
         let facts = self.gather_facts(term)?;
         let mut spec = compose(&ContainerSpecInputs {
             name: &name,
@@ -148,6 +153,22 @@ impl LoadedContainerConfig {
     /// manually started containers, where a user is waiting for the result.
     pub fn is_supervised_by_tree(&self, channel: Option<&FdPassingSocket>) -> bool {
         channel.is_some() && self.instance.kind != ConfiguredProcessKind::Command
+    }
+
+    /// Returns a domain whose requests this instance receives. A domain without a service belongs to the web
+    /// service, which is the only one that verwalter gives a drain timeout.
+    fn public_domain(&self) -> Option<&str> {
+        let routes = self.sandbox.application.as_ref()?.domains.iter();
+        let is_web_service = self.instance.drain_timeout_secs.is_some();
+        routes
+            .filter(|(_, service)| **service == self.name.process || service.is_empty() && is_web_service)
+            .filter_map(|(route, _)| route.split('/').next())
+            .find(|domain| {
+                self.sandbox
+                    .sites
+                    .get(*domain)
+                    .is_none_or(|site| site.redirect.is_none())
+            })
     }
 
     fn gather_facts(&self, term: Option<String>) -> Result<ProbedHostImageFiles, String> {

@@ -34,6 +34,7 @@ use super::takeover::handover::{SupervisorReexecSnapshot, STATE_FD};
 use crate::daemon::handover::{self, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
+use crate::daemon::service_manager::ServiceWatchdog;
 use crate::lithos::log::lines::OutputLineFormatter;
 use crate::lithos::log::reopen;
 use crate::lithos::{history, init};
@@ -92,9 +93,11 @@ enum SupervisorWakeupReason {
 impl NodeContainerSupervisor {
     /// Runs the event loop until the shutdown is complete. Returns the signal that requested the shutdown.
     pub fn run(&mut self) -> i32 {
+        let mut watchdog = ServiceWatchdog::from_environment();
         while !self.finished {
             self.release_memory_when_idle();
-            let wakeups = self.wait_for_events();
+            watchdog.ping_if_due(MonotonicTime::now());
+            let wakeups = self.wait_for_events(watchdog.deadline());
             self.lifecycle.counters.turns += 1;
             for ready in wakeups {
                 match ready {
@@ -164,7 +167,7 @@ impl NodeContainerSupervisor {
     }
 
     /// Blocks until a descriptor is readable or the next deadline passes.
-    fn wait_for_events(&mut self) -> Vec<SupervisorWakeupReason> {
+    fn wait_for_events(&mut self, next_ping_at: Option<MonotonicTime>) -> Vec<SupervisorWakeupReason> {
         let mut fds = vec![self.signals.fd()];
         fds.extend(self.config_loader.fd());
         let first_container_fd = fds.len();
@@ -177,7 +180,7 @@ impl NodeContainerSupervisor {
         // The log maintenance descriptor is polled only to interrupt the wait. It needs no
         // `SupervisorWakeupReason`, because log maintenance runs after every loop iteration anyway.
         fds.extend(self.logs.fd());
-        let ready = match poll::wait(&fds, self.deadline()) {
+        let ready = match poll::wait(&fds, self.deadline(next_ping_at)) {
             Ok(ready) => ready,
             Err(e) => {
                 self.journal.error(&format!(
@@ -215,8 +218,9 @@ impl NodeContainerSupervisor {
         wakeups
     }
 
-    fn deadline(&self) -> Option<Instant> {
+    fn deadline(&self, next_ping_at: Option<MonotonicTime>) -> Option<Instant> {
         let due = [
+            next_ping_at,
             self.lifecycle.deadline(),
             self.config_loader.deadline(),
             self.containers.deadline(),

@@ -13,9 +13,8 @@ use crate::lithos_config::host_resources::SandboxBridgeConfig;
 use crate::lithos_config::sandbox::{SandboxConfig, FINGERPRINT_EXCLUDED_KEYS};
 use crate::lithos_config::sandboxes;
 use crate::verwalter::applications::model::input::ApplicationSettings;
-use crate::verwalter::applications::model::network_settings::{
-    validate_bridge, validate_domain, ApplicationSubnet,
-};
+use crate::verwalter::applications::model::network_settings::{validate_bridge, ApplicationSubnet};
+use crate::verwalter::applications::model::sites;
 use crate::verwalter::applications::model::variables::NETWORK_ROLE;
 use crate::verwalter::distribution::manifest::is_application_name;
 
@@ -148,11 +147,11 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
         network,
         bridge,
         domains: config.domains,
+        sites: decode(document)?.sites,
         data: config.data,
         max_instances: config.max_instances,
     };
     validate(name, &settings).map_err(|problem| format!("{}: {problem}", path.display()))?;
-    decode(document)?;
     Ok(Some(settings))
 }
 
@@ -164,8 +163,8 @@ fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
     }
     ApplicationSubnet::parse(&settings.network)?;
     validate_bridge(&settings.bridge)?;
+    sites::validate(&settings.domains, &settings.sites)?;
     for (domain, service) in &settings.domains {
-        validate_domain(domain)?;
         if !service.is_empty() && !is_process_name(service) {
             return Err(format!(
                 "invalid service name {service:?} for {domain}; use the name of one of the project's services"

@@ -52,6 +52,7 @@ impl RolloutMonitor {
         let problems = status
             .problems
             .iter()
+            .filter(|problem| problem.broken_domain.is_none())
             .map(|problem| format!("warning: {}", problem.message));
         let lines = jobs.chain(problems);
         lines.filter(|line| self.printed.insert(line.clone())).collect()
@@ -175,20 +176,48 @@ impl RolloutMonitor {
             ));
             return Some((EXIT_UNFINISHED, lines));
         }
-        let urls: Vec<String> = status
-            .domains
-            .iter()
-            .map(|domain| format!("https://{domain}"))
-            .collect();
+        self.report_urls(status, application, now).map(|lines| (0, lines))
+    }
+
+    /// Names only the URLs that work on every node. Returns `None` while a new certificate may still arrive.
+    fn report_urls(
+        &self,
+        status: &ReleaseRolloutStatus,
+        application: &ApplicationStatus,
+        now: MonotonicTime,
+    ) -> Option<Vec<String>> {
+        let (mut lines, mut urls) = (Vec::new(), Vec::new());
+        for domain in &status.domains {
+            let mut problems = application.problems.iter();
+            let mut nodes = status.nodes.iter();
+            if let Some(problem) = problems.find(|problem| problem.broken_domain.as_ref() == Some(domain)) {
+                lines.push(format!(
+                    "warning: https://{domain} does not work yet: {}",
+                    problem.message
+                ));
+            } else if let Some((node, _)) = nodes.find(|(_, node)| node.unverified_domains.contains(domain)) {
+                if self
+                    .all_running_since
+                    .is_some_and(|since| now < since + PROXY_TIMEOUT)
+                {
+                    return None;
+                }
+                lines.push(format!(
+                    "warning: https://{domain} does not work yet: {node} has no valid certificate for it; \
+                     `vagga --on {} _ps` shows whether that lasts",
+                    self.application
+                ));
+            } else {
+                urls.push(format!("https://{domain}"));
+            }
+        }
         let separator = if urls.is_empty() { "" } else { ": " };
-        Some((
-            0,
-            vec![format!(
-                "{} is running{separator}{}",
-                self.name(),
-                urls.join(", ")
-            )],
-        ))
+        lines.push(format!(
+            "{} is running{separator}{}",
+            self.name(),
+            urls.join(", ")
+        ));
+        Some(lines)
     }
 
     fn describe_job_failure(

@@ -45,6 +45,12 @@ impl ReleaseMachine<'_> {
             self.add_services(&host, &version, &mut role)?;
             self.add_commands(&host, &version, &mut role)?;
             self.add_jobs(&host, &mut role)?;
+            role.machine_id = self
+                .records
+                .connected
+                .get(&host)
+                .filter(|_| !role.entries.is_empty())
+                .cloned();
             role.images = self.records.images(&version).cloned().collect();
             roles.insert(host, role);
         }

@@ -79,6 +79,7 @@ impl ReleaseMachine<'_> {
             bridge: self.settings.bridge.clone(),
             services,
             domains: self.route_domains(),
+            sites: self.settings.sites.clone(),
         })
     }
 

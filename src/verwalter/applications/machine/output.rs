@@ -53,6 +53,9 @@ pub struct SharedRoleVariables {
 #[serde(default)]
 pub struct NodeRole {
     pub version: Option<String>,
+    /// The installation of the node for which the entries are meant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub machine_id: Option<String>,
     /// The images that the node must retain.
     pub images: BTreeSet<String>,
     /// The placement, in the form that the toolbox reads in its next run.

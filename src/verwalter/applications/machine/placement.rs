@@ -2,11 +2,16 @@
 //! the roles of a custom scheduler.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
 use super::output::NodeRole;
-use super::ReleaseMachine;
+use super::state::Phase;
+use super::{period_start, ReleaseMachine};
+
+/// A node that has returned must stay up for this long before it gets instances back.
+const RETURN_DELAY: Duration = Duration::from_secs(60);
 
 pub trait ServicePlacer {
     fn place(&mut self, request: &PlacementRequest) -> Result<ServicePlacement, String>;
@@ -22,6 +27,8 @@ pub struct PlacementRequest {
     /// The memory to reserve for each instance.
     pub memory_mib: Option<u64>,
     pub hosts: Vec<String>,
+    /// Whether running instances may move, so that the nodes get equal shares.
+    pub rebalance: bool,
 }
 
 /// Numbers of instances by node.
@@ -51,8 +58,11 @@ impl ReleaseMachine<'_> {
             self.records.connected.contains_key(*host) && (is_in_use || self.has_images(host, base))
         });
         let hosts = Vec::from_iter(hosts.cloned());
+        let has_node_returned = self.track_vacated_nodes(&hosts);
         for (name, mut request) in self.wanted_services() {
             if !request.has_volume {
+                // Moving a single instance would restart it without any gain in availability.
+                request.rebalance = has_node_returned && request.instances > 1;
                 request.hosts.clone_from(&hosts);
             } else if let Some(host) = self
                 .claim_data_node(&name)
@@ -65,6 +75,40 @@ impl ReleaseMachine<'_> {
             self.placements.insert(name, placer.place(&request)?);
         }
         Ok(())
+    }
+
+    /// Returns `true` once when a node that lost its instances in an outage is ready to take them back.
+    fn track_vacated_nodes(&mut self, usable_hosts: &[String]) -> bool {
+        let input = self.input;
+        let mut vacated = std::mem::take(&mut self.records.vacated_nodes);
+        for (host, role) in &input.previous.roles {
+            if input.node_if_up(host).is_none() && !role.daemons.is_empty() {
+                vacated.insert(host.clone(), None);
+            }
+        }
+        let is_settled = matches!(self.state.phase, Phase::Deployed | Phase::Failed { .. });
+        let mut has_returned = false;
+        for (host, returned_at) in vacated
+            .into_iter()
+            .filter(|(host, _)| input.nodes.contains_key(host))
+        {
+            let since = usable_hosts
+                .contains(&host)
+                .then(|| period_start(returned_at, self.now));
+            if since.is_some_and(|since| self.has_elapsed(since, RETURN_DELAY)) && is_settled {
+                has_returned |= !self.has_every_spread_service(&host);
+            } else {
+                self.records.vacated_nodes.insert(host, since);
+            }
+        }
+        has_returned
+    }
+
+    fn has_every_spread_service(&self, host: &str) -> bool {
+        let services = self.records.services(&self.state.running);
+        let mut spread =
+            services.filter(|(_, service)| service.spec.instances > 1 && !service.spec.has_volume);
+        spread.all(|(name, _)| self.input.previous_entry(host, name).is_some())
     }
 
     /// During a rollout, a service gets the larger number of instances and the stricter rules of both releases.

@@ -158,6 +158,10 @@ pub struct ApplicationRecords {
     pub timers: BTreeMap<String, CommandTimer>,
     pub command_failures: BTreeMap<String, String>,
 
+    /// The nodes whose outage has moved instances, each with the time since which it has been usable again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub vacated_nodes: BTreeMap<String, Option<UnixTime>>,
+
     pub data: Option<DataNodeRecord>,
     /// The machine ID of each node that has created the application's network.
     pub connected: BTreeMap<String, String>,

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
+use crate::lithos_config::sites::SiteConfig;
 use crate::metrics::job::JobState;
 use crate::sys::time::UnixTime;
 
@@ -18,6 +19,8 @@ pub struct ApplicationSettings {
     pub bridge: String,
     /// The service of each domain. An empty name selects the release's only web service.
     pub domains: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sites: BTreeMap<String, SiteConfig>,
     /// The node that stores the volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,

@@ -3,6 +3,7 @@
 pub mod input;
 pub mod network_settings;
 pub mod output_log;
+pub mod sites;
 pub mod status;
 pub mod variable_sets;
 pub mod variables;

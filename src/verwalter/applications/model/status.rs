@@ -104,12 +104,15 @@ pub struct ApplicationProblem {
     pub severity: ApplicationProblemSeverity,
     /// For display only.
     pub message: String,
+    /// A domain that does not work on some node. The release itself is not at fault, so the severity is a warning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broken_domain: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ApplicationProblemSeverity {
-    /// Every service and domain keeps working.
+    /// Every service keeps working.
     Warning,
     /// A service or domain may be unavailable. A severity from a newer scheduler also counts as an error.
     #[serde(other)]
@@ -213,6 +216,7 @@ impl ApplicationStatus {
 
     pub fn add_error(&mut self, message: String) {
         self.problems.push(ApplicationProblem {
+            broken_domain: None,
             severity: ApplicationProblemSeverity::Error,
             message,
         });

@@ -17,6 +17,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use serde_derive::{Deserialize, Serialize};
 
 use super::variable_sets::VariableSet;
+use crate::lithos_config::sites::SiteConfig;
 
 /// The `template` of an application's role, which has the application's name.
 pub const APPLICATION_TEMPLATE: &str = "builtin/application";
@@ -106,8 +107,10 @@ pub struct ApplicationNetwork {
     pub network: String,
     pub bridge: String,
     pub services: BTreeMap<String, NetworkService>,
-    /// The service of each domain. It is empty while no release has such a service.
+    /// The service of each domain and path route. It is empty while no release has such a service.
     pub domains: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sites: BTreeMap<String, SiteConfig>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -1,7 +1,8 @@
 //! Generates the Caddyfile and reloads Caddy.
 //!
 //! A reload delays new connections and closes WebSockets. Each domain therefore has one fixed upstream, the service's
-//! address, and nftables selects the instance. The file changes only with the domains, their ports and the list of nodes.
+//! address, and nftables selects the instance. The file changes only with the domains, their settings and ports, and the
+//! list of nodes.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -15,31 +16,18 @@ use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use super::topology::NetworkTopology;
-use super::{caddy_reload, BuiltinRenderSteps};
+use super::{caddy_reload, caddy_site, BuiltinRenderSteps};
+use crate::verwalter::applications::model::sites::whole_domains;
 use crate::verwalter::applications::model::variables::NetworkMember;
 use crate::verwalter::applications::node::programs::CADDY;
 
 const CADDYFILE: &str = "/etc/caddy/Caddyfile";
+pub const SITES_DIR: &str = "/etc/caddy/sites.d";
 const ADMIN_SOCKET: &str = "/var/lib/caddy/admin.sock";
 /// The words of the Caddyfile in Debian's package, without its comments.
 const PACKAGE_DEFAULT: &str = ":80 { root * /usr/share/caddy file_server }";
 /// Marks an ACME challenge that another node has forwarded.
 const FORWARDED_HEADER: &str = "X-Verwalter-Challenge";
-/// The time for which a request waits for a ready instance.
-const RETRY_SECS: u32 = 5;
-/// Covers the exit of the old instance and the start of the new one.
-const STOP_FIRST_RETRY_SECS: u32 = 60;
-/// Matches no request, so that only failed connection attempts are repeated. A request that crashes the only
-/// instance would otherwise crash it again for the whole retry period.
-const RETRY_ONLY_CONNECTIONS: &str = "
-\t\tlb_retry_match {
-\t\t\tnot path *
-\t\t}";
-/// Caddy 2.6 closes a request's body when a connection is refused, so the retry fails. The placeholder replaces a
-/// body below 1 MB with a copy in memory.
-const BUFFER_SMALL_BODIES: &str = "
-\t@small_body header_regexp Content-Length ^[0-9]{1,6}$
-\tvars @small_body buffered_body {http.request.body}";
 
 /// The author of an existing Caddyfile.
 #[derive(Debug, PartialEq, Eq)]
@@ -51,9 +39,7 @@ pub(super) enum CaddyfileOrigin {
 }
 
 pub(super) fn has_domains(topology: &NetworkTopology) -> bool {
-    topology
-        .networks()
-        .any(|(_, _, network)| !network.domains.is_empty())
+    !topology.domains().is_empty()
 }
 
 pub(super) fn apply(
@@ -73,13 +59,30 @@ pub(super) fn apply(
         ));
     }
     let text = caddyfile(topology);
-    if text != existing {
-        steps.write(CADDYFILE.as_ref(), &text, 0o644)?;
-    } else if !steps.session.input.previous_unfinished {
+    if text == existing && !steps.session.input.previous_unfinished {
         return Ok(());
     }
+    let draft = steps.write_input("Caddyfile", &text)?;
+    if topology
+        .networks()
+        .any(|(_, _, network)| network.sites.values().any(|site| site.caddy.is_some()))
+    {
+        // A failed reload would delay visitors at each retry of this role.
+        steps
+            .run(
+                &CADDY.find()?,
+                &["adapt", "--config", &draft, "--adapter", "caddyfile"],
+            )
+            .map_err(|e| {
+                format!("Caddy keeps its configuration: {e}; correct `caddy` under `sites` in the sandbox")
+            })?;
+    }
+    steps.write_unlogged(CADDYFILE.as_ref(), &text, 0o644)?;
     if connect_to_admin_socket().is_ok() {
-        caddy_reload::reload(steps, CADDYFILE)
+        caddy_reload::reload(steps, CADDYFILE).inspect_err(|_| {
+            // Caddy still runs the previous file, and must be able to start from it again.
+            let _ = steps.write_unlogged(CADDYFILE.as_ref(), &existing, 0o644);
+        })
     } else {
         // Caddy is stopped, or still runs the package's default, which has another admin address.
         steps
@@ -148,51 +151,17 @@ pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
     let mut plain_sites = Vec::new();
     let reload_directives = caddy_reload::site_directives();
     for (_, _, network) in topology.networks() {
-        for (domain, service) in &network.domains {
-            let service = network.services.get(service);
-            let proxy = service.and_then(|service| {
-                Some(proxy_to_service(
-                    (service.address, service.port?).into(),
-                    service.stops_first,
-                ))
-            });
-            let handler = proxy.unwrap_or("respond \"No release is deployed.\" 503".into());
-            body += &format!("\nhttps://{domain} {{\n\t{handler}\n{reload_directives}}}\n");
+        for domain in whole_domains(&network.domains) {
+            let directives = caddy_site::indent(&caddy_site::directives(network, domain));
+            body += &format!("\nhttps://{domain} {{\n{directives}{reload_directives}}}\n");
             plain_sites.push(format!("http://{domain}"));
         }
     }
     if !plain_sites.is_empty() {
         body += &plain_http_site(topology, &plain_sites.join(", "));
     }
-    body += "\nimport /etc/caddy/sites.d/*.caddy\n";
+    body += &format!("\nimport {SITES_DIR}/*.caddy\n");
     format!("{}\n{body}", header(&body))
-}
-
-/// Without keep-alive, each request is a new connection, which nftables sends to an instance that is ready now.
-///
-/// The size limit works around a race in Go's HTTP/1.1 proxying. After it has sent a request body, the proxy reads
-/// the body once more. If a fast response has already closed the body, that read fails, and the client gets an empty
-/// response. The reader that enforces the limit remembers the end of the body, so it never reads the closed body.
-fn proxy_to_service(upstream: SocketAddr, stops_first: bool) -> String {
-    let (retry_secs, retry_match, buffering) = if stops_first {
-        (STOP_FIRST_RETRY_SECS, RETRY_ONLY_CONNECTIONS, BUFFER_SMALL_BODIES)
-    } else {
-        (RETRY_SECS, "", "")
-    };
-    format!(
-        "reverse_proxy {upstream} {{
-\t\tlb_try_duration {retry_secs}s
-\t\tlb_try_interval 100ms{retry_match}
-\t\tflush_interval 100ms
-\t\ttransport http {{
-\t\t\tdial_timeout 2s
-\t\t\tkeepalive off
-\t\t}}
-\t}}
-\trequest_body {{
-\t\tmax_size 1TB
-\t}}{buffering}"
-    )
 }
 
 /// Returns the site that redirects to HTTPS and forwards the ACME challenges of other nodes.

@@ -8,12 +8,14 @@
 //! | `interfaces` | bridges, routes and WireGuard |
 //! | `ruleset` | the nftables table, which isolates applications and balances connections |
 //! | `caddy` | the Caddyfile |
+//! | `caddy_site` | the directives of one domain: its settings, routes and retries |
 //! | `caddy_reload` | reloads Caddy without failing requests |
 //! | `host_checks` | finds host settings that break the containers' network |
 
 mod application;
 mod caddy;
 mod caddy_reload;
+mod caddy_site;
 mod host_checks;
 mod interfaces;
 mod network;
@@ -28,10 +30,11 @@ use std::path::{Path, PathBuf};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-pub use self::caddy::served_domains;
+pub use self::caddy::{served_domains, SITES_DIR as CADDY_SITES_DIR};
 pub use self::interfaces::has_all_interfaces;
-pub use self::network::restore as restore_network;
+pub use self::network::{restore as restore_network, FORWARDING_SYSCTL};
 use super::model::variables::{APPLICATION_TEMPLATE, NETWORK_TEMPLATE};
+use crate::cluster::MachineId;
 use crate::sys::fs::replace;
 use crate::verwalter::render::commands::PreparedRenderCommand;
 use crate::verwalter::render::run::RoleRenderSession;
@@ -52,6 +55,21 @@ impl BuiltinTemplate {
             NETWORK_TEMPLATE => Some(BuiltinTemplate::Network),
             _ => None,
         }
+    }
+
+    /// Returns whether the role was scheduled for an earlier installation of this node. A reinstalled node can
+    /// fetch the schedule before the leader has noticed the change, and would start the database without its data.
+    pub fn is_for_other_installation(variables: &Map<String, Value>, own_id: MachineId) -> bool {
+        BuiltinTemplate::selected_by(variables) == Some(BuiltinTemplate::Application)
+            && variables
+                .get("machine_id")
+                .is_some_and(|id| *id != own_id.to_string())
+    }
+
+    /// Returns a temporary directory in memory, if the template has to work on a node with a full disk.
+    pub fn memory_dir(self) -> Option<PathBuf> {
+        let dir = Path::new("/run/verwalter-render");
+        (self == BuiltinTemplate::Network && std::fs::create_dir_all(dir).is_ok()).then(|| dir.into())
     }
 
     pub fn apply(self, steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {

@@ -14,7 +14,7 @@ use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
 use crate::verwalter::instances::InstancesByRole;
 use crate::verwalter::render::RoleRenderError;
 
-const FORWARDING_SYSCTL: &str = "/proc/sys/net/ipv4/ip_forward";
+pub const FORWARDING_SYSCTL: &str = "/proc/sys/net/ipv4/ip_forward";
 /// Exists if verwalter has enabled IP forwarding since the boot. systemd deletes /run/verwalter whenever the
 /// daemon stops, so the file is outside that directory.
 const FORWARDING_MARKER: &str = "/run/verwalter-forwarding";
@@ -66,7 +66,7 @@ fn configure(
 
     // No bridge may exist without its firewall rules: old bridges go first, and new ones come last.
     run_ip(steps, &ip, &interfaces::cleanup_commands(&previous, topology)).map_err(failed)?;
-    load_table(steps, &nft, topology).map_err(failed)?;
+    load_table(steps, &nft, topology, previous == *topology).map_err(failed)?;
     let own_key = |topology: &NetworkTopology| topology.member(topology.node())?.wireguard_key.clone();
     let has_changed = peers != interfaces::tunnel_peers(&previous) || own_key(topology) != own_key(&previous);
     // wireguard-go reopens its socket whenever it is configured, which loses packets.
@@ -106,6 +106,7 @@ fn load_table(
     steps: &mut BuiltinRenderSteps<'_, '_>,
     nft: &Path,
     topology: &NetworkTopology,
+    is_saved: bool,
 ) -> Result<(), String> {
     let input = steps.session.input;
     let is_forwarding_off = std::fs::read_to_string(FORWARDING_SYSCTL).is_ok_and(|value| value.trim() == "0");
@@ -147,7 +148,9 @@ fn load_table(
         warnings,
     };
     let text = serde_json::to_string(&saved).map_err(|e| e.to_string())?;
-    steps.write_unlogged(&SavedNetworkState::path(&input.storage_dir), &text, 0o644)
+    // The new file also signals the new table to the daemon. A full disk must not prevent a boot or a repair.
+    let written = steps.write_unlogged(&SavedNetworkState::path(&input.storage_dir), &text, 0o644);
+    written.or_else(|e| if is_saved { Ok(()) } else { Err(e) })
 }
 
 fn instance_states(metrics: &Path) -> InstancesByRole {

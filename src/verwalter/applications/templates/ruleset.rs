@@ -4,6 +4,7 @@
 //! selects a node. The chain `instances-ADDRESS` on that node selects an instance. Connection tracking stores
 //! both choices, so replacing the table does not affect established connections.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::interfaces::WIREGUARD_INTERFACE;
@@ -16,7 +17,14 @@ use crate::verwalter::applications::model::variables::{
 use crate::verwalter::instances::state::ReportedInstancePhase;
 use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
 
+pub const TABLE_NAME: &str = "verwalter";
 const TABLE: &str = "inet verwalter";
+/// The counters of new connections within an application, before and after the other firewalls of the host.
+pub const ADMITTED_COUNTER: &str = "admitted";
+pub const FORWARDED_COUNTER: &str = "forwarded";
+/// iptables has the priority 0, and firewalld has 10.
+const BEFORE_OTHER_FIREWALLS: i32 = -1;
+const AFTER_OTHER_FIREWALLS: i32 = 1000;
 /// The default ports of verwalter and cantal. They are blocked at every destination, because a node may have
 /// more addresses than the one in the schedule.
 const CLUSTER_PORTS: &str = "{ 8379, 8380, 22682 }";
@@ -30,10 +38,11 @@ const REFUSE_RULES: [&str; 3] = [
 ];
 /// The rules for traffic within one application. An invalid packet is not translated, so its receiver would reset
 /// a healthy connection.
-const INTERNAL_RULES: [&str; 4] = [
+const INTERNAL_RULES: [&str; 5] = [
     "ct state invalid drop",
     "jump routable",
     "tcp flags syn / syn,rst tcp option maxseg size set rt mtu",
+    "ct state new counter name admitted",
     "accept",
 ];
 /// The rules for traffic from an application to this node.
@@ -62,6 +71,7 @@ struct FirewallChainRules {
     routable: Vec<String>,
     input: Vec<String>,
     forward: Vec<String>,
+    count_forwarded: Vec<String>,
     egress: Vec<String>,
 }
 
@@ -87,6 +97,9 @@ pub(super) fn table(
 ) -> String {
     // Adding the table first keeps the deletion from failing if the table does not exist.
     let mut script = format!("add table {TABLE}\ndelete table {TABLE}\nadd table {TABLE}\n");
+    for counter in [ADMITTED_COUNTER, FORWARDED_COUNTER] {
+        script += &format!("add counter {TABLE} {counter}\n");
+    }
     script += &chain("refuse", None, &REFUSE_RULES.map(String::from));
     let mut rules = FirewallChainRules::default();
     for (_, subnet, network) in topology.networks() {
@@ -100,8 +113,8 @@ pub(super) fn table(
                     instances_chain(local)
                 ));
             }
-            let name = format!("service-{}", service.address);
-            script += &chain(&name, None, &round_robin(&node_choices(topology, service)));
+            let name = service_chain(service);
+            script += &chain(&name, None, &[]);
             rules
                 .balance
                 .push(format!("ip daddr {} goto {name}", service.address));
@@ -119,8 +132,21 @@ pub(super) fn table(
         ("balance-received", Some(("nat", "prerouting", -100)), &balance),
         ("balance-local", Some(("nat", "output", -100)), &balance),
         ("source-nat", Some(("nat", "postrouting", 100)), &rules.masquerade),
-        ("input", Some(("filter", "input", 0)), &rules.input),
-        ("forward", Some(("filter", "forward", 0)), &rules.forward),
+        (
+            "input",
+            Some(("filter", "input", BEFORE_OTHER_FIREWALLS)),
+            &rules.input,
+        ),
+        (
+            "forward",
+            Some(("filter", "forward", BEFORE_OTHER_FIREWALLS)),
+            &rules.forward,
+        ),
+        (
+            "count-forwarded",
+            Some(("filter", "forward", AFTER_OTHER_FIREWALLS)),
+            &rules.count_forwarded,
+        ),
         (
             "output",
             Some(("filter", "output", 0)),
@@ -129,7 +155,7 @@ pub(super) fn table(
     ] {
         script += &chain(name, hook, rules);
     }
-    script + &backends(topology, states)
+    script + &backends(topology, states, &BTreeSet::new())
 }
 
 impl FirewallChainRules {
@@ -162,6 +188,9 @@ impl FirewallChainRules {
             format!("iifname {bridge} goto egress"),
             format!("oifname {bridge} ct state established,related accept"),
         ]);
+        self.count_forwarded.push(format!(
+            "ct state new ip saddr {subnet} ip daddr {subnet} counter name {FORWARDED_COUNTER}"
+        ));
         self.egress.push(format!("ip daddr {subnet} goto refuse"));
 
         let mut routable = vec![local];
@@ -174,7 +203,7 @@ impl FirewallChainRules {
             // connections as long as no other node can take them.
             let mut rule = format!("ct direction original ip daddr {}", subnet.of_node(peer.number));
             for service in network.services.values() {
-                for (_, node) in selected_nodes(topology, service) {
+                for (_, node) in selected_nodes(topology, service, &BTreeSet::new()) {
                     if node.address.octets()[2] == peer.number {
                         rule += &format!(" ip daddr != {}", node.address);
                     }
@@ -240,9 +269,11 @@ impl FirewallChainRules {
 fn selected_nodes<'a>(
     topology: &NetworkTopology,
     service: &'a NetworkService,
+    avoided_nodes: &BTreeSet<String>,
 ) -> Vec<(&'a String, &'a ServiceInstancesOnNode)> {
     let rank = |(name, node): &(&String, &ServiceInstancesOnNode)| {
-        let is_unreachable = topology.member(name).is_none_or(|member| member.is_unreachable);
+        let is_unreachable =
+            topology.member(name).is_none_or(|member| member.is_unreachable) || avoided_nodes.contains(*name);
         (is_unreachable && *name != topology.node(), node.weight == 0)
     };
     let best = service.nodes.iter().map(|node| rank(&node)).min();
@@ -253,7 +284,11 @@ fn selected_nodes<'a>(
         .collect()
 }
 
-fn node_choices(topology: &NetworkTopology, service: &NetworkService) -> Vec<(u64, String)> {
+fn node_choices(
+    topology: &NetworkTopology,
+    service: &NetworkService,
+    avoided_nodes: &BTreeSet<String>,
+) -> Vec<(u64, String)> {
     let choice = |(name, node): (&String, &ServiceInstancesOnNode)| {
         // A connection is translated only once on each node, so both levels share a hook for local instances.
         let action = if name == topology.node() {
@@ -263,7 +298,7 @@ fn node_choices(topology: &NetworkTopology, service: &NetworkService) -> Vec<(u6
         };
         (u64::from(node.weight.clamp(1, 1000)), action)
     };
-    selected_nodes(topology, service)
+    selected_nodes(topology, service, avoided_nodes)
         .into_iter()
         .map(choice)
         .collect()
@@ -283,16 +318,33 @@ fn round_robin(choices: &[(u64, String)]) -> Vec<String> {
     choices.iter().map(rule).collect()
 }
 
+fn service_chain(service: &NetworkService) -> String {
+    format!("service-{}", service.address)
+}
+
+fn replace_choices(chain: &str, choices: &[(u64, String)]) -> String {
+    format!("flush chain {TABLE} {chain}\n") + &add_rules(chain, &round_robin(choices))
+}
+
 fn instances_chain(node: &ServiceInstancesOnNode) -> String {
     format!("instances-{}", node.address)
 }
 
-/// Returns an `nft` script that replaces the rules of all `instances-ADDRESS` chains in one transaction.
-pub fn backends(topology: &NetworkTopology, states: &InstancesByRole) -> String {
+/// Returns an `nft` script that replaces the rules of both levels in one transaction. The `avoided_nodes` get
+/// only the connections that no other node can take.
+pub fn backends(
+    topology: &NetworkTopology,
+    states: &InstancesByRole,
+    avoided_nodes: &BTreeSet<String>,
+) -> String {
     // This command makes the script fail without the table, even on a node that has no instances.
     let mut script = format!("add chain {TABLE} balance\n");
     for (application, _, network) in topology.networks() {
         for (name, service) in &network.services {
+            script += &replace_choices(
+                &service_chain(service),
+                &node_choices(topology, service, avoided_nodes),
+            );
             let Some(local) = service.nodes.get(topology.node()) else {
                 continue;
             };
@@ -309,9 +361,7 @@ pub fn backends(topology: &NetworkTopology, states: &InstancesByRole) -> String 
                 .iter()
                 .map(|address| (1, format!("dnat ip to {address}")))
                 .collect();
-            let chain = instances_chain(local);
-            script += &format!("flush chain {TABLE} {chain}\n");
-            script += &add_rules(&chain, &round_robin(&choices));
+            script += &replace_choices(&instances_chain(local), &choices);
         }
     }
     script

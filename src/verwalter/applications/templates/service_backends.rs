@@ -1,8 +1,9 @@
-//! Keeps the nftables load balancer in step with the states of this node's instances.
+//! Keeps the nftables load balancer in step with the states of this node's instances and tunnels.
 //!
 //! lithos publishes an instance as stopping two seconds before the instance receives SIGTERM. The update must be
 //! done by then, so it depends on neither the leader nor the renderer.
 
+use std::collections::BTreeSet;
 use std::io::Seek;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::topology::SavedNetworkState;
+use super::topology::{NetworkTopology, SavedNetworkState};
 use super::{has_all_interfaces, ruleset};
 use crate::cluster::ClockReading;
 use crate::sys::fs::{lock, FileLock};
@@ -24,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval for checking that no other program has removed the table or an interface.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Updates the `instances-ADDRESS` chains of the table that the network role has loaded.
+/// Updates the `service-ADDRESS` and `instances-ADDRESS` chains of the table that the network role has loaded.
 pub struct ServiceBackendUpdater {
     storage: PathBuf,
     dry_run: bool,
@@ -34,6 +35,7 @@ pub struct ServiceBackendUpdater {
     saved_version: Option<(u64, i64, i64)>,
     /// The script of the last update. `None` if the rules in the kernel are unknown.
     applied: Option<String>,
+    avoided_nodes: BTreeSet<String>,
     running: Option<(Child, FileLock)>,
     next_poll_at: MonotonicTime,
     next_verify_at: MonotonicTime,
@@ -49,6 +51,7 @@ impl ServiceBackendUpdater {
             saved: None,
             saved_version: None,
             applied: None,
+            avoided_nodes: BTreeSet::new(),
             running: None,
             next_poll_at: MonotonicTime::ZERO,
             next_verify_at: MonotonicTime::ZERO,
@@ -82,6 +85,23 @@ impl ServiceBackendUpdater {
         self.needs_render
     }
 
+    /// Returns `None` on a node without applications.
+    pub fn topology(&self) -> Option<&NetworkTopology> {
+        self.saved.as_ref().map(|saved| &saved.topology)
+    }
+
+    pub fn avoid_nodes(&mut self, nodes: &BTreeSet<String>) {
+        if self.avoided_nodes != *nodes {
+            self.avoided_nodes.clone_from(nodes);
+            self.request_poll();
+        }
+    }
+
+    pub fn request_render(&mut self, problem: &str) {
+        log::warn!("{problem}; setting up the network of the applications again");
+        self.needs_render = true;
+    }
+
     pub fn request_poll(&mut self) {
         self.next_poll_at = MonotonicTime::ZERO;
     }
@@ -99,8 +119,7 @@ impl ServiceBackendUpdater {
             return;
         }
         if let Err(problem) = self.poll(now) {
-            log::warn!("{problem}; setting up the network of the applications again");
-            self.needs_render = true;
+            self.request_render(&problem);
         }
         let is_busy = self.running.is_some()
             || self.applied.is_none()
@@ -137,7 +156,11 @@ impl ServiceBackendUpdater {
             // Repeating the update fails if the table is gone.
             self.applied = None;
         }
-        let script = ruleset::backends(&saved.topology, &self.lithos.poll(|_| true, now));
+        let script = ruleset::backends(
+            &saved.topology,
+            &self.lithos.poll(|_| true, now),
+            &self.avoided_nodes,
+        );
         if self.applied.as_ref() == Some(&script) {
             return Ok(());
         }

@@ -231,9 +231,25 @@ fn an_unreachable_node_keeps_only_the_services_that_no_other_node_has() {
 }
 
 #[test]
+fn a_node_with_a_broken_tunnel_gets_only_the_connections_that_no_other_node_can_take() {
+    let topology = topology("alpha", &variables()).unwrap();
+    let addresses = Vec::from_iter(topology.tunnel_targets().values().map(Ipv4Addr::to_string));
+    assert_eq!(addresses, ["10.201.2.1", "10.201.3.1"]);
+    let script = ruleset::backends(&topology, &InstancesByRole::new(), &["gamma".into()].into());
+    assert_eq!(
+        rules(&script, "service-10.201.0.2"),
+        [
+            "numgen inc mod 3 < 1 goto instances-10.201.1.10",
+            "dnat ip to 10.201.2.10"
+        ]
+    );
+    assert_eq!(rules(&script, "service-10.201.0.3"), ["dnat ip to 10.201.3.20"]);
+}
+
+#[test]
 fn caddyfile_does_not_depend_on_instances_or_node_health() {
     let before = caddy::caddyfile(&topology("beta", &variables()).unwrap());
-    assert!(before.contains("https://shop.example.com {\n\treverse_proxy 10.201.0.2:8000 {"));
+    assert!(before.contains("\n\treverse_proxy 10.201.0.2:8000 {"));
     assert!(before.contains("https://new.example.com {\n\trespond \"No release is deployed.\" 503"));
     assert!(before.contains("handle @forwarded {\n\t\t\treverse_proxy 192.0.2.3:80 {"));
     assert!(before.contains("handle {\n\t\t\treverse_proxy 192.0.2.1:80 192.0.2.3:80 {"));

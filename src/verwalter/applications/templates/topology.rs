@@ -3,16 +3,15 @@
 //! The generators of nftables rules, `ip` commands and the Caddyfile accept only a [`NetworkTopology`], so every
 //! string that they write has passed `NetworkTopology::new`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::verwalter::applications::model::network_settings::{
-    validate_bridge, validate_domain, ApplicationSubnet,
-};
+use crate::verwalter::applications::model::network_settings::{validate_bridge, ApplicationSubnet};
+use crate::verwalter::applications::model::sites;
 use crate::verwalter::applications::model::variables::{
     ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode,
 };
@@ -70,8 +69,8 @@ impl NetworkTopology {
                     "another application has the same network or bridge; change `bridged-network` in the sandbox".into(),
                 ));
             }
+            sites::validate(&network.domains, &network.sites).map_err(explain)?;
             for domain in network.domains.keys() {
-                validate_domain(domain).map_err(explain)?;
                 if !domains.insert(domain) {
                     return Err(explain(format!(
                         "the domain {domain:?} is used twice; change `application.domains` in the sandbox"
@@ -111,7 +110,34 @@ impl NetworkTopology {
         })
     }
 
-    pub(super) fn node(&self) -> &str {
+    pub fn domains(&self) -> BTreeSet<&str> {
+        let networks = self.variables.networks.values();
+        networks
+            .flat_map(|network| sites::whole_domains(&network.domains))
+            .map(String::as_str)
+            .collect()
+    }
+
+    /// Returns an address inside the tunnel for each other node that has instances. The nodes that the leader
+    /// cannot reach are omitted, because this node's own rules refuse packets to them.
+    pub fn tunnel_targets(&self) -> BTreeMap<String, Ipv4Addr> {
+        let mut targets = BTreeMap::new();
+        for (_, subnet, network) in self.networks() {
+            for name in network.services.values().flat_map(|service| service.nodes.keys()) {
+                if let Some(member) = self
+                    .member(name)
+                    .filter(|member| !member.is_unreachable && *name != self.node)
+                {
+                    targets
+                        .entry(name.clone())
+                        .or_insert(subnet.address(member.number, 1));
+                }
+            }
+        }
+        targets
+    }
+
+    pub fn node(&self) -> &str {
         &self.node
     }
 

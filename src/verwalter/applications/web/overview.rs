@@ -10,7 +10,8 @@ use serde_json::{json, Map, Value};
 use crate::application::process::PROCESSES_VARIABLE;
 use crate::cluster::ClockReading;
 use crate::verwalter::applications::admission::release_rules::{RESTART_VARIABLE, STOPPED_VARIABLE};
-use crate::verwalter::applications::model::status::{has_application_state, ApplicationStatus};
+use crate::verwalter::applications::model::status::has_application_state;
+use crate::verwalter::applications::probes::application_statuses;
 use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::instances::InstancesByRole;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
@@ -29,7 +30,8 @@ pub fn describe_all(
         return Map::new();
     };
     let reports = reported_instances(daemon, now);
-    let statuses = ApplicationStatus::all(schedule).into_iter();
+    let applications = &daemon.distribution.deployments().applications;
+    let statuses = application_statuses(schedule, applications, daemon.instances.problems()).into_iter();
     let statuses = statuses.filter(|(name, _)| selected.is_none_or(|selected| selected == name));
     let described = statuses.map(|(name, status)| {
         let rollout = RoleRolloutProgress::for_role(schedule, &name)
@@ -37,7 +39,7 @@ pub fn describe_all(
             .flatten()
             .unwrap_or_default();
         let versions = [status.preparing.as_ref(), Some(&rollout.from), Some(&rollout.to)];
-        let settings = daemon.distribution.deployments().applications.get(&name);
+        let settings = applications.get(&name);
         let description = json!({
             "processes": describe_processes(daemon, &name, versions.into_iter().flatten(), &reports),
             "domains": Vec::from_iter(settings.into_iter().flat_map(|settings| settings.domains.keys())),

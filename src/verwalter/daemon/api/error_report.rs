@@ -118,6 +118,12 @@ impl VerwalterDaemon {
                 (Some(component), _) if component.is_scheduler_failure() => continue,
                 (Some(_), _) if is_sensitive && !self.reports_scheduler_errors(now) => continue,
                 (Some(_), _) => StatusErrorKind::Other,
+                // The affected node raises the alert itself, so that it needs no leader.
+                (_, Some(kind)) if kind.is_on_request_path() => match kind {
+                    _ if problem.is_some_and(|problem| problem.node != self.options.hostname) => continue,
+                    ClusterProblemKind::Renewal => StatusErrorKind::Other,
+                    _ => StatusErrorKind::RequestPath,
+                },
                 _ if !reports_cluster_errors => continue,
                 (_, Some(ClusterProblemKind::Instances)) => continue,
                 (_, Some(ClusterProblemKind::Unreachable)) => StatusErrorKind::NodeUnreachable,

@@ -113,7 +113,13 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         ("election", daemon.network.election_progress(now.monotonic)),
         ("lithos", daemon.instances.old_lithos_warning()),
         ("wireguard", daemon.instances.wireguard_key_error()),
-        ("forwarding", daemon.backends.warning()),
+        (
+            "forwarding",
+            daemon
+                .backends
+                .warning()
+                .filter(|_| !daemon.request_path.is_forwarding_proven()),
+        ),
         ("image-dir", daemon.distribution.image_dir_warning()),
         ("release-variables", daemon.distribution.release_warning()),
         ("scheduler", unconfigured_warning(daemon)),

@@ -82,6 +82,7 @@ impl ActiveScheduleManager {
             } else {
                 RendererLaunchMethod::CurrentExe
             },
+            machine_id: Some(options.id),
             lithos_metrics: options.lithos.clone(),
             dry_run: options.dry_run,
             time_limit: options.time_limit.unwrap_or(defaults.time_limit),

@@ -22,8 +22,8 @@ use crate::metrics::instance::InstanceExitCause;
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::model::status::ApplicationStatus;
 use crate::verwalter::applications::model::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
+use crate::verwalter::applications::probes::application_statuses;
 use crate::verwalter::applications::templates::served_domains;
 use crate::verwalter::apply::RenderState;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
@@ -253,7 +253,7 @@ impl ImageDistributionSupervisor {
                 self.last_inputs.proxy.clone()
             } else {
                 self.next_proxy_check_at = now + PROXY_CHECK_INTERVAL;
-                proxy_status(active_schedule, now)
+                proxy_status(active_schedule, instances, now)
             };
             let inputs = DaemonToDistributionUpdate {
                 proxy,
@@ -263,7 +263,7 @@ impl ImageDistributionSupervisor {
                     .as_mut()
                     .and_then(|installed| installed.report(network, scheduling, active_schedule, now))
                     .unwrap_or_default(),
-                ..collect_inputs(network, active_schedule, instances, now)
+                ..collect_inputs(network, active_schedule, instances, &self.report.deployments, now)
             };
             if inputs != self.last_inputs {
                 running.channel.send(&inputs);
@@ -391,6 +391,7 @@ fn collect_inputs(
     network: &ClusterProtocolDriver,
     active_schedule: &ActiveScheduleManager,
     instances: &InstanceHealthTracker,
+    catalog: &DeployedReleaseCatalog,
     now: MonotonicTime,
 ) -> DaemonToDistributionUpdate {
     let wall_time = UnixTime::now();
@@ -446,7 +447,9 @@ fn collect_inputs(
             .filter_map(|(role, state)| Some((role.clone(), state.ok()?.into_summary())))
             .collect(),
         application_status: schedule
-            .map(|schedule| ApplicationStatus::all(schedule.data()))
+            .map(|schedule| {
+                application_statuses(schedule.data(), &catalog.applications, instances.problems())
+            })
             .unwrap_or_default(),
         schedule: schedule
             .map(|schedule| schedule.stamp().hash.clone())
@@ -459,7 +462,11 @@ fn collect_inputs(
     }
 }
 
-fn proxy_status(active_schedule: &ActiveScheduleManager, now: MonotonicTime) -> Option<NodeProxyStatus> {
+fn proxy_status(
+    active_schedule: &ActiveScheduleManager,
+    instances: &InstanceHealthTracker,
+    now: MonotonicTime,
+) -> Option<NodeProxyStatus> {
     let mut roles = active_schedule.status(now).into_iter();
     let served = match roles.find(|status| status.role == NETWORK_ROLE)?.error {
         // After a failed reload, the Caddyfile is not the configuration that Caddy runs.
@@ -472,6 +479,7 @@ fn proxy_status(active_schedule: &ActiveScheduleManager, now: MonotonicTime) -> 
     Some(NodeProxyStatus {
         error: served.as_ref().err().cloned(),
         domains: served.unwrap_or_default(),
+        unverified_domains: instances.unverified_domains().clone(),
     })
 }
 

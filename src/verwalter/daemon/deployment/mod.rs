@@ -27,6 +27,21 @@ impl VerwalterDaemon {
         }
     }
 
+    /// Advances the checks of the request path, and acts on their results. Returns whether the report has changed.
+    pub fn check_request_path(&mut self, now: ClockReading) -> bool {
+        let has_changed = self.request_path.turn(self.backends.topology(), now);
+        self.backends.avoid_nodes(self.request_path.unreachable_nodes());
+        // Without the role, this node has nothing to repair the network from.
+        if self.request_path.take_repair_request() && self.active_schedule.is_applied(NETWORK_ROLE) {
+            self.backends
+                .request_render("the firewall rules are missing or IP forwarding is off");
+        }
+        if has_changed {
+            self.instances.set_request_path(self.request_path.report());
+        }
+        has_changed
+    }
+
     /// Exchanges state with the image distribution process. `is_readable` means that its socket has data.
     pub fn update_distribution(&mut self, is_readable: bool, now: ClockReading) {
         let components = (

@@ -15,6 +15,7 @@ use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::applications::model::input::NodeApplicationReport;
 use crate::verwalter::applications::node::health_report::ApplicationReportCollector;
+use crate::verwalter::applications::probes::RequestPathReport;
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
 use crate::verwalter::daemon::TIMER_SLACK;
@@ -66,6 +67,7 @@ pub struct InstanceHealthTracker {
     /// Whether this node has a sandbox with the key `application`.
     has_applications: bool,
     local_applications: NodeApplicationReport,
+    request_path: RequestPathReport,
     next_scan_at: MonotonicTime,
     was_applied: bool,
     /// The roles (applications) on this node that have failed to apply or are not applied yet.
@@ -121,6 +123,7 @@ impl InstanceHealthTracker {
             ),
             has_applications: false,
             local_applications: NodeApplicationReport::default(),
+            request_path: RequestPathReport::default(),
             local_services: InstancesByRole::new(),
             next_scan_at: MonotonicTime::ZERO,
             was_applied: false,
@@ -215,6 +218,15 @@ impl InstanceHealthTracker {
 
     pub fn has_applications(&self) -> bool {
         self.has_applications
+    }
+
+    pub fn set_request_path(&mut self, report: &RequestPathReport) {
+        self.request_path.clone_from(report);
+        self.update_pending = true;
+    }
+
+    pub fn unverified_domains(&self) -> &BTreeSet<String> {
+        &self.request_path.unverified_domains
     }
 
     pub fn request_scan(&mut self, now: ClockReading) {
@@ -369,6 +381,7 @@ impl InstanceHealthTracker {
                 .filter(|_| self.election_role.0)
                 .cloned()
                 .collect(),
+            request_path: self.request_path.problems.clone(),
             roles: Some(self.published_progress.clone()),
             applications: self.local_applications.clone(),
         };
@@ -396,7 +409,12 @@ impl InstanceHealthTracker {
     ) -> Vec<ClusterProblem> {
         let local_problems = instances::instance_problems(&self.hostname, &self.local_services);
         let mut all: Vec<ClusterProblem> = local_problems.collect();
-        all.extend(self.duplicate_ids.iter().cloned());
+        all.extend(
+            self.duplicate_ids
+                .iter()
+                .chain(&self.request_path.problems)
+                .cloned(),
+        );
         match self.election_role {
             (true, _) => {
                 all.extend(self.nodes_with_errors.iter().map(|node| has_errors_problem(node)));
@@ -411,6 +429,7 @@ impl InstanceHealthTracker {
                         (false, _) => all.push(unreachable_problem(&peer.hostname, &reachable_names)),
                         (true, Some((_, report))) => {
                             all.extend(instances::instance_problems(&peer.hostname, &report.instances));
+                            all.extend(report.request_path.iter().cloned());
                         }
                         (true, None) => {}
                     }

@@ -1,7 +1,7 @@
 // The page of one application: its problems, rollout, services, instances, charts, releases, jobs and logs.
 import { ApplicationCharts } from "./application-charts.js";
 import { ApplicationLogView } from "./application-logs.js";
-import { fetchApplications, healthOf, incomingVersion, servicesOf } from "./applications.js";
+import { fetchApplications, healthOf, incomingVersion, isOutage, servicesOf } from "./applications.js";
 import { fares, troubles } from "./instances.js";
 import { el, get, live, show } from "./live.js";
 import { drainButton } from "./placing.js";
@@ -56,14 +56,14 @@ function instanceNotices() {
 
 function problems() {
   const { status, application: { rollout, nodes, status: { problems } } } = state;
-  const nodeProblems = troubles(status).filter(({ role, node }) => !role && Object.keys(nodes[node]?.scheduled ?? {}).length);
+  const nodeProblems = troubles(status).filter(({ role, daemon, node }) => !role && !daemon && Object.keys(nodes[node]?.scheduled ?? {}).length);
   const nodeLink = node => el("a", { href: home(node, address(name)) }, "Details");
   return [
     status.leader ? null : notice("bad", "The cluster has no leader, so the state of other nodes is unknown and rollouts are paused."),
     some(instanceNotices(), MAX_VISIBLE_PROBLEMS, notices => notices),
     some(nodeProblems, MAX_VISIBLE_PROBLEMS, part => part.map(({ node, kind, text }) =>
       kind === "silent" ? notice("bad", `${node} is unreachable`) : notice("warn", `${node} ${text}`, nodeLink(node)))),
-    problems.map(({ severity, message }) => notice(severity === "error" ? "bad" : "warn", message)),
+    problems.map(problem => notice(isOutage(problem) ? "bad" : "warn", problem.message)),
     rollout.failed ? notice("warn", `Release ${rollout.failed} failed: ${rollout.why}`, logsButton({})) : null,
   ];
 }

@@ -31,7 +31,7 @@ function condition(node, data, now) {
   const drained = object(data.drained)[node.hostname], [first] = node.troubles;
   if (node.alive === false) return ["bad", `unreachable${since(now, node.since)}`];
   if (node.ails) return ["bad", "has errors"];
-  if (first) return ["bad", `${first.role} ${String(first.text).split(/[:,]| at /)[0]}`.trim()];
+  if (first) return ["bad", `${first.role} ${String(first.text).split(/[:,;]| at /)[0]}`.trim()];
   if (drained) return ["warn", Object.keys(object(drained.left)).length ? "draining" : `drained${since(now, drained.since)}`];
   if (node.alive && !node.applied) return ["warn", "applying changes"];
   if (node.alive) return ["good", "up"];
@@ -71,7 +71,7 @@ function problems(status, others, all, data, now) {
     else if (node.ails) add("bad", el("a", { href: home(node.hostname) }, node.hostname), " has errors.");
   }
   const told = all.flatMap(node => node.troubles.map(one => [one, node])).filter(([{ kind }]) => kind !== "errors" && kind !== "silent");
-  for (const [[one, node], ...same] of alike(told, ([{ node, role, daemon, text }]) => role ? `${role}/${daemon} ${String(text).split(",")[0]}` : node)) {
+  for (const [[one, node], ...same] of alike(told, ([{ node, role, daemon, text }]) => role ? `${role}/${daemon} ${String(text).split(",")[0]}` : daemon ? text : node)) {
     add("bad", trouble(one, node), same.length ? `; also on ${count(same.length, "other node")}` : null);
   }
   // Only the leader knows a machine by the name that it has from --hostname.

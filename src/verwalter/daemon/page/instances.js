@@ -8,7 +8,7 @@ const MOST = 20;
 
 /** What one says is wrong in the cluster: `[{node, role, daemon, text}]`, and the names under which its errors have the same. */
 export const troubles = status => list(status.troubles).map(object);
-export const subject = ({ node, role, daemon }) => role ? `${role}/${daemon} on ${node}` : String(node);
+export const subject = ({ node, role, daemon }) => role ? `${role}/${daemon} on ${node}` : daemon ? `${daemon} on ${node}` : String(node);
 
 /** One of them in a line, with a way to the role on the machine where it is wrong. */
 export function trouble({ node, role, daemon, text }, machine) {

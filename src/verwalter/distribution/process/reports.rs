@@ -10,6 +10,7 @@ use crate::application::process::PROCESSES_VARIABLE;
 use crate::cluster::ClockReading;
 use crate::image::architecture::HOST_ARCHITECTURE;
 use crate::verwalter::applications::admission::sandbox_rules::ApplicationSettingsByName;
+use crate::verwalter::applications::model::sites::whole_domains;
 use crate::verwalter::applications::model::status::ApplicationStatus;
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::distribution::ipc::{
@@ -406,7 +407,11 @@ pub(super) fn rollout_status(
                 .proxy
                 .as_ref()
                 .zip(process.applications.get(application));
-            node.proxy_error = proxy.and_then(|(proxy, settings)| proxy.error_for(settings.domains.keys()));
+            node.unverified_domains = proxy
+                .map(|(proxy, _)| proxy.unverified_domains.clone())
+                .unwrap_or_default();
+            node.proxy_error =
+                proxy.and_then(|(proxy, settings)| proxy.error_for(whole_domains(&settings.domains)));
         }
     }
     let mut roles = process
@@ -440,7 +445,7 @@ pub(super) fn rollout_status(
         domains: Vec::from_iter(
             settings
                 .into_iter()
-                .flat_map(|settings| settings.domains.keys().cloned()),
+                .flat_map(|settings| whole_domains(&settings.domains).cloned()),
         ),
     }
 }

@@ -287,6 +287,20 @@ fn a_node_whose_proxy_stays_down_fails_the_deployment() {
     assert_eq!((&lines[0], code), (&expected, Some(11)));
 }
 
+#[test]
+fn a_url_without_a_certificate_is_not_announced() {
+    let mut status = application_status("v2", serde_json::json!({}));
+    let node = status.nodes.values_mut().next().unwrap();
+    node.unverified_domains.insert("shop.example.com".into());
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    for millis in [0, 5000] {
+        assert_eq!(monitor.step(&status, at(millis)).1, None);
+    }
+    let (lines, code) = monitor.step(&status, at(15_000));
+    assert!(lines[0].starts_with("warning: https://shop.example.com does not work yet"));
+    assert_eq!((&*lines[1], code), ("shop v2 is running", Some(0)));
+}
+
 /// Returns the last lines and the exit code of a complete rollout during which the scheduler reports `problem`.
 fn outcome_with_problem(severity: &str, problem: &str) -> (Vec<String>, Option<i32>) {
     let application = serde_json::json!({"problems": [{"severity": severity, "message": problem}]});

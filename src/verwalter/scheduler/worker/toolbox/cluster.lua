@@ -155,7 +155,7 @@ function Plan:chooser(role, hosts, options)
         return number == 0 and placed or nil
     end
     return function(number, before)
-        local is_balanced = moves.is_balanced(self.state, role)
+        local is_balanced = options.balance or moves.is_balanced(self.state, role)
         local placed, missing = not is_balanced and stays(number, before), nil
         if placed then return placed, 0 end
         if is_balanced then
@@ -201,6 +201,7 @@ end
 -- is silent, unless that has lasted for `off_after` seconds or an operator says that it is off there.
 -- `persistent`: whether instances stay on the nodes that hold their data. By default, the container file of a deployed release decides.
 -- `graceful`: scaling down first takes instances out of service, as a drain does, and stops them when all nodes have applied that.
+-- `balance`: running instances may move in this run, as after `verwalter balance`.
 function Plan:spread(role, daemon, count, settings, options)
     options = options or {}
     local name = role .. "/" .. daemon

@@ -1,0 +1,129 @@
+#!/usr/bin/env bats
+# Injects faults into three servers under load, and checks one rule: either requests succeed again within 10 seconds, or the status
+# names the cause within 30 seconds and an alert follows. After each fault, the cluster must recover without an operator.
+# bats file_tags=root,young,system
+load shop
+load faults
+
+setup() {
+    cluster_create alpha beta gamma
+    cat >www/cgi-bin/write <<'SH'
+#!/bin/sh
+body=$(head -c "$CONTENT_LENGTH")
+if wget -qT 3 -O /dev/null --post-data "${body%%;*}" "$DB_URL/cgi-bin/table?writes"; then
+    printf 'Content-Type: text/plain\r\n\r\n%s' "$body"
+else
+    printf 'Status: 500 No database\r\n\r\n'
+fi
+SH
+    chmod +x www/cgi-bin/write
+    cluster_set_up
+    application_create shop --data gamma
+    shop _deploy
+    within 60 serves one
+}
+
+teardown() {
+    shop_report
+    cluster_destroy
+}
+
+on_running_nodes() {
+    local node
+    for node in $(running_nodes); do on "$node" timeout 3 "$@" || true; done
+}
+
+failures() { grep -c ' failed: ' "$CLUSTER/load.log" || true; }
+status_names_cause() { on_running_nodes verwalter status | grep -E -- "$cause"; }
+alert_names_cause() { on_running_nodes cantal alerts | grep -E -- "$cause"; }
+
+has_recovered() {
+    local node before
+    for node in $NODES; do on "$node" verwalter status || return; done
+    before=$(failures)
+    sleep 3
+    [ "$(failures)" = "$before" ]
+}
+
+# survive FAULT NODE
+survive() {
+    local start=$SECONDS scale=${TEST_TIMEOUT_SCALE:-1} early=0 verdict=''
+    echo "injecting $1 on $2"
+    "begin_$1" "$2"
+    while [ -z "$verdict" ] && [ $((SECONDS - start)) -lt $((30 * scale)) ]; do
+        [ $((SECONDS - start)) -gt $((10 * scale)) ] || early=$(failures)
+        if status_names_cause; then verdict="named after $((SECONDS - start)) s"; else sleep 1; fi
+    done
+    if [ -n "$verdict" ]; then
+        within 120 alert_names_cause
+    else
+        [ "$(failures)" = "$early" ] || { on_running_nodes verwalter status; false; }
+        verdict=healed
+    fi
+    "end_$1" "$2"
+    within 120 has_recovered
+    echo "# $1 on $2: $verdict" >&3
+}
+
+start_writing() { ACKNOWLEDGED=$CLUSTER/acknowledged REQUESTS_PER_SECOND=20 POST_PATH=/cgi-bin/write load_start shop.example.com $NODES; }
+
+has_every_write() {
+    # The load must have lasted through all faults.
+    not grep ' requests, ' "$CLUSTER/load.log"
+    load_stop >/dev/null || true
+    [ -s "$CLUSTER/acknowledged" ]
+    not grep -vxFf <(rows writes) "$CLUSTER/acknowledged"
+    has_rows 0 '^$' writes
+    [ -z "$(rows writes | sort | uniq -d)" ]
+}
+
+@test "a killed Caddy and disabled forwarding heal, a blocked tunnel is named, and no write is lost" {
+    start_writing
+    survive killed_caddy alpha
+    survive disabled_forwarding gamma
+    not prints 'request-path-broken|verwalter-error' on_running_nodes cantal alerts --json
+    survive blocked_tunnel beta
+    has_every_write
+}
+
+# FAULT_SEQUENCE, such as "power_cut:beta flushed_rules:alpha", replaces the random choice.
+# bats test_tags=long,seeded
+@test "a random sequence of faults heals or is named, and no write is lost" {
+    local nodes sequence=${FAULT_SEQUENCE:-} step
+    read -ra nodes <<<"$NODES"
+    RANDOM=$SEED
+    [ -n "$sequence" ] || for _ in 1 2 3 4; do sequence+=" ${FAULTS[RANDOM % ${#FAULTS[@]}]}:${nodes[RANDOM % 3]}"; done
+    start_writing
+    for step in $sequence; do survive "${step%:*}" "${step#*:}"; done
+    has_every_write
+}
+
+# bats test_tags=long
+@test "a node whose disk is full boots with its network" {
+    on beta sh -ec 'systemctl stop verwalter; ip link delete app-201; nft flush ruleset
+        mkdir /run/saved; cp -a /var/lib/verwalter/network.* /var/lib/verwalter/wireguard.key /run/saved
+        mount -t tmpfs -o size=1m tmpfs /var/lib/verwalter; cp -a /run/saved/* /var/lib/verwalter
+        mount --bind /var/lib/verwalter /tmp'
+    not on beta dd if=/dev/zero of=/var/lib/verwalter/filler bs=4k
+    on beta verwalter render --restore-network
+    on beta ip link show app-201
+    within 30 prints '^hello$' https beta https://shop.example.com/cgi-bin/write --data hello
+}
+
+# bats test_tags=long
+@test "without a leader, the survivor serves every request, and web spreads out again when the nodes return" {
+    machine_kill alpha beta
+    sleep $((10 * ${TEST_TIMEOUT_SCALE:-1}))
+    for _ in {1..10}; do
+        prints '^hello$' https gamma https://shop.example.com/cgi-bin/write --data hello --max-time 1
+    done
+    server_boot alpha
+    within 60 has_instances 3 web
+    server_boot beta
+    is_spread() { [ "$(node_of web | xargs)" = "$NODES" ]; }
+    within 60 serves one
+    not is_spread
+    load_start shop.example.com $NODES
+    within 120 is_spread
+    load_stop
+}

@@ -1,0 +1,33 @@
+//! The sandbox key `sites`, with the proxy settings of an application's domains.
+//!
+//! The settings also pass through the Lua scheduler, which encodes an empty table as an array. Empty values are
+//! therefore omitted.
+
+use std::collections::BTreeMap;
+
+use crate::config::keys::keys;
+
+keys! {
+    /// The proxy settings of one domain, including its path routes.
+    #[derive(Default)]
+    pub struct SiteConfig {
+        /// Domain to which every request is redirected, with its path and query.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        redirect: Option<String>,
+        /// Maps user names to the output of `caddy hash-password`. Visitors must log in with HTTP basic authentication.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        passwords: BTreeMap<String, String>,
+        /// Addresses or networks of the load balancers whose `X-Forwarded-*` headers are passed on.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        trusted_proxies: Vec<String>,
+        /// Compresses text responses with zstd or gzip.
+        #[serde(default)]
+        compress: bool,
+        /// Passes gRPC requests to the service over HTTP/2 without TLS.
+        #[serde(default)]
+        grpc: bool,
+        /// Further Caddyfile directives for the site.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        caddy: Option<String>,
+    }
+}

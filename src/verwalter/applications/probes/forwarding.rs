@@ -1,0 +1,115 @@
+//! Checks that this node forwards the connections between containers.
+//!
+//! Our nftables table counts new connections before and after the other firewalls of the host. A difference shows
+//! that one of them drops our packets, whichever program has configured it.
+
+use std::io;
+use std::time::Duration;
+
+use super::CheckFailure;
+use crate::sys::netlink::NetlinkSocket;
+use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::templates::ruleset::{ADMITTED_COUNTER, FORWARDED_COUNTER, TABLE_NAME};
+use crate::verwalter::applications::templates::FORWARDING_SYSCTL;
+use crate::verwalter::instances::ClusterProblemKind;
+
+/// Without any traffic, a repaired firewall cannot be detected. The problem expires after this time.
+const EVIDENCE_LIFETIME: Duration = Duration::from_secs(300);
+
+/// The network role must be applied again.
+pub struct DamagedNetwork;
+
+#[derive(Debug, Clone, Copy, Default)]
+struct ConnectionCounts {
+    admitted: u64,
+    forwarded: u64,
+}
+
+#[derive(Default)]
+pub struct ForwardingCheck {
+    counts: Option<ConnectionCounts>,
+    last_drop_at: Option<MonotonicTime>,
+    is_proven: bool,
+}
+
+impl ForwardingCheck {
+    pub fn run_round(&mut self, now: MonotonicTime) -> Result<(), DamagedNetwork> {
+        match read_counts() {
+            Ok(counts) => self.compare(counts, now),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Err(DamagedNetwork),
+            Err(e) => log::debug!("cannot check packet forwarding: {e}"),
+        }
+        match std::fs::read(FORWARDING_SYSCTL) {
+            Ok(value) if value.trim_ascii() == b"0" => Err(DamagedNetwork),
+            _ => Ok(()),
+        }
+    }
+
+    fn compare(&mut self, counts: ConnectionCounts, now: MonotonicTime) {
+        self.last_drop_at = self.last_drop_at.filter(|at| now < *at + EVIDENCE_LIFETIME);
+        let Some(before) = self.counts.replace(counts) else {
+            return;
+        };
+        // A new table starts its counters at zero, at an unknown moment of the round.
+        let (Some(admitted), Some(forwarded)) = (
+            counts.admitted.checked_sub(before.admitted),
+            counts.forwarded.checked_sub(before.forwarded),
+        ) else {
+            return;
+        };
+        // The counters are read one after the other, so a busy node shows small differences.
+        let dropped = admitted.saturating_sub(forwarded);
+        if dropped >= 2 && dropped >= admitted / 10 {
+            (self.last_drop_at, self.is_proven) = (Some(now), false);
+        } else if forwarded > 0 {
+            (self.last_drop_at, self.is_proven) = (None, true);
+        }
+    }
+
+    pub fn is_proven(&self) -> bool {
+        self.is_proven
+    }
+
+    pub fn failure(&self) -> Option<CheckFailure> {
+        self.last_drop_at.map(|_| CheckFailure {
+            kind: ClusterProblemKind::Network,
+            subject: "forwarding".into(),
+            text: "drops the connections between containers in its firewall; allow forwarding from and to the \
+                   interfaces app-*, for example with `ufw route allow in on app-+` and `ufw route allow out on \
+                   app-+`"
+                .into(),
+        })
+    }
+}
+
+fn read_counts() -> io::Result<ConnectionCounts> {
+    let mut socket = NetlinkSocket::netfilter()?;
+    Ok(ConnectionCounts {
+        admitted: socket.counted_packets(TABLE_NAME, ADMITTED_COUNTER)?,
+        forwarded: socket.counted_packets(TABLE_NAME, FORWARDED_COUNTER)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dropped_connections_are_a_problem_until_connections_pass_again() {
+        let mut check = ForwardingCheck::default();
+        for (seconds, admitted, forwarded, is_failing) in [
+            (0, 500, 0, false),
+            (2, 9500, 8990, false),
+            (4, 9506, 8990, true),
+            (6, 9506, 8990, true),
+            (8, 0, 0, true),
+            (10, 1, 1, false),
+            (12, 9, 5, true),
+            (400, 9, 5, false),
+        ] {
+            let now = MonotonicTime::from_millis(seconds * 1000);
+            check.compare(ConnectionCounts { admitted, forwarded }, now);
+            assert_eq!(check.failure().is_some(), is_failing, "after {seconds} s");
+        }
+    }
+}

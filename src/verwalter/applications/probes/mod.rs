@@ -1,0 +1,203 @@
+//! Checks the path that requests take through this node: Caddy, its certificates, packet forwarding and the
+//! tunnel to each other node.
+//!
+//! The checks need no leader and never block. The load balancer avoids the nodes that fail them, and a problem
+//! that lasts appears in this node's health report.
+
+mod certificate;
+mod forwarding;
+mod https;
+mod site_conflicts;
+mod tls_handshake;
+mod tunnel;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+
+use self::forwarding::ForwardingCheck;
+use self::https::HttpsChecks;
+use self::tunnel::TunnelProbes;
+use super::model::input::ApplicationSettings;
+use super::model::status::{ApplicationProblem, ApplicationProblemSeverity, ApplicationStatus};
+use super::templates::topology::NetworkTopology;
+use crate::cluster::ClockReading;
+use crate::sys::time::MonotonicTime;
+use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// A restart or a new node causes shorter failures, which need no operator.
+const REPORT_DELAY: Duration = Duration::from_secs(10);
+/// A new domain needs this time to obtain its certificate.
+const DOMAIN_REPORT_DELAY: Duration = Duration::from_secs(20);
+
+/// The results of the checks on one node.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct RequestPathReport {
+    pub problems: Vec<ClusterProblem>,
+    /// The domains without a successful TLS handshake, including those that are too new to be a problem.
+    pub unverified_domains: BTreeSet<String>,
+}
+
+/// A failed check. `text` continues a sentence that starts with the node's name.
+#[derive(Debug, PartialEq)]
+struct CheckFailure {
+    kind: ClusterProblemKind,
+    /// A domain, or the name of the check.
+    subject: String,
+    text: String,
+}
+
+#[derive(Default)]
+pub struct RequestPathMonitor {
+    tunnels: TunnelProbes,
+    forwarding: ForwardingCheck,
+    https: HttpsChecks,
+    site_conflicts: Vec<CheckFailure>,
+    /// `None` on a node without applications.
+    next_round_at: Option<MonotonicTime>,
+    failing_since: BTreeMap<String, MonotonicTime>,
+    needs_repair: bool,
+    report: RequestPathReport,
+}
+
+impl RequestPathMonitor {
+    pub fn deadline(&self) -> Option<MonotonicTime> {
+        self.next_round_at.into_iter().chain(self.https.deadline()).min()
+    }
+
+    /// Runs the checks that are due. Returns whether the report has changed.
+    pub fn turn(&mut self, topology: Option<&NetworkTopology>, now: ClockReading) -> bool {
+        let Some(topology) = topology else {
+            return self.next_round_at.is_some() && std::mem::take(self).report != self.report;
+        };
+        if self.deadline().is_some_and(|due| now.monotonic < due) {
+            return false;
+        }
+        if self.next_round_at.is_none_or(|due| now.monotonic >= due) {
+            self.next_round_at = Some(now.monotonic + ROUND_INTERVAL);
+            self.tunnels.run_round(topology.tunnel_targets());
+            self.needs_repair |= self.forwarding.run_round(now.monotonic).is_err();
+            let domains = topology.domains();
+            self.site_conflicts = site_conflicts::find(&domains);
+            self.https.set_domains(&domains);
+        }
+        self.https.advance(now);
+        let report = RequestPathReport {
+            problems: self.lasting_problems(topology.node(), now),
+            unverified_domains: self.https.unverified_domains(now.wall),
+        };
+        std::mem::replace(&mut self.report, report) != self.report
+    }
+
+    fn lasting_problems(&mut self, node: &str, now: ClockReading) -> Vec<ClusterProblem> {
+        let mut failures = self.https.failures(now.wall);
+        failures.extend(self.tunnels.failure());
+        failures.extend(self.forwarding.failure());
+        let previous = std::mem::take(&mut self.failing_since);
+        let mut problems = Vec::new();
+        for failure in failures.iter().chain(&self.site_conflicts) {
+            let since = previous.get(&failure.subject).copied().unwrap_or(now.monotonic);
+            let is_duplicate = self
+                .failing_since
+                .insert(failure.subject.clone(), since)
+                .is_some();
+            let delay = match failure.kind {
+                ClusterProblemKind::Domain => DOMAIN_REPORT_DELAY,
+                _ => REPORT_DELAY,
+            };
+            if !is_duplicate && now.monotonic >= since + delay {
+                problems.push(ClusterProblem {
+                    node: node.into(),
+                    daemon: failure.subject.clone(),
+                    text: failure.text.clone(),
+                    kind: failure.kind,
+                    ..ClusterProblem::default()
+                });
+            }
+        }
+        problems
+    }
+
+    pub fn report(&self) -> &RequestPathReport {
+        &self.report
+    }
+
+    /// Returns the nodes that this node cannot reach through the tunnel.
+    pub fn unreachable_nodes(&self) -> &BTreeSet<String> {
+        self.tunnels.unreachable_nodes()
+    }
+
+    /// Returns whether another program has removed the firewall rules or disabled forwarding since the last call.
+    pub fn take_repair_request(&mut self) -> bool {
+        std::mem::take(&mut self.needs_repair)
+    }
+
+    /// Returns whether connections between containers have passed all firewalls of this node.
+    pub fn is_forwarding_proven(&self) -> bool {
+        self.forwarding.is_proven()
+    }
+}
+
+/// Returns the status of each application in `schedule`, with the `problems` of the request path that affect it.
+pub fn application_statuses(
+    schedule: &Map<String, Value>,
+    settings: &BTreeMap<String, ApplicationSettings>,
+    problems: &[ClusterProblem],
+) -> BTreeMap<String, ApplicationStatus> {
+    let mut statuses = ApplicationStatus::all(schedule);
+    for (name, status) in &mut statuses {
+        if let Some(settings) = settings.get(name) {
+            let affecting = problems.iter().filter_map(|problem| effect(problem, settings));
+            status.problems.extend(affecting);
+        }
+    }
+    statuses
+}
+
+/// A domain's problem is only a warning, because people deploy before they change their DNS records.
+fn effect(problem: &ClusterProblem, settings: &ApplicationSettings) -> Option<ApplicationProblem> {
+    use ApplicationProblemSeverity::{Error, Warning};
+    let is_own_domain = settings.domains.contains_key(&problem.daemon);
+    let severity = match problem.kind {
+        ClusterProblemKind::Network => Error,
+        ClusterProblemKind::Proxy if !settings.domains.is_empty() => Error,
+        ClusterProblemKind::Domain | ClusterProblemKind::Renewal if is_own_domain => Warning,
+        _ => return None,
+    };
+    Some(ApplicationProblem {
+        severity,
+        message: format!("{} {}", problem.node, problem.text),
+        broken_domain: (problem.kind == ClusterProblemKind::Domain).then(|| problem.daemon.clone()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_problem_affects_only_the_applications_that_depend_on_it() {
+        use ApplicationProblemSeverity::{Error, Warning};
+        let public = from_value(json!({"domains": {"shop.example.com": ""}})).unwrap();
+        for (kind, subject, on_public, on_private) in [
+            ("network", "tunnel", Some(Error), Some(Error)),
+            ("proxy", "proxy", Some(Error), None),
+            ("domain", "shop.example.com", Some(Warning), None),
+            ("domain", "blog.example.com", None, None),
+            ("silent", "", None, None),
+        ] {
+            let problem = from_value(json!({"node": "beta", "kind": kind, "daemon": subject})).unwrap();
+            let severity = |settings| effect(&problem, settings).map(|problem| problem.severity);
+            let private = ApplicationSettings::default();
+            assert_eq!(
+                (severity(&public), severity(&private)),
+                (on_public, on_private),
+                "{kind}"
+            );
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Probes the other nodes through the WireGuard tunnel.
+//!
+//! A probe is a TCP connection attempt to a port that the node's firewall rejects. The reset proves that packets
+//! pass in both directions, and needs no running program on that node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{Ipv4Addr, TcpStream};
+
+use super::CheckFailure;
+use crate::sys::connect;
+use crate::verwalter::instances::ClusterProblemKind;
+
+/// The port of the discard protocol.
+const PROBE_PORT: u16 = 9;
+/// The kernel repeats the packet after one second, so a round sends it twice.
+const MAX_MISSED_ROUNDS: u32 = 2;
+
+struct TunnelProbe {
+    attempt: io::Result<TcpStream>,
+    missed_rounds: u32,
+}
+
+#[derive(Default)]
+pub struct TunnelProbes {
+    probes: BTreeMap<String, TunnelProbe>,
+    unreachable_nodes: BTreeSet<String>,
+}
+
+impl TunnelProbes {
+    /// Evaluates the probes of the previous round, and sends the next ones.
+    pub fn run_round(&mut self, targets: BTreeMap<String, Ipv4Addr>) {
+        self.run_round_with(targets, |address| connect::begin((address, PROBE_PORT).into()));
+    }
+
+    fn run_round_with(
+        &mut self,
+        targets: BTreeMap<String, Ipv4Addr>,
+        connect: impl Fn(Ipv4Addr) -> io::Result<TcpStream>,
+    ) {
+        let mut previous = std::mem::take(&mut self.probes);
+        self.unreachable_nodes.clear();
+        for (node, address) in targets {
+            let missed_rounds = match previous.remove(&node) {
+                Some(probe) if !has_response(&probe.attempt) => probe.missed_rounds.saturating_add(1),
+                _ => 0,
+            };
+            if missed_rounds >= MAX_MISSED_ROUNDS {
+                self.unreachable_nodes.insert(node.clone());
+            }
+            let attempt = connect(address);
+            self.probes.insert(
+                node,
+                TunnelProbe {
+                    attempt,
+                    missed_rounds,
+                },
+            );
+        }
+    }
+
+    pub fn unreachable_nodes(&self) -> &BTreeSet<String> {
+        &self.unreachable_nodes
+    }
+
+    pub fn failure(&self) -> Option<CheckFailure> {
+        let nodes = Vec::from_iter(self.unreachable_nodes.iter().map(String::as_str));
+        (!nodes.is_empty()).then(|| CheckFailure {
+            kind: ClusterProblemKind::Network,
+            subject: "tunnel".into(),
+            text: format!(
+                "cannot reach {} through the WireGuard tunnel; check that the firewalls between these nodes \
+                 allow UDP port 51820, for example with `verwalter check-ports`",
+                nodes.join(", ")
+            ),
+        })
+    }
+}
+
+fn has_response(attempt: &io::Result<TcpStream>) -> bool {
+    let is_reset = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
+    match attempt {
+        Ok(stream) => connect::is_connected(stream).unwrap_or_else(|e| is_reset(&e)),
+        Err(e) => is_reset(e),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_unreachable_after_two_missed_rounds_and_until_its_next_response() {
+        use io::ErrorKind::{ConnectionRefused as Reset, HostUnreachable as Lost};
+        let mut probes = TunnelProbes::default();
+        let mut round = |outcome: io::ErrorKind| {
+            let targets = BTreeMap::from([("beta".to_string(), Ipv4Addr::LOCALHOST)]);
+            probes.run_round_with(targets, |_| Err(outcome.into()));
+            probes.failure().is_some()
+        };
+        // Each round evaluates the outcome of the previous one.
+        let results = [Lost, Reset, Lost, Lost, Lost, Reset, Reset].map(&mut round);
+        assert_eq!(results, [false, false, false, false, true, true, false]);
+    }
+}
