@@ -86,6 +86,40 @@ assert page.run("scrollY > 0 && document.querySelector('.tabs').getBoundingClien
 PY
 }
 
+@test "a quiet service keeps its lines when a noisy one rotates the log" {
+    node=$(node_of worker)
+    log=$CLUSTER/$node/log/lithos/stderr/shop.log
+    start=$(date -u +%FT%TZ)
+    echo "$start shop/worker.0: payment 4711 failed" >>"$log"
+    is_rotated() { [ "$(stat -c %s "$log")" -lt 1000000 ] && [ ! -e "$log.new" ]; }
+    # Six rotations delete the file that has the worker's line.
+    for round in 1 2 3 4 5 6; do
+        yes "$(date -u +%FT%TZ) shop/web.0: round $round $(printf %04000d 0)" | head -n 5300 >>"$log"
+        on "$node" systemctl reload lithos
+        within 30 is_rotated
+    done
+    not grep -q 4711 "$log" "$log".[0-9]
+    [[ $(stat -c %a "$log.archive") == *0 ]]
+
+    prints "$node worker.0: payment 4711 failed" shop _logs worker
+    prints 'payment 4711' shop _logs --since "$start" worker
+    not prints 'payment 4711' shop _logs --since 1s worker
+    shop _logs --since 1h web | cut -c 1-120 >"$BATS_TEST_TMPDIR/web"
+    grep -q "$node web.*Log rotation deleted older lines" "$BATS_TEST_TMPDIR/web"
+    [ "$(grep -c 'round [2-6]' "$BATS_TEST_TMPDIR/web")" = 26500 ]
+    run -0 --separate-stderr shop _logs
+    [ "${#lines[@]}" = 100 ]
+    # shellcheck disable=SC2154
+    contains "$stderr" 'the last 100 lines'
+    prints 'invalid time "yesterday"' shop _logs --since yesterday
+    console <<'PY'
+page.click(".application", "shop")
+page.wait("#logs p", "For older lines")
+page.run("(select => { select.value = 'worker'; select.onchange(); })(document.querySelector('#logs select'))")
+page.wait(".output", "worker.0 payment 4711 failed")
+PY
+}
+
 @test "restart and drain act on the cluster" {
     cache=$(instances cache) web=$(instances web)
     console <<'PY'

@@ -1,4 +1,5 @@
-//! Reads the end of a container output log and the bytes that are appended to it, across lithos's rotations.
+//! The file names and the line format of a container output log. Also reads the end of a log and the bytes that
+//! are appended to it, across lithos's rotations.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -6,6 +7,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::time::UnixTime;
+
+/// The suffix of the file that keeps the newest lines of each process from deleted rotated files.
+pub const ARCHIVE_SUFFIX: &str = "archive";
 /// Only this many bytes at the end of a log are searched for old lines, which bounds memory use.
 const MAX_READ_BYTES: u64 = 16 << 20;
 /// Number of bytes that are read twice, to detect that lithos has removed the start of the file.
@@ -13,8 +19,41 @@ const OVERLAP_BYTES: usize = 1024;
 /// Time that lithos gets to finish a rotation: to name the rotated copy, or to give the writers the new file.
 const ROTATION_DELAY: Duration = Duration::from_millis(if cfg!(test) { 0 } else { 1000 });
 
+/// A line of a log with `output-format: prefix`.
+pub struct PrefixedLogLine<'a> {
+    pub time: UnixTime,
+    /// The container's name without the sandbox: `web.0` or `cmd.manage.4711`. Empty if it is unknown.
+    pub instance: &'a str,
+    /// Whether lithos wrote the line, for example to record a start or an exit.
+    pub is_marker: bool,
+    pub text: &'a str,
+}
+
+impl<'a> PrefixedLogLine<'a> {
+    /// Parses a line without its newline. Returns `None` for a line in another format.
+    pub fn parse(line: &'a str, sandbox: &str) -> Option<PrefixedLogLine<'a>> {
+        let (prefix, text) = line.split_once(": ")?;
+        let (time, writer) = prefix.split_once(' ').unwrap_or((prefix, ""));
+        let time = UnixTime::from_secs(UtcDateTime::parse(time)?.to_seconds().try_into().ok()?);
+        let is_marker = writer.is_empty();
+        let text = match is_marker {
+            true => text.strip_prefix("----- ")?.strip_suffix(" -----")?,
+            false => text,
+        };
+        // A marker names its container in its text.
+        let mut words = if is_marker { text } else { writer }.split([' ', '"']);
+        let instance = words.find_map(|word| word.strip_prefix(sandbox)?.strip_prefix('/'));
+        Some(PrefixedLogLine {
+            time,
+            instance: instance.unwrap_or_default(),
+            is_marker,
+            text,
+        })
+    }
+}
+
 /// Returns the path of a rotated copy of `log`.
-fn rotated_path(log: &Path, suffix: &str) -> PathBuf {
+pub fn rotated_path(log: &Path, suffix: &str) -> PathBuf {
     log.with_extension(format!("log.{suffix}"))
 }
 
@@ -55,8 +94,6 @@ pub fn read_end(log: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, Option<File>
 /// A read position in an output log.
 pub struct OutputLogFollower {
     path: PathBuf,
-    /// A caller that must not block for long can lower this limit on the size of one read.
-    pub max_read_bytes: u64,
     /// The inode of the log and the offset up to which it was read. `None` while there is no log.
     position: Option<(u64, u64)>,
     /// The last bytes that were read. Their start may come from a rotated copy.
@@ -67,7 +104,6 @@ impl OutputLogFollower {
     pub fn new(path: PathBuf) -> OutputLogFollower {
         OutputLogFollower {
             path,
-            max_read_bytes: MAX_READ_BYTES,
             position: None,
             recent: Vec::new(),
         }
@@ -78,7 +114,7 @@ impl OutputLogFollower {
         if self.position.is_some() {
             std::thread::sleep(ROTATION_DELAY);
         }
-        let (bytes, file) = read_end(&self.path, self.max_read_bytes)?;
+        let (bytes, file) = read_end(&self.path, MAX_READ_BYTES)?;
         self.position = match file {
             Some(mut file) => Some((file.metadata()?.ino(), file.stream_position()?)),
             None => None,
@@ -89,14 +125,14 @@ impl OutputLogFollower {
     }
 
     /// Returns the bytes that were appended since the last read, or `None` if the log is new or was rotated.
-    pub fn read_appended(&mut self) -> io::Result<Option<Vec<u8>>> {
+    fn read_appended(&mut self) -> io::Result<Option<Vec<u8>>> {
         let (Some((inode, offset)), Ok(mut file)) = (self.position, File::open(&self.path)) else {
             return Ok(None);
         };
         let overlap = &self.recent[self.recent.len().saturating_sub(offset as usize)..];
         file.seek(SeekFrom::Start(offset - overlap.len() as u64))?;
         let mut bytes = Vec::new();
-        (&file).take(self.max_read_bytes).read_to_end(&mut bytes)?;
+        (&file).take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
         if file.metadata()?.ino() != inode || !bytes.starts_with(overlap) {
             return Ok(None);
         }

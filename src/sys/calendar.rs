@@ -27,12 +27,12 @@ pub struct UtcDateTime {
     pub second: u8,
 }
 
-/// Returns the name of the host's current time zone and its offset east of UTC in seconds, or `None` if the
-/// zone is unknown.
+/// Returns the name of the host's time zone at the given time and its offset east of UTC in seconds, or `None`
+/// if the zone is unknown.
 // The C integer types are narrower on 32-bit targets.
 #[allow(clippy::useless_conversion)]
-pub fn local_time_zone() -> Option<(String, i64)> {
-    let time = now() as libc::time_t;
+pub fn local_time_zone(unix_seconds: i64) -> Option<(String, i64)> {
+    let time = unix_seconds as libc::time_t;
     // SAFETY: `tm` is a plain C struct for which all zeros is a valid value.
     let mut local: libc::tm = unsafe { std::mem::zeroed() };
     // SAFETY: both pointers are valid for the duration of the call.

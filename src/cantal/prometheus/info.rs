@@ -52,7 +52,7 @@ impl PrometheusHostMetadata<'_> {
             .iter()
             .find_map(|path| fs::read_to_string(path).ok());
         add_os_release(&text.unwrap_or_default(), families);
-        if let Some((zone, offset)) = calendar::local_time_zone() {
+        if let Some((zone, offset)) = calendar::local_time_zone(calendar::now()) {
             let help = "Offset of the local time zone from UTC, in seconds.";
             families.add_gauge(
                 "node_time_zone_offset_seconds",

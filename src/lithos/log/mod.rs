@@ -1,5 +1,6 @@
 //! Logging for lithos: supervisor logs, the line format of container output, and log rotation.
 
+mod archive;
 pub mod limit;
 pub mod lines;
 pub mod permissions;

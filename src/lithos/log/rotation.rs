@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Seek, SeekFrom};
+use std::io::{self, BufWriter, Seek, SeekFrom};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,10 @@ use std::time::{Duration, SystemTime};
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::sys::fs::{collapse_range, next_data_range, punch_hole, try_lock_file};
+use super::archive::{self, ArchiveLimits};
+use crate::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
+use crate::sys::fs::{collapse_range, next_data_range, punch_hole, try_lock_file, FileLock};
+use crate::sys::time::UnixTime;
 
 /// A multiple of the block size of every file system that supports collapsing a range.
 const BLOCK_BYTES: u64 = 4096;
@@ -26,6 +29,10 @@ const BLOCK_BYTES: u64 = 4096;
 /// If a log has grown to more than this multiple of its rotation size, the rotation keeps only the end of the
 /// log. Otherwise a process that writes endlessly would cause endless copying and still fill the disk.
 const MAX_SIZE_FACTOR: u64 = 100;
+
+/// verwalter locks a log while it reads one chunk, so a rotation retries for a moment.
+const LOCK_ATTEMPTS: u32 = 50;
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Log rotation rules by sandbox name and log path.
 pub type RotationRulesBySandbox = BTreeMap<String, BTreeMap<PathBuf, LogRotationRule>>;
@@ -39,6 +46,9 @@ pub struct LogRotationRule {
     pub age: Option<Duration>,
     /// Number of rotated files to keep.
     pub keep: u32,
+    /// Whether the newest lines of each process move to an archive before a rotated file is deleted.
+    #[serde(default)]
+    pub has_archive: bool,
 }
 
 impl LogRotationRule {
@@ -48,6 +58,7 @@ impl LogRotationRule {
         size: None,
         age: None,
         keep: 0,
+        has_archive: false,
     };
 }
 
@@ -168,17 +179,72 @@ fn is_due(path: &Path, rule: &LogRotationRule, since: SystemTime, now: SystemTim
 
 /// Rotates one log and returns the number of bytes that were dropped.
 fn rotate_one(path: &Path, rule: &LogRotationRule) -> io::Result<u64> {
-    let file = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC)
-        .open(path)?;
     // A helper process that was started before `lithos_tree` reloaded may still be rotating this log. Skip
-    // the log if it is locked.
-    let Some(lock) = try_lock_file(file, true)? else {
+    // the log if it stays locked.
+    let Some(lock) = lock_log(path)? else {
         return Ok(0);
     };
-    let file = lock.file();
+    // The rotation continues without the archive, because a full disk needs it most.
+    let archived = archive_expired_files(path, rule);
+    let dropped = rotate_locked(path, lock.file(), rule)?;
+    match archived {
+        Err(e) if dropped == 0 => Err(io::Error::other(format!(
+            "cannot update the archive, so the oldest lines of all services were deleted: {e}"
+        ))),
+        _ => Ok(dropped),
+    }
+}
+
+fn lock_log(path: &Path) -> io::Result<Option<FileLock>> {
+    for _ in 0..LOCK_ATTEMPTS {
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC)
+            .open(path)?;
+        if let Some(lock) = try_lock_file(file, true)? {
+            return Ok(Some(lock));
+        }
+        std::thread::sleep(LOCK_RETRY_INTERVAL);
+    }
+    Ok(None)
+}
+
+/// Merges the rotated files that this rotation would delete into the archive, and deletes them.
+fn archive_expired_files(log: &Path, rule: &LogRotationRule) -> io::Result<()> {
+    let path = rotated_path(log, ARCHIVE_SUFFIX);
+    if !rule.has_archive {
+        return remove_if_exists(&path);
+    }
+    let expired = (rule.keep..=count_rotated_files(log)).rev();
+    let expired = Vec::from_iter(expired.map(|number| numbered(log, number)));
+    if expired.is_empty() {
+        return Ok(());
+    }
+    let old_archive = path.exists().then(|| path.clone());
+    let sources = Vec::from_iter(old_archive.into_iter().chain(expired.iter().cloned()));
+    let limits = ArchiveLimits {
+        max_bytes: rule.size.unwrap_or(0),
+        // An operator who rotates by age relies on old lines being deleted.
+        oldest_time: rule.age.map_or(UnixTime::ZERO, |age| {
+            UnixTime::now() - age.saturating_mul(rule.keep)
+        }),
+    };
+    let sandbox = log.file_stem().unwrap_or_default().to_string_lossy();
+    let new_archive = UnfinishedRotatedLogFile::new(log)?;
+    archive::write(
+        &sources,
+        &sandbox,
+        &limits,
+        &mut BufWriter::new(&new_archive.file),
+    )?;
+    // The archive is the only copy of lines that may be months old.
+    new_archive.file.sync_data()?;
+    new_archive.finish(&path)?;
+    expired.iter().try_for_each(fs::remove_file)
+}
+
+fn rotate_locked(path: &Path, file: &File, rule: &LogRotationRule) -> io::Result<u64> {
     let size = file.metadata()?.size();
     let max_bytes = match rule.size {
         Some(size) if rule.keep > 0 => size.saturating_mul(MAX_SIZE_FACTOR),
@@ -227,10 +293,8 @@ fn move_contents(path: &Path, file: &File, dropped: u64, keep: u32) -> io::Resul
         }
         file.set_len(0)?;
     }
-    match rotated {
-        Some(rotated) => rotated.finish(path, keep),
-        None => renumber_rotated_files(path, 0),
-    }
+    renumber_rotated_files(path, keep)?;
+    rotated.map_or(Ok(()), |rotated| rotated.finish(&numbered(path, 1)))
 }
 
 /// A rotated log file that is being written. It has a temporary name until it is complete.
@@ -245,10 +309,7 @@ impl UnfinishedRotatedLogFile {
         let mut name = log.as_os_str().to_os_string();
         name.push(".new");
         let path = PathBuf::from(name);
-        match fs::remove_file(&path) {
-            Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
-            _ => {}
-        }
+        remove_if_exists(&path)?;
         let mode = fs::symlink_metadata(log)?.mode() & 0o777;
         let file = OpenOptions::new()
             .write(true)
@@ -280,9 +341,8 @@ impl UnfinishedRotatedLogFile {
         Ok(())
     }
 
-    fn finish(mut self, log: &Path, keep: u32) -> io::Result<()> {
-        renumber_rotated_files(log, keep)?;
-        fs::rename(&self.path, numbered(log, 1))?;
+    fn finish(mut self, destination: &Path) -> io::Result<()> {
+        fs::rename(&self.path, destination)?;
         self.done = true;
         Ok(())
     }
@@ -296,14 +356,25 @@ impl Drop for UnfinishedRotatedLogFile {
     }
 }
 
+fn remove_if_exists(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+fn count_rotated_files(log: &Path) -> u32 {
+    let mut count = 0;
+    while fs::symlink_metadata(numbered(log, count + 1)).is_ok() {
+        count += 1;
+    }
+    count
+}
+
 /// Renames `FILE.1` to `FILE.2` and so on, to make room for a new `FILE.1`. Deletes any rotated file whose
 /// number would exceed `keep`.
 fn renumber_rotated_files(log: &Path, keep: u32) -> io::Result<()> {
-    let mut last = 0;
-    while fs::symlink_metadata(numbered(log, last + 1)).is_ok() {
-        last += 1;
-    }
-    for number in (1..=last).rev() {
+    for number in (1..=count_rotated_files(log)).rev() {
         let old = numbered(log, number);
         if number >= keep {
             fs::remove_file(old)?
@@ -324,7 +395,15 @@ mod tests {
 
     fn rotation(path: &Path, size: Option<u64>, age: Option<Duration>, keep: u32) -> LogRotationScheduler {
         let mut rotation = LogRotationScheduler::default();
-        let files = BTreeMap::from([(path.to_path_buf(), LogRotationRule { size, age, keep })]);
+        let files = BTreeMap::from([(
+            path.to_path_buf(),
+            LogRotationRule {
+                size,
+                age,
+                keep,
+                has_archive: false,
+            },
+        )]);
         rotation.set_rules(files);
         rotation
     }
@@ -453,5 +532,42 @@ mod tests {
             rotate_due(&mut rotation(&dir.0.join("none"), Some(1), None, 3), NOW()),
             [""; 0]
         );
+    }
+
+    #[test]
+    fn a_noisy_service_does_not_push_out_a_quiet_one() {
+        let dir = TestTempDir::new();
+        let path = dir.0.join("shop.log");
+        let mut options = OpenOptions::new();
+        let mut writer = options.append(true).create(true).mode(0o640).open(&path).unwrap();
+        let mut rule = LogRotationRule {
+            size: Some(10_000),
+            age: None,
+            keep: 2,
+            has_archive: true,
+        };
+        let line = |process: &str, number: u32| format!("2031-04-05T06:07:08Z shop/{process}.0: {number}");
+        for number in 0..6000 {
+            writeln!(writer, "{}", line("web", number)).unwrap();
+            if number % 300 == 299 {
+                writeln!(writer, "{}", line("worker", number)).unwrap();
+                assert_eq!(rotate_all(&[(path.clone(), rule)]), [""; 0]);
+            }
+        }
+        let archive = dir.0.join("shop.log.archive");
+        let metadata = fs::metadata(&archive).unwrap();
+        assert!(metadata.len() < 10_000 && metadata.mode() & 0o007 == 0);
+        let text = [fs::read(&archive).unwrap(), read_concatenated(&path, 9)].concat();
+        let text = String::from_utf8(text).unwrap();
+        let (worker, web): (Vec<_>, Vec<_>) = text.lines().partition(|line| line.contains("worker"));
+        let expected = (299..6000).step_by(300).map(|number| line("worker", number));
+        assert_eq!(worker, Vec::from_iter(expected));
+        assert!(web[0].contains("deleted older lines of \"shop/web.*\""));
+        let expected = (6001 - web.len() as u32..6000).map(|number| line("web", number));
+        assert_eq!(web[1..], Vec::from_iter(expected));
+
+        rule.has_archive = false;
+        assert_eq!(rotate_all(&[(path, rule)]), [""; 0]);
+        assert!(!archive.exists());
     }
 }

@@ -100,6 +100,7 @@ mod tests {
             size: Some(5),
             age: None,
             keep: 1,
+            has_archive: true,
         };
         let rules: RotationRulesBySandbox = [("app".into(), [("/log".into(), rule)].into())].into();
         let sandbox = |sandbox: ConfigReadResult<DaemonConfigReadResults>| {

@@ -12,7 +12,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::addresses;
 use super::describe::describe_instance;
 use super::volume_paths::VolumePathResolver;
-use crate::lithos::config::sandbox::output_log_name;
+use crate::lithos::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
 use crate::lithos::config::{
     self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
     ProcessesFileConfig, SandboxConfig,
@@ -283,6 +283,9 @@ impl ConfigFilesReader<'_> {
                 size,
                 age: age.map(Duration::from_millis),
                 keep: sandbox.output_rotate_keep,
+                has_archive: sandbox.output_log == OutputLogSharingMode::Sandbox
+                    && sandbox.output_format == OutputLogFormat::Prefix
+                    && sandbox.output_rotate_keep > 0,
             },
         };
         let log = |process: &String| {

@@ -94,12 +94,21 @@ const LOGS: BuiltinCommand = BuiltinCommand::new(
     "Show the output of an application's instances on all nodes",
     BuiltinCommandHandler::Project(|project, globals, parsed| forward(&LOGS, project, globals, parsed)),
 )
-.examples(&["vagga --on shop _logs -f web"])
+.examples(&[
+    "vagga --on shop _logs -f web",
+    "vagga --on shop _logs --since 2h worker",
+])
 .flags(&[
     flag(logs::FOLLOW.names, "Keep printing new output"),
     flag(logs::TAIL.names, "Show only the last NUMBER lines")
         .takes("NUMBER")
         .once(),
+    flag(
+        &["--since"],
+        "Show the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z",
+    )
+    .takes("TIME")
+    .once(),
 ])
 .positionals(&[optional("name", "Service, job or command (default: all)")])
 .overridable();

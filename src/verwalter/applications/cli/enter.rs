@@ -111,7 +111,10 @@ fn authorize(
              lithos directly"
         ));
     }
-    let is_command = !matches!(request.action, ApplicationSshAction::Logs(_));
+    let is_command = !matches!(
+        request.action,
+        ApplicationSshAction::Logs(_) | ApplicationSshAction::LogsSince(_)
+    );
     if is_command && !signer.is_owner() && !SandboxImageConfig::parse(&path, &bytes)?.image_keys.is_empty() {
         return Err(format!(
             "key {} cannot run commands in {application}, because its sandbox has `image-keys`; use an owner's key",
@@ -139,7 +142,7 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
     let key = check()
         .inspect_err(|reason| record(&dirs, &format!("access to {application} was refused: {reason}")))?;
     match &request.action {
-        ApplicationSshAction::Logs(query) => {
+        ApplicationSshAction::Logs(query) | ApplicationSshAction::LogsSince(query) => {
             record(&dirs, &format!("key {key} read the logs of {application}"));
             send_log(application, query, check)
         }
@@ -177,15 +180,17 @@ fn send_log(
     let mut reader = ApplicationLogReader::new(path.clone(), application, query.clone());
     let mut heartbeat_at = MonotonicTime::ZERO;
     loop {
-        let mut messages = reader
+        let was_caught_up = reader.is_caught_up();
+        let (mut messages, has_more) = reader
             .read()
             .map_err(|e| format!("cannot read {}: {e}", path.display()))?;
-        if MonotonicTime::now() >= heartbeat_at {
+        if MonotonicTime::now() >= heartbeat_at || reader.is_caught_up() != was_caught_up {
             check_key()?;
-            messages.push_back(ApplicationLogMessage {
+            messages.extend(reader.is_caught_up().then(|| ApplicationLogMessage {
                 cursor: reader.cursor(),
                 line: None,
-            });
+                backlog_lines: None,
+            }));
             heartbeat_at = MonotonicTime::now() + HEARTBEAT_INTERVAL;
         }
         print_text(&String::from_iter(
@@ -193,10 +198,12 @@ fn send_log(
                 .iter()
                 .map(|message| format!("{}\n", serde_json::json!(message))),
         ))?;
-        if !query.follow || poll::has_hung_up(io::stdout().as_fd()) {
+        if reader.is_caught_up() && !query.follow || poll::has_hung_up(io::stdout().as_fd()) {
             return Ok(0);
         }
-        std::thread::sleep(POLL_INTERVAL);
+        if !has_more {
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 }
 

@@ -13,6 +13,7 @@ pub enum VerwalterAppOption {
     Json,
     Follow,
     Tail,
+    Since,
     Wait,
     DetachVolume,
     DowngradeDataStores,
@@ -41,9 +42,15 @@ const FOLLOW: CliOption<VerwalterAppOption> = CliOption::new(
 const TAIL: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Tail,
     &["--tail"],
-    "Number of recent lines to print (default 100)",
+    "Number of recent lines to print, or all (default 100, or all with --since)",
 )
 .takes("N");
+const SINCE: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Since,
+    &["--since"],
+    "Print the lines since this time, such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z",
+)
+.takes("TIME");
 const WAIT: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Wait,
     &["--wait"],
@@ -110,7 +117,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "logs",
             about: "Print the output of all instances on all nodes",
-            flags: &[TO, KEY, FOLLOW, TAIL],
+            flags: &[TO, KEY, FOLLOW, TAIL, SINCE],
             positionals: &[
                 APP,
                 optional("PROCESS", "Print only the output of this service, job or command"),

@@ -1,5 +1,6 @@
 //! `verwalter app logs`, which reads an application's log from every node over ssh and merges the lines.
 
+use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::process::{Child, Stdio};
@@ -12,7 +13,7 @@ use crate::sys::calendar::UtcDateTime;
 use crate::sys::poll;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::node::protocol::{
-    ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction,
+    ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery,
 };
 
 /// Time for which new lines are collected from all nodes before they are sorted and printed.
@@ -32,7 +33,9 @@ struct NodeLogStream {
     /// Received bytes that do not form a complete message yet.
     buffer: Vec<u8>,
     /// The formatted lines that have not been printed, each with the time by which it is merged.
-    lines: Vec<(UnixTime, String)>,
+    lines: VecDeque<(UnixTime, String)>,
+    /// The number of old lines that the node has announced.
+    backlog_lines: Option<usize>,
     cursor: Option<ApplicationLogCursor>,
     /// Whether the node has sent its old lines.
     is_caught_up: bool,
@@ -42,7 +45,11 @@ struct NodeLogStream {
 }
 
 /// Prints the log, and returns 1 if the log of a node is missing.
-pub fn print(target: &ApplicationTarget, query: &ApplicationLogQuery) -> Result<i32, String> {
+pub fn print(
+    target: &ApplicationTarget,
+    query: &ApplicationLogQuery,
+    has_default_tail: bool,
+) -> Result<i32, String> {
     let view = target.query()?;
     let (application, processes) = (&target.application, &view.overview.processes);
     if let Some(unknown) = query
@@ -68,24 +75,24 @@ pub fn print(target: &ApplicationTarget, query: &ApplicationLogQuery) -> Result<
         time: UnixTime::from_secs(UnixTime::now().as_secs()),
         count: 0,
     };
-    let deadline = query.follow.then(|| Instant::now() + BACKLOG_TIMEOUT);
-    let is_loading = |stream: &NodeLogStream| stream.ssh.is_some() && !(query.follow && stream.is_caught_up);
-    while streams.iter().any(is_loading) && deadline.is_none_or(|deadline| Instant::now() < deadline) {
-        receive(&mut streams, query, deadline)?;
+    if print_backlog(&mut streams, query)? >= query.tail && has_default_tail && !query.follow {
+        crate::report!(
+            "note: these are the last {} lines; use --since or --tail for more",
+            query.tail
+        );
     }
-    print_lines(merge(&mut streams, query.tail))?;
     if !query.follow || streams.iter().all(|stream| stream.ssh.is_none()) {
         return Ok(streams.iter().any(|stream| stream.failures > 0).into());
     }
     while !poll::has_hung_up(io::stdout().as_fd()) {
         let deadline = Instant::now() + MERGE_INTERVAL;
         while Instant::now() < deadline {
-            receive(&mut streams, query, Some(deadline))?;
+            receive(&mut streams, |_| true, query, Some(deadline))?;
         }
-        print_lines(merge(&mut streams, usize::MAX))?;
+        print_lines(merge(&mut streams, |_| false))?;
         for stream in &mut streams {
             if stream.retry_at.take_if(|at| *at <= deadline).is_some() {
-                let after = stream.cursor.or(Some(start));
+                let after = stream.cursor.or(query.since.is_none().then_some(start));
                 stream.connect(
                     target,
                     ApplicationLogQuery {
@@ -99,20 +106,54 @@ pub fn print(target: &ApplicationTarget, query: &ApplicationLogQuery) -> Result<
     Ok(0)
 }
 
-/// Waits until a node sends data or disconnects, or until `deadline`.
+/// Prints the last `tail` old lines of all nodes, and returns the number of lines that the nodes had.
+///
+/// A node is read only when the merge needs its next line, so memory use does not depend on the number of lines.
+fn print_backlog(streams: &mut [NodeLogStream], query: &ApplicationLogQuery) -> Result<usize, String> {
+    let deadline = query.follow.then(|| Instant::now() + BACKLOG_TIMEOUT);
+    let is_loading = |stream: &NodeLogStream| stream.ssh.is_some() && !(query.follow && stream.is_caught_up);
+    // A node of 0.11 announces no count, so all of its lines are received here. They come from at most 16 MiB.
+    let is_uncounted = |stream: &NodeLogStream| is_loading(stream) && stream.backlog_lines.is_none();
+    while streams.iter().any(is_uncounted) && deadline.is_none_or(|deadline| Instant::now() < deadline) {
+        receive(streams, is_uncounted, query, deadline)?;
+    }
+    let counts = streams
+        .iter()
+        .map(|stream| stream.backlog_lines.unwrap_or(stream.lines.len()));
+    let total = counts.fold(0, usize::saturating_add);
+    let mut excess = total.saturating_sub(query.tail);
+    let is_awaited = |stream: &NodeLogStream| {
+        is_loading(stream) && stream.backlog_lines.is_some() && stream.lines.is_empty()
+    };
+    loop {
+        let mut lines = merge(streams, is_awaited);
+        excess -= lines.drain(..excess.min(lines.len())).count();
+        print_lines(lines)?;
+        if !streams.iter().any(is_awaited) {
+            return Ok(total);
+        }
+        receive(streams, is_awaited, query, None)?;
+    }
+}
+
+/// Waits until one of the selected nodes sends data or disconnects, or until `deadline`.
 fn receive(
     streams: &mut [NodeLogStream],
+    is_selected: impl Fn(&NodeLogStream) -> bool,
     query: &ApplicationLogQuery,
     deadline: Option<Instant>,
 ) -> Result<(), String> {
-    let outputs = streams
+    let selected = streams
+        .iter_mut()
+        .filter(|stream| stream.ssh.is_some() && is_selected(stream));
+    let selected = Vec::from_iter(selected);
+    let outputs = selected
         .iter()
         .filter_map(|stream| stream.ssh.as_ref()?.stdout.as_ref());
     let ready = poll::wait(&Vec::from_iter(outputs.map(AsFd::as_fd)), deadline);
     let ready = ready.map_err(|e| format!("cannot wait for ssh: {e}"))?;
-    let connected = streams.iter_mut().filter(|stream| stream.ssh.is_some());
     let mut bytes = vec![0; READ_BUFFER_BYTES];
-    for (stream, _) in connected.zip(ready).filter(|(_, is_ready)| *is_ready) {
+    for (stream, _) in selected.into_iter().zip(ready).filter(|(_, is_ready)| *is_ready) {
         let output = stream.ssh.as_mut().and_then(|ssh| ssh.stdout.as_mut());
         match output.map(|output| output.read(&mut bytes)) {
             Some(Ok(count @ 1..)) => stream.add_received(&bytes[..count]),
@@ -122,12 +163,20 @@ fn receive(
     Ok(())
 }
 
-/// Takes the lines of all nodes, and returns the last `max_count` by time. Each node's lines keep their order.
-fn merge(streams: &mut [NodeLogStream], max_count: usize) -> Vec<String> {
-    let mut lines = Vec::from_iter(streams.iter_mut().flat_map(|stream| stream.lines.drain(..)));
-    lines.sort_by_key(|(time, _)| *time);
-    let excess = lines.len().saturating_sub(max_count);
-    lines.into_iter().skip(excess).map(|(_, line)| line).collect()
+/// Takes lines in the order of their time, until a node's next line is awaited. Each node's lines keep their order.
+fn merge(streams: &mut [NodeLogStream], is_awaited: impl Fn(&NodeLogStream) -> bool) -> Vec<String> {
+    let mut lines = Vec::new();
+    while !streams.iter().any(&is_awaited) {
+        let queues = streams.iter_mut().map(|stream| &mut stream.lines);
+        let earliest = queues
+            .filter(|queue| !queue.is_empty())
+            .min_by_key(|queue| queue.front().map(|(time, _)| *time));
+        let Some((_, line)) = earliest.and_then(VecDeque::pop_front) else {
+            break;
+        };
+        lines.push(line);
+    }
+    lines
 }
 
 fn print_lines(lines: Vec<String>) -> Result<(), String> {
@@ -140,7 +189,7 @@ fn print_lines(lines: Vec<String>) -> Result<(), String> {
 
 impl NodeLogStream {
     fn connect(&mut self, target: &ApplicationTarget, query: ApplicationLogQuery) -> Result<(), String> {
-        let mut command = ssh::command(target, &self.host, ApplicationSshAction::Logs(query), false);
+        let mut command = ssh::command(target, &self.host, query.into_action(), false);
         command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -155,11 +204,17 @@ impl NodeLogStream {
         let end = self.buffer.iter().rposition(|byte| *byte == b'\n');
         let complete = Vec::from_iter(self.buffer.drain(..end.map_or(0, |end| end + 1)));
         let messages = complete.split(|byte| *byte == b'\n').map(serde_json::from_slice);
-        for ApplicationLogMessage { cursor, line } in messages.flatten() {
+        for ApplicationLogMessage {
+            cursor,
+            line,
+            backlog_lines,
+        } in messages.flatten()
+        {
             if std::mem::take(&mut self.failures) > 0 {
                 crate::report!("reconnected to {}", self.node);
             }
             self.cursor = Some(cursor);
+            self.backlog_lines = self.backlog_lines.or(backlog_lines);
             self.is_caught_up |= line.is_none();
             let Some(line) = line else { continue };
             let time = cursor.time.max(line.time);
@@ -176,7 +231,7 @@ impl NodeLogStream {
                 line.text
             };
             self.lines
-                .push((time, format!("{printed_time} {}: {text}\n", source.trim_end())));
+                .push_back((time, format!("{printed_time} {}: {text}\n", source.trim_end())));
         }
     }
 
@@ -246,7 +301,7 @@ mod tests {
         let alpha = stream("alpha", &[(1, "dropped"), (3, "z"), (2, "late"), (5, "é")]);
         let mut streams = [alpha, stream("beta", &[(2, "first"), (4, "b")])];
         assert_eq!(
-            merge(&mut streams, 5),
+            merge(&mut streams, |_| false)[1..],
             [
                 "1970-01-01T00:00:02Z beta web.0: first\n",
                 "1970-01-01T00:00:03Z alpha web.0: z\n",
@@ -255,6 +310,16 @@ mod tests {
                 "1970-01-01T00:00:05Z alpha web.0: é\n",
             ]
         );
-        assert!(merge(&mut streams, 5).is_empty());
+        assert!(merge(&mut streams, |_| false).is_empty());
+    }
+
+    #[test]
+    fn the_merge_waits_for_a_node_that_may_send_an_earlier_line() {
+        let mut streams = [
+            stream("alpha", &[(1, "a"), (5, "c")]),
+            stream("beta", &[(2, "b")]),
+        ];
+        assert_eq!(merge(&mut streams, |stream| stream.lines.is_empty()).len(), 2);
+        assert_eq!(streams[0].lines.len(), 1);
     }
 }

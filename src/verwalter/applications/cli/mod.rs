@@ -11,6 +11,7 @@ mod enter;
 mod flags;
 mod logs;
 mod run;
+mod since;
 mod ssh;
 mod stop;
 mod tables;
@@ -26,6 +27,8 @@ use super::client::redeploy::{self, RedeployAction};
 use super::node::protocol::ApplicationLogQuery;
 use crate::cli::output::{print, stdout_error};
 use crate::cli::ParsedArgs;
+use crate::sys::calendar;
+use crate::sys::time::UnixTime;
 use crate::verwalter::ctl::{resolve_addresses, rollout_timeout};
 use crate::verwalter::distribution::client::DeployOptions;
 use crate::verwalter::distribution::manifest::is_application_name;
@@ -94,19 +97,34 @@ fn resolve_nodes(nodes: &[String]) -> Result<Vec<(std::net::SocketAddr, String)>
 }
 
 fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> Result<i32, String> {
-    let Ok(tail) = parsed
-        .last(VerwalterAppOption::Tail)
-        .map_or(Ok(DEFAULT_TAIL_LINES), str::parse)
-    else {
-        return Ok(TOOL.usage_error("--tail: expected a number of lines, such as 500"));
+    let utc_offset_at = |time| calendar::local_time_zone(time).map_or(0, |(_, offset)| offset);
+    let since = parsed.last(VerwalterAppOption::Since);
+    let since = since.map(|text| since::parse(text, UnixTime::now(), utc_offset_at).ok_or(text));
+    let since = match since.transpose() {
+        Ok(since) => since,
+        Err(text) => {
+            return Ok(TOOL.usage_error(&format!(
+            "--since: invalid time {text:?}; use a value such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z"
+        )))
+        }
+    };
+    let has_default_tail = since.is_none() && !parsed.has(VerwalterAppOption::Tail);
+    let tail = match parsed.last(VerwalterAppOption::Tail) {
+        None if has_default_tail => Ok(DEFAULT_TAIL_LINES),
+        None | Some("all") => Ok(ApplicationLogQuery::ALL_LINES),
+        Some(text) => text.parse(),
+    };
+    let Ok(tail) = tail else {
+        return Ok(TOOL.usage_error("--tail: expected a number of lines, such as 500, or all"));
     };
     let query = ApplicationLogQuery {
         process: parsed.positionals.get(2).cloned(),
-        tail,
+        tail: tail.min(ApplicationLogQuery::ALL_LINES),
         follow: parsed.has(VerwalterAppOption::Follow),
         after: None,
+        since,
     };
-    logs::print(target, &query)
+    logs::print(target, &query, has_default_tail)
 }
 
 /// Runs `rollback`, `cancel`, `restart`, `stop` or `start`.

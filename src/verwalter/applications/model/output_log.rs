@@ -8,7 +8,7 @@ use crate::application::process::scheduled_run_name;
 use crate::lithos_config::log_markers::{START_FAILURE_MARKER, START_MARKER};
 use crate::lithos_config::master::LithosDirectories;
 pub use crate::lithos_config::output_log::read_end;
-use crate::sys::calendar::UtcDateTime;
+use crate::lithos_config::output_log::PrefixedLogLine;
 use crate::sys::time::UnixTime;
 
 /// One line of an output log.
@@ -27,30 +27,28 @@ pub struct ApplicationLogLine {
 impl ApplicationLogLine {
     /// Parses a line without its newline. A line in another format becomes text without a time or instance.
     pub fn parse(line: &str, application: &str) -> ApplicationLogLine {
-        Self::parse_prefixed(line, application).unwrap_or_else(|| ApplicationLogLine {
-            text: line.into(),
-            ..ApplicationLogLine::default()
-        })
+        match PrefixedLogLine::parse(line, application) {
+            Some(line) => ApplicationLogLine {
+                time: line.time,
+                instance: line.instance.into(),
+                is_marker: line.is_marker,
+                text: line.text.into(),
+            },
+            None => ApplicationLogLine {
+                text: line.into(),
+                ..ApplicationLogLine::default()
+            },
+        }
     }
 
-    fn parse_prefixed(line: &str, application: &str) -> Option<ApplicationLogLine> {
-        let (prefix, text) = line.split_once(": ")?;
-        let (time, writer) = prefix.split_once(' ').unwrap_or((prefix, ""));
-        let time = UnixTime::from_secs(UtcDateTime::parse(time)?.to_seconds().try_into().ok()?);
-        let is_marker = writer.is_empty();
-        let text = match is_marker {
-            true => text.strip_prefix("----- ")?.strip_suffix(" -----")?,
-            false => text,
-        };
-        // A marker names its container in its text.
-        let mut words = if is_marker { text } else { writer }.split([' ', '"']);
-        let instance = words.find_map(|word| word.strip_prefix(application)?.strip_prefix('/'));
-        Some(ApplicationLogLine {
+    /// Returns the marker that a reader inserts where it could not continue after the line with `time`.
+    pub fn gap_notice(time: UnixTime) -> ApplicationLogLine {
+        ApplicationLogLine {
             time,
-            instance: instance.unwrap_or_default().into(),
-            is_marker,
-            text: text.into(),
-        })
+            is_marker: true,
+            text: "Lines may be missing here, because the log was truncated or grew too fast".into(),
+            ..ApplicationLogLine::default()
+        }
     }
 
     /// Returns whether the line belongs to the process `name` or to one of its scheduled runs.

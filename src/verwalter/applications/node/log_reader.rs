@@ -1,122 +1,233 @@
 //! Reads an application's output log on a node, from its last lines or from a cursor, and follows rotation.
+//!
+//! The reader searches backwards for the first line to send, and then reads forwards, one chunk at a time.
 
-use std::collections::VecDeque;
-use std::io;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use super::protocol::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
-use crate::lithos_config::output_log::OutputLogFollower;
+use super::retained_log::{self, LogChunk, LogPosition, LogReadError};
+use crate::sys::time::UnixTime;
 use crate::verwalter::applications::model::output_log::ApplicationLogLine;
 
+/// Concurrent writers leave timestamps out of order by at most this time.
+const MAX_TIMESTAMP_DISORDER: Duration = Duration::from_secs(2);
+const ROTATION_TIMEOUT: Duration = Duration::from_secs(60);
+const ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A search starts again if a rotation deletes the file that it has reached.
+const MAX_SEARCH_ATTEMPTS: usize = 3;
+
 pub struct ApplicationLogReader {
-    log: OutputLogFollower,
+    path: PathBuf,
     application: String,
     query: ApplicationLogQuery,
-    /// The start of a line whose newline has not been read yet.
-    partial_line: Vec<u8>,
+    /// The start of the next chunk, or `None` if it must be searched.
+    position: Option<LogPosition>,
+    cursor: ApplicationLogCursor,
+    /// After a resumption, the lines to pass over because the client already has them.
+    sent_before: ApplicationLogCursor,
+    /// The time of the line after which a gap must be reported.
+    gap_after: Option<UnixTime>,
+    /// The number of old lines that the search has found, until a message has carried it.
+    backlog_lines: Option<usize>,
+    /// The number of old lines that have not been returned yet.
+    unsent_lines: usize,
 }
 
 impl ApplicationLogReader {
     pub fn new(path: PathBuf, application: &str, query: ApplicationLogQuery) -> ApplicationLogReader {
         ApplicationLogReader {
-            log: OutputLogFollower::new(path),
+            path,
             application: application.into(),
             query,
-            partial_line: Vec::new(),
+            position: None,
+            cursor: ApplicationLogCursor::default(),
+            sent_before: ApplicationLogCursor::default(),
+            gap_after: None,
+            backlog_lines: None,
+            unsent_lines: usize::MAX,
         }
-    }
-
-    /// Limits the search for old lines, for a caller that must not block for long.
-    pub fn with_max_read_bytes(mut self, max_read_bytes: u64) -> ApplicationLogReader {
-        self.log.max_read_bytes = max_read_bytes;
-        self
     }
 
     /// Returns the position after the last line that was read.
     pub fn cursor(&self) -> ApplicationLogCursor {
-        self.query.after.unwrap_or_default()
+        self.cursor
     }
 
-    /// Returns the lines that match the query and have not been returned before.
-    pub fn read(&mut self) -> io::Result<VecDeque<ApplicationLogMessage>> {
-        if let Some(bytes) = self.log.read_appended()? {
-            let text = self.take_complete_lines(&bytes);
-            return Ok(self.messages(text.lines()));
+    /// Returns whether all old lines have been returned.
+    pub fn is_caught_up(&self) -> bool {
+        self.unsent_lines == 0
+    }
+
+    /// Returns the matching lines of the next chunk, and whether another chunk can be read at once.
+    pub fn read(&mut self) -> Result<(Vec<ApplicationLogMessage>, bool), LogReadError> {
+        let chunk = self.next_chunk()?;
+        self.position = Some(chunk.end);
+        let mut messages = Vec::new();
+        for (_, text) in chunk.lines() {
+            if self.is_caught_up() && !self.query.follow {
+                break;
+            }
+            let line = ApplicationLogLine::parse(&text, &self.application);
+            if self.sent_before.count > 0 && line.time <= self.sent_before.time {
+                self.sent_before.count -= 1;
+                self.cursor.advance(line.time);
+                continue;
+            }
+            messages.extend(self.take_gap_notice());
+            self.cursor.advance(line.time);
+            if self.query.matches(&line) {
+                self.unsent_lines = self.unsent_lines.saturating_sub(1);
+                messages.push(self.message(line));
+            }
         }
-        let bytes = self.log.read_end()?;
-        self.partial_line.clear();
-        let text = self.take_complete_lines(&bytes);
-        let Some(cursor) = self
-            .query
-            .after
-            .filter(|cursor| *cursor != ApplicationLogCursor::default())
-        else {
-            return Ok(self.messages(text.lines()));
+        if !chunk.has_more {
+            messages.extend(self.take_gap_notice());
+            self.unsent_lines = 0;
+        }
+        Ok((messages, chunk.has_more))
+    }
+
+    fn message(&mut self, line: ApplicationLogLine) -> ApplicationLogMessage {
+        ApplicationLogMessage {
+            cursor: self.cursor,
+            line: Some(line),
+            backlog_lines: self.backlog_lines.take(),
+        }
+    }
+
+    /// Returns a notice if the position was lost, or if the log lacks lines that the client's cursor counts.
+    fn take_gap_notice(&mut self) -> Option<ApplicationLogMessage> {
+        let sent_before = std::mem::take(&mut self.sent_before);
+        let missing = (sent_before.count > 0).then_some(sent_before.time);
+        let time = self.gap_after.take().or(missing)?;
+        Some(self.message(ApplicationLogLine::gap_notice(time)))
+    }
+
+    fn next_chunk(&mut self) -> Result<LogChunk, LogReadError> {
+        if let Some(position) = self.position {
+            match wait_for_rotation(|| retained_log::read_after(&self.path, position)) {
+                Err(LogReadError::PositionLost) => {
+                    self.gap_after = Some(self.cursor.time);
+                    // A resumption that is still passing over lines keeps the client's cursor.
+                    if self.sent_before.count == 0 {
+                        self.query.after = Some(self.cursor);
+                    }
+                }
+                result => return result,
+            }
+        }
+        for _ in 1..MAX_SEARCH_ATTEMPTS {
+            match self.search() {
+                Err(LogReadError::PositionLost) => {}
+                result => return result,
+            }
+        }
+        self.search()
+    }
+
+    /// Finds the first line to read, and returns the chunk that starts with it.
+    fn search(&mut self) -> Result<LogChunk, LogReadError> {
+        let start = match self.query.after {
+            Some(cursor) => {
+                self.sent_before = cursor;
+                self.find_time(cursor)?
+            }
+            None => {
+                let (start, count) = self.find_tail()?;
+                (self.backlog_lines, self.unsent_lines) = (Some(count), count);
+                start
+            }
         };
-        let times = text
-            .lines()
-            .map(|line| ApplicationLogLine::parse(line, &self.application).time);
-        let start = times.enumerate().find(|(_, time)| *time >= cursor.time);
-        match start {
-            Some((index, time)) if time == cursor.time || cursor.count == 0 => {
-                Ok(self.messages(text.lines().skip(index + cursor.count)))
+        self.cursor = self.cursor_at(start)?;
+        wait_for_rotation(|| retained_log::read_after(&self.path, start))
+    }
+
+    /// Returns the position of the first of the last `tail` matching lines, and their number.
+    ///
+    /// A line older than `since` does not end the search, because the clock may have been wrong for a while.
+    fn find_tail(&self) -> Result<(LogPosition, usize), LogReadError> {
+        let (mut start, mut count) = (None, 0);
+        let end = self.scan_backwards(None, |position, line| {
+            if count == self.query.tail {
+                return ControlFlow::Break(());
             }
-            None if cursor.count == 0 => Ok(VecDeque::new()),
-            _ => Ok(self.messages_after_gap(&text, cursor)),
+            if self.query.matches(line) {
+                (start, count) = (Some(position), count + 1);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok((start.unwrap_or(end), count))
+    }
+
+    /// Returns the position of the line from which `cursor` counts, or of the first later line.
+    fn find_time(&self, cursor: ApplicationLogCursor) -> Result<LogPosition, LogReadError> {
+        let (mut start, mut has_found_time) = (None, cursor.count == 0);
+        let end = self.scan_backwards(None, |position, line| {
+            if line.time >= cursor.time {
+                start = Some(position);
+                has_found_time |= line.time == cursor.time;
+            }
+            break_if(has_found_time && is_well_before(line, cursor.time))
+        })?;
+        Ok(start.unwrap_or(end))
+    }
+
+    fn cursor_at(&self, position: LogPosition) -> Result<ApplicationLogCursor, LogReadError> {
+        let (mut cursor, mut count) = (ApplicationLogCursor::default(), 0);
+        self.scan_backwards(Some(position), |_, line| {
+            count += 1;
+            if line.time >= cursor.time {
+                (cursor.time, cursor.count) = (line.time, count);
+            }
+            break_if(is_well_before(line, cursor.time))
+        })?;
+        Ok(cursor)
+    }
+
+    /// Visits the lines before `end`, newest first. Returns the position at which the scan began.
+    fn scan_backwards(
+        &self,
+        end: Option<LogPosition>,
+        mut visit: impl FnMut(LogPosition, &ApplicationLogLine) -> ControlFlow<()>,
+    ) -> Result<LogPosition, LogReadError> {
+        let read_before = |end| wait_for_rotation(|| retained_log::read_before(&self.path, end));
+        let mut chunk = read_before(end)?;
+        let end = chunk.end;
+        loop {
+            let flow = chunk.lines().iter().rev().try_for_each(|(position, text)| {
+                visit(*position, &ApplicationLogLine::parse(text, &self.application))
+            });
+            if flow.is_break() || !chunk.has_more {
+                return Ok(end);
+            }
+            chunk = read_before(Some(chunk.start))?;
         }
     }
+}
 
-    fn take_complete_lines(&mut self, bytes: &[u8]) -> String {
-        self.partial_line.extend(bytes);
-        let end = self.partial_line.iter().rposition(|byte| *byte == b'\n');
-        let complete = self.partial_line.drain(..end.map_or(0, |end| end + 1));
-        String::from_utf8_lossy(complete.as_slice()).into()
+/// Returns whether no line before `line` can have the timestamp `time`.
+fn is_well_before(line: &ApplicationLogLine, time: UnixTime) -> bool {
+    line.time != UnixTime::ZERO && line.time + MAX_TIMESTAMP_DISORDER < time
+}
+
+fn break_if(is_done: bool) -> ControlFlow<()> {
+    match is_done {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
     }
+}
 
-    /// Moves the cursor past `lines`, and returns those that match the query.
-    fn messages<'a>(&mut self, lines: impl Iterator<Item = &'a str>) -> VecDeque<ApplicationLogMessage> {
-        let max_count = self.query.after.map_or(self.query.tail, |_| usize::MAX);
-        let cursor = self.query.after.get_or_insert_default();
-        let mut messages = VecDeque::new();
-        for line in lines.map(|line| ApplicationLogLine::parse(line, &self.application)) {
-            cursor.advance(line.time);
-            if self
-                .query
-                .process
-                .as_ref()
-                .is_none_or(|process| line.belongs_to(process))
-            {
-                messages.push_back(ApplicationLogMessage {
-                    cursor: *cursor,
-                    line: Some(line),
-                });
+fn wait_for_rotation(read: impl Fn() -> Result<LogChunk, LogReadError>) -> Result<LogChunk, LogReadError> {
+    let deadline = Instant::now() + ROTATION_TIMEOUT;
+    loop {
+        match read() {
+            Err(LogReadError::Rotating) if Instant::now() < deadline => {
+                std::thread::sleep(ROTATION_POLL_INTERVAL)
             }
-            if messages.len() > max_count {
-                messages.pop_front();
-            }
+            result => return result,
         }
-        messages
-    }
-
-    /// Returns a notice that the log no longer contains the line at `lost`, followed by all lines of `text`.
-    fn messages_after_gap(
-        &mut self,
-        text: &str,
-        lost: ApplicationLogCursor,
-    ) -> VecDeque<ApplicationLogMessage> {
-        let cursor = *self.query.after.insert(ApplicationLogCursor::default());
-        let mut messages = self.messages(text.lines());
-        let notice = ApplicationLogLine {
-            time: lost.time,
-            is_marker: true,
-            text: "Lines may be missing here, because the log was truncated or grew too fast".into(),
-            ..ApplicationLogLine::default()
-        };
-        messages.push_front(ApplicationLogMessage {
-            cursor,
-            line: Some(notice),
-        });
-        messages
     }
 }
 
@@ -146,13 +257,20 @@ mod tests {
             tail,
             after,
             follow: true,
+            since: None,
         };
         ApplicationLogReader::new(path.into(), "shop", query)
     }
 
     fn read(reader: &mut ApplicationLogReader) -> String {
-        let messages = reader.read().unwrap().into_iter();
-        Vec::from_iter(messages.map(|message| message.line.unwrap().text)).join(" ")
+        let mut texts = Vec::new();
+        loop {
+            let (messages, has_more) = reader.read().unwrap();
+            texts.extend(messages.into_iter().map(|message| message.line.unwrap().text));
+            if !has_more {
+                return texts.join(" ");
+            }
+        }
     }
 
     #[test]
@@ -196,6 +314,44 @@ mod tests {
         let text = read(&mut reader);
         assert!(
             text.starts_with("Lines may be missing") && text.ends_with(" f"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn searches_all_retained_files() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        append(&dir.0.join("shop.log.archive"), &["1 web archived"]);
+        append(&dir.0.join("shop.log.2"), &["2 web rotated"]);
+        let noise = format!("3 db {}", "x".repeat(8000));
+        append(&dir.0.join("shop.log.1"), &[noise.as_str(); 2200]);
+        append(&log, &["4 web current"]);
+        assert_eq!(read(&mut open(&log, 9, None)), "archived rotated current");
+
+        let mut reader = open(&log, 2, None);
+        let (messages, has_more) = reader.read().unwrap();
+        assert!(has_more && !reader.is_caught_up());
+        assert_eq!((messages.len(), messages[0].backlog_lines), (1, Some(2)));
+        assert_eq!(read(&mut open(&log, 0, Some(messages[0].cursor))), "current");
+
+        let mut reader = open(&log, ApplicationLogQuery::ALL_LINES, None);
+        reader.query.since = messages[0].line.as_ref().map(|line| line.time);
+        assert_eq!(read(&mut reader), "rotated current");
+    }
+
+    #[test]
+    fn a_cursor_whose_lines_were_deleted_reports_a_gap() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        append(&log, &["1 web a", "2 web b"]);
+        let mut reader = open(&log, 9, None);
+        assert_eq!(read(&mut reader), "a b");
+        fs::write(&log, "").unwrap();
+        append(&log, &["1 web a", "3 web c"]);
+        let text = read(&mut open(&log, 0, Some(reader.cursor())));
+        assert!(
+            text.starts_with("Lines may be") && text.ends_with("fast c"),
             "{text}"
         );
     }

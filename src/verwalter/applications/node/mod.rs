@@ -4,4 +4,5 @@ pub mod health_report;
 pub mod log_reader;
 pub mod programs;
 pub mod protocol;
+pub mod retained_log;
 pub mod wireguard_key;

@@ -23,8 +23,17 @@ pub struct ApplicationSshRequest {
 #[serde(rename_all = "lowercase")]
 pub enum ApplicationSshAction {
     Logs(ApplicationLogQuery),
-    Run { command: String, arguments: Vec<String> },
-    Exec { service: String, arguments: Vec<String> },
+    /// A query with `since`. A node of 0.11 refuses this action, whereas it would ignore the field.
+    #[serde(rename = "logs-since")]
+    LogsSince(ApplicationLogQuery),
+    Run {
+        command: String,
+        arguments: Vec<String>,
+    },
+    Exec {
+        service: String,
+        arguments: Vec<String>,
+    },
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -34,6 +43,26 @@ pub struct ApplicationLogQuery {
     pub tail: usize,
     pub follow: bool,
     pub after: Option<ApplicationLogCursor>,
+    /// Older lines are left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<UnixTime>,
+}
+
+impl ApplicationLogQuery {
+    /// The `tail` that selects all lines. It fits the `usize` of a 32-bit node.
+    pub const ALL_LINES: usize = u32::MAX as usize;
+
+    pub fn matches(&self, line: &ApplicationLogLine) -> bool {
+        self.since.is_none_or(|since| line.time >= since)
+            && self.process.as_ref().is_none_or(|name| line.belongs_to(name))
+    }
+
+    pub fn into_action(self) -> ApplicationSshAction {
+        match self.since {
+            Some(_) => ApplicationSshAction::LogsSince(self),
+            None => ApplicationSshAction::Logs(self),
+        }
+    }
 }
 
 /// A position in a log: `count` lines after the start of the first line that has the timestamp `time`.
@@ -61,6 +90,10 @@ pub struct ApplicationLogMessage {
     pub cursor: ApplicationLogCursor,
     /// `None` means that all lines so far have been sent.
     pub line: Option<ApplicationLogLine>,
+    /// The number of old lines in the response, which the client needs to apply `tail` without storing them. Only
+    /// the first line's message has it, and a node of 0.11 never sends it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backlog_lines: Option<usize>,
 }
 
 impl ApplicationSshRequest {
@@ -143,5 +176,21 @@ mod tests {
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn only_a_query_with_since_differs_from_that_of_0_11() {
+        let old = serde_json::json!({"logs": {"process": null, "tail": 0, "follow": false, "after": null}});
+        let mut query = ApplicationLogQuery::default();
+        assert_eq!(serde_json::json!(query.clone().into_action()), old);
+        assert_eq!(
+            serde_json::from_value(old).ok(),
+            Some(query.clone().into_action())
+        );
+        query.since = Some(UnixTime::from_secs(1));
+        assert_eq!(
+            serde_json::json!(query.into_action())["logs-since"]["since"],
+            1000
+        );
     }
 }

@@ -1,65 +1,134 @@
 //! Serves the output of an application on this node. The web UI polls each node and merges the lines, so the
 //! daemon keeps no state for its readers.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
-use serde_json::json;
+use serde_derive::Serialize;
 
 use crate::http::{HttpRequest, HttpResponse};
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::output_log;
-use crate::verwalter::applications::node::log_reader::ApplicationLogReader;
-use crate::verwalter::applications::node::protocol::{ApplicationLogCursor, ApplicationLogQuery};
+use crate::verwalter::applications::model::output_log::{self, ApplicationLogLine};
+use crate::verwalter::applications::node::retained_log::{
+    self, LogChunk, LogPosition, LogReadError, CHUNK_BYTES,
+};
 use crate::verwalter::daemon::api::query_parameter;
 use crate::verwalter::daemon::VerwalterDaemon;
 use crate::verwalter::instances::log::read_failure_lines;
 
-/// Number of bytes that a request reads from the end of the log. Reading blocks the event loop.
-const MAX_READ_BYTES: u64 = 1 << 20;
-/// Number of lines in the response to a request without a cursor.
-const INITIAL_LINES: usize = 1000;
+/// Maximum number of lines in the response to a request without `after`.
+const MAX_OLD_LINES: usize = 1000;
 
-pub fn read(application: &str, request: &HttpRequest) -> Result<HttpResponse, HttpResponse> {
-    let invalid_cursor =
-        || HttpResponse::error(400, "invalid `after`; pass the `cursor` of the previous response");
-    let previous = query_parameter(request, "after").map(|text| text.split_once('-').unwrap_or((text, "")));
-    let after = previous.map(|(position, _)| parse_cursor(position).ok_or_else(invalid_cursor));
-    let query = ApplicationLogQuery {
-        process: query_parameter(request, "process").map(String::from),
-        tail: INITIAL_LINES,
-        follow: false,
-        after: after.transpose()?,
-    };
-    let path = output_log::path(application);
-    // The cursor ends with the file's inode and size, so that a poll of an unchanged log reads nothing.
-    let file_state =
-        fs::metadata(&path).map_or("none".into(), |file| format!("{}.{}", file.ino(), file.len()));
-    if let Some((position, _)) = previous.filter(|(_, state)| *state == file_state) {
-        let cursor = format!("{position}-{file_state}");
-        return Ok(HttpResponse::json(&json!({ "lines": [], "cursor": cursor })));
-    }
-    let mut reader =
-        ApplicationLogReader::new(path.clone(), application, query).with_max_read_bytes(MAX_READ_BYTES);
-    let messages = reader
-        .read()
-        .map_err(|e| HttpResponse::error(500, &format!("cannot read {}: {e}", path.display())))?;
-    let lines = Vec::from_iter(messages.into_iter().filter_map(|message| message.line));
-    let cursor = format!(
-        "{}.{}-{file_state}",
-        reader.cursor().time.as_millis(),
-        reader.cursor().count
-    );
-    Ok(HttpResponse::json(&json!({ "lines": lines, "cursor": cursor })))
+#[derive(Debug, Serialize)]
+struct LogPage {
+    lines: Vec<ApplicationLogLine>,
+    /// The value for `after`.
+    cursor: String,
+    /// The value for `before`, if the log has older lines.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    older: Option<String>,
+    /// Whether the log already continues after `cursor`.
+    has_more: bool,
 }
 
-fn parse_cursor(text: &str) -> Option<ApplicationLogCursor> {
-    let (time, count) = text.split_once('.')?;
-    Some(ApplicationLogCursor {
-        time: UnixTime::from_millis(time.parse().ok()?),
-        // The reader adds to the count, so it must be far from overflowing.
-        count: count.parse::<u32>().ok()? as usize,
-    })
+/// Reads a log in pages. Reading blocks the event loop, so a long search takes one request per chunk.
+struct LogPager<'a> {
+    path: &'a Path,
+    application: &'a str,
+    process: Option<&'a str>,
+}
+
+pub fn read(application: &str, request: &HttpRequest) -> Result<HttpResponse, HttpResponse> {
+    let position = |text, name: &str, field: &str| {
+        let message = format!("invalid `{name}`; pass the `{field}` of the previous response");
+        LogPosition::parse(text).ok_or_else(|| HttpResponse::error(400, &message))
+    };
+    let path = output_log::path(application);
+    let pager = LogPager {
+        path: &path,
+        application,
+        process: query_parameter(request, "process"),
+    };
+    let page = match (
+        query_parameter(request, "after"),
+        query_parameter(request, "before"),
+    ) {
+        (Some(text), _) if is_cursor_of_0_11(text) => pager.skip_to_end(),
+        (Some(text), _) => pager.after(position(text, "after", "cursor")?),
+        (None, Some(text)) => pager.before(Some(position(text, "before", "older")?)),
+        (None, None) => pager.before(None),
+    };
+    let page = page.map_err(|e| {
+        let status = match e {
+            LogReadError::Rotating => 503,
+            LogReadError::PositionLost => 404,
+            LogReadError::Io(_) => 500,
+        };
+        HttpResponse::error(status, &format!("cannot read {}: {e}", path.display()))
+    })?;
+    Ok(HttpResponse::json(&page))
+}
+
+/// Recognizes `MILLISECONDS.COUNT-FILE`, which a page that was open during the upgrade still sends.
+fn is_cursor_of_0_11(text: &str) -> bool {
+    let position = text.split('-').next().unwrap_or_default();
+    let (time, count) = position.split_once('.').unwrap_or_default();
+    time.parse::<u64>().is_ok() && count.parse::<u32>().is_ok()
+}
+
+impl LogPager<'_> {
+    fn matching_lines(&self, chunk: &LogChunk) -> (Vec<LogPosition>, Vec<ApplicationLogLine>) {
+        let lines = chunk.lines().into_iter();
+        lines
+            .map(|(position, text)| (position, ApplicationLogLine::parse(&text, self.application)))
+            .filter(|(_, line)| self.process.is_none_or(|process| line.belongs_to(process)))
+            .unzip()
+    }
+
+    fn before(&self, end: Option<LogPosition>) -> Result<LogPage, LogReadError> {
+        let chunk = retained_log::read_before(self.path, end)?;
+        let (positions, mut lines) = self.matching_lines(&chunk);
+        let older = match lines.len().saturating_sub(MAX_OLD_LINES) {
+            0 => chunk.has_more.then_some(chunk.start),
+            excess => {
+                lines.drain(..excess);
+                Some(positions[excess])
+            }
+        };
+        Ok(LogPage {
+            lines,
+            cursor: chunk.end.to_string(),
+            older: older.map(|position| position.to_string()),
+            has_more: end.is_some(),
+        })
+    }
+
+    fn after(&self, start: LogPosition) -> Result<LogPage, LogReadError> {
+        let (lines, end, has_more) = match retained_log::read_after(self.path, start) {
+            Ok(chunk) => (self.matching_lines(&chunk).1, chunk.end, chunk.has_more),
+            Err(LogReadError::Rotating) => (Vec::new(), start, false),
+            Err(LogReadError::PositionLost) => return self.skip_to_end(),
+            Err(error) => return Err(error),
+        };
+        // A browser cannot keep up with a noisy service, and would discard most of its lines.
+        let text_bytes: usize = lines.iter().map(|line| line.text.len()).sum();
+        if has_more && (lines.len() > MAX_OLD_LINES || text_bytes as u64 > CHUNK_BYTES / 2) {
+            return self.skip_to_end();
+        }
+        Ok(LogPage {
+            lines,
+            cursor: end.to_string(),
+            older: None,
+            has_more,
+        })
+    }
+
+    /// Returns a notice that lines are missing, followed by the last lines of the log.
+    fn skip_to_end(&self) -> Result<LogPage, LogReadError> {
+        let mut page = self.before(None)?;
+        let time = page.lines.first().map_or(UnixTime::now(), |line| line.time);
+        page.lines.insert(0, ApplicationLogLine::gap_notice(time));
+        Ok(LogPage { older: None, ..page })
+    }
 }
 
 /// Responds with the last output of a failing instance. The list is empty if there is no such instance or no log.
@@ -67,4 +136,66 @@ pub fn failure(daemon: &VerwalterDaemon, application: &str) -> HttpResponse {
     HttpResponse::json(
         &read_failure_lines(application, daemon.instances.local_instances()).unwrap_or_default(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    fn line(process: &str, text: &str) -> String {
+        format!("2031-04-05T06:07:08Z shop/{process}.0: {text}\n")
+    }
+
+    fn pager<'a>(path: &'a Path, process: &'a str) -> LogPager<'a> {
+        LogPager {
+            path,
+            application: "shop",
+            process: Some(process),
+        }
+    }
+
+    fn position(text: &str) -> LogPosition {
+        LogPosition::parse(text).unwrap()
+    }
+
+    #[test]
+    fn a_quiet_service_is_found_in_both_directions_one_chunk_per_request() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        let (worker, web) = (pager(&log, "worker"), pager(&log, "web"));
+        let start = position(&worker.before(None).unwrap().cursor);
+        let noise = line("web", &"x".repeat(1000)).repeat(1500);
+        fs::write(&log, [&*noise, &line("worker", "failed"), &noise].concat()).unwrap();
+
+        let last = worker.before(None).unwrap();
+        assert!(last.lines.is_empty());
+        let older = worker.before(last.older.as_deref().map(position)).unwrap();
+        assert_eq!(older.lines[0].text, "failed");
+
+        let first = worker.after(start).unwrap();
+        assert!(first.lines.is_empty() && first.has_more);
+        assert_eq!(worker.after(position(&first.cursor)).unwrap().lines, older.lines);
+
+        let skipped = web.after(start).unwrap();
+        assert!(skipped.lines[0].text.starts_with("Lines may be missing"));
+        assert_eq!(skipped.cursor, last.cursor);
+    }
+
+    #[test]
+    fn older_lines_continue_where_a_full_page_begins() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        let lines = (0..=MAX_OLD_LINES).map(|number| line("web", &number.to_string()));
+        fs::write(&log, String::from_iter(lines)).unwrap();
+        let last = pager(&log, "web").before(None).unwrap();
+        let older = pager(&log, "web")
+            .before(last.older.as_deref().map(position))
+            .unwrap();
+        assert_eq!((&*last.lines[0].text, &*older.lines[0].text), ("1", "0"));
+        assert_eq!((older.lines.len(), older.older), (1, None));
+        assert!(is_cursor_of_0_11("1932962828000.2-131.4096") && !is_cursor_of_0_11(&last.cursor));
+    }
 }

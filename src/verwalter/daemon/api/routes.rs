@@ -162,8 +162,8 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
     HttpRoute::get(
         "/v1/applications/{application}/log",
         "Latest output of an application on this node. `?after=CURSOR` continues after an earlier \
-         response, and `?process=NAME` selects a service or job.",
-        "`{\"lines\": […], \"cursor\": \"…\"}`",
+         response, `?before=OLDER` returns earlier lines, and `?process=NAME` selects a service or job.",
+        "`{\"lines\": […], \"cursor\": \"…\", \"older\": \"…\", \"has_more\": false}`",
         VerwalterEndpoint::ApplicationLog,
     ),
     HttpRoute::get(

@@ -5,6 +5,8 @@ import { sectionHeading } from "./widgets.js";
 
 const POLL_INTERVAL_MS = 800;
 const MAX_LINES = 2000;
+/** The search for a service's older lines on a node ends when it has found this many. */
+const MIN_OLD_LINES = 1000;
 /** A browser sends only six requests at a time, so more nodes would delay the lines. */
 const MAX_FOLLOWED_NODES = 20;
 /** Matches the text of an error, or lithos's record of an abnormal exit. */
@@ -26,7 +28,7 @@ export class ApplicationLogView {
   #node = el("select", { "aria-label": "Node", onchange: () => this.#restart() });
   #lines = el("div", { class: "output", tabindex: 0, role: "log", "aria-live": "off", "aria-label": "Log" });
   #footer = el("div", { class: "quiet" });
-  /** The `{cursor, error, isBusy}` of each node that was polled with the current filter. */
+  /** The `{cursor, older, lineCount, error, isBusy}` of each node that was polled with the current filter. */
   #readers = new Map();
   /** The reachable nodes, those with instances first. */
   #nodes = [];
@@ -75,28 +77,42 @@ export class ApplicationLogView {
   #poll() {
     if (document.hidden || this.#needsLogin) return;
     for (const node of this.#followedNodes()) {
-      if (!this.#readers.has(node)) this.#readers.set(node, {});
+      if (!this.#readers.has(node)) this.#readers.set(node, { lineCount: 0 });
       if (!this.#readers.get(node).isBusy) this.#read(node, this.#readers.get(node));
     }
   }
 
+  /** A node reads one part of its log per request, so the lines of a quiet service can be many requests away. */
+  #isSearching(reader) {
+    return Boolean(this.#process.value && reader.older) && reader.lineCount < MIN_OLD_LINES;
+  }
+
   async #read(node, reader) {
-    const query = new URLSearchParams(Object.entries({ process: this.#process.value, after: reader.cursor }).filter(([, value]) => value));
+    const isSearching = this.#isSearching(reader), position = isSearching ? { before: reader.older } : { after: reader.cursor };
+    const query = new URLSearchParams(Object.entries({ process: this.#process.value, ...position }).filter(([, value]) => value));
+    let hasMore = false;
     reader.isBusy = true;
     try {
-      const { lines, cursor } = await get(home(node, `/v1/applications/${encodeURIComponent(this.#application)}/log?${query}`));
+      const page = await get(home(node, `/v1/applications/${encodeURIComponent(this.#application)}/log?${query}`));
       // The filter may have changed during the request.
-      if (this.#readers.get(node) === reader) this.#add(node, lines);
-      Object.assign(reader, { cursor, error: null });
+      if (this.#readers.get(node) !== reader) return;
+      this.#add(node, page.lines, isSearching);
+      if (isSearching || !reader.cursor) Object.assign(reader, { older: page.older, lineCount: reader.lineCount + page.lines.length });
+      if (!isSearching) reader.cursor = page.cursor;
+      reader.error = null;
+      hasMore = page.has_more || this.#isSearching(reader);
     } catch (error) {
+      // A rotation has deleted the file that the search had reached.
+      if (isSearching && error.status === 404 && this.#readers.get(node) === reader) return this.#restart();
       this.#needsLogin ||= error.status === 401;
       reader.error = error.message;
     }
     reader.isBusy = false;
     this.#renderFooter();
+    if (hasMore && !document.hidden) this.#read(node, reader);
   }
 
-  #add(node, lines) {
+  #add(node, lines, areOlder) {
     const view = this.#lines, isAtEnd = view.scrollHeight - view.scrollTop - view.clientHeight < 40;
     const words = this.#search.value.toLowerCase().split(/\s+/);
     const matching = lines.filter(({ instance, text }) => words.every(word => `${node} ${instance} ${text}`.toLowerCase().includes(word)));
@@ -104,7 +120,8 @@ export class ApplicationLogView {
     let next = null;
     for (const line of matching.slice(-MAX_LINES).reverse()) {
       const previous = () => next ? next.previousSibling : view.lastChild;
-      while (line.time && previous()?.time > line.time) next = previous();
+      const isLater = other => other?.time > line.time || areOlder && other?.time === line.time;
+      while (line.time && isLater(previous())) next = previous();
       next = view.insertBefore(lineElement(node, line), next);
     }
     for (let excess = view.childElementCount - MAX_LINES; excess > 0; excess--) view.firstChild.remove();
@@ -116,9 +133,13 @@ export class ApplicationLogView {
     if (this.#needsLogin) return show(this.#footer, loginPrompt("The logs need a login."));
     const followed = this.#followedNodes(), failed = followed.filter(node => this.#readers.get(node)?.error);
     const omitted = this.#node.value ? 0 : this.#nodes.length - followed.length;
+    const readers = followed.map(node => this.#readers.get(node) ?? {});
+    const hasOlderLines = readers.some(reader => reader.older) || this.#lines.childElementCount === MAX_LINES;
+    const olderLinesNote = readers.some(reader => this.#isSearching(reader)) ? " Searching older lines…"
+      : hasOlderLines ? [" For older lines, run ", el("code", {}, `vagga --on ${this.#application} _logs --since TIME`), "."] : null;
     show(this.#footer,
       el("p", {}, `${count(this.#lines.childElementCount, "line")}, live from ${count(followed.length - failed.length, "node")}.`,
-        omitted ? ` To see one of the other ${omitted}, select it.` : null),
+        omitted ? ` To see one of the other ${omitted}, select it.` : null, olderLinesNote),
       failed.map(node => el("p", { class: "bad" }, `Cannot read the log on ${node}: ${this.#readers.get(node).error}`)));
   }
 }

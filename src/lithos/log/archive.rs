@@ -1,0 +1,168 @@
+//! Keeps the newest lines of each process in `FILE.archive` when rotation deletes the oldest rotated file, so that
+//! a noisy service cannot push out the lines of a quiet one.
+//!
+//! The archive has the format of the log, and precedes the oldest rotated file. No line is in both. Like a rotated
+//! file, the archive can end in the middle of a line. A marker replaces the last deleted line of each process.
+
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use super::lines::OutputLineFormatter;
+use crate::lithos::config::sandbox::OutputLogFormat;
+use crate::lithos_config::output_log::PrefixedLogLine;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::time::UnixTime;
+
+/// Only a marker with a huge command line, or output in another format, can exceed this length.
+const MAX_LINE_BYTES: u64 = 1 << 20;
+
+/// The limits of an archive.
+pub struct ArchiveLimits {
+    /// The total size of the lines. Each process gets an equal share.
+    pub max_bytes: u64,
+    /// Older lines are deleted.
+    pub oldest_time: UnixTime,
+}
+
+#[derive(Default)]
+struct ProcessLines {
+    /// The size of the lines that have been neither copied nor deleted yet.
+    remaining_bytes: u64,
+    /// The time of the last deleted line, until its marker is written.
+    deleted_until: Option<UnixTime>,
+}
+
+/// Writes the archive of `sandbox` to `output`. `sources` are the old archive and the expired files, oldest first.
+pub fn write(
+    sources: &[PathBuf],
+    sandbox: &str,
+    limits: &ArchiveLimits,
+    output: &mut impl Write,
+) -> io::Result<()> {
+    let mut processes = BTreeMap::<String, ProcessLines>::new();
+    for_each_line(sources, sandbox, |line, bytes| {
+        let process = processes.entry(process_name(line).into()).or_default();
+        process.remaining_bytes += bytes.len() as u64;
+        Ok(())
+    })?;
+    let share = limits.max_bytes / processes.len().max(1) as u64;
+    let partial_line = for_each_line(sources, sandbox, |line, bytes| {
+        let name = process_name(line);
+        let Some(process) = processes.get_mut(name) else {
+            return Ok(());
+        };
+        let is_kept = process.remaining_bytes <= share && line.time >= limits.oldest_time;
+        process.remaining_bytes = process.remaining_bytes.saturating_sub(bytes.len() as u64);
+        if !is_kept {
+            process.deleted_until = Some(line.time);
+        }
+        if let Some(time) = process
+            .deleted_until
+            .take_if(|_| is_kept || process.remaining_bytes == 0)
+        {
+            output.write_all(&deletion_marker(time, sandbox, name))?;
+        }
+        output.write_all(if is_kept { bytes } else { b"" })
+    })?;
+    output.write_all(&partial_line)?;
+    output.flush()
+}
+
+/// Returns the instance's name without its number, so that all instances and runs of a process have one share.
+fn process_name<'a>(line: &PrefixedLogLine<'a>) -> &'a str {
+    line.instance.rsplit_once('.').unwrap_or_default().0
+}
+
+fn deletion_marker(time: UnixTime, sandbox: &str, process: &str) -> Vec<u8> {
+    let formatter = OutputLineFormatter {
+        format: OutputLogFormat::Prefix,
+        name: format!("{sandbox}/{process}.*"),
+    };
+    let text = match process {
+        "" => "Log rotation deleted older messages of lithos".into(),
+        _ => format!("Log rotation deleted older lines of {:?}", formatter.name),
+    };
+    formatter.marker(
+        &UtcDateTime::from_seconds(time.as_secs() as i64).to_string(),
+        &text,
+    )
+}
+
+/// Calls `visit` for each complete line with a timestamp in the concatenation of `files`. Returns the partial line
+/// at the end.
+fn for_each_line(
+    files: &[PathBuf],
+    sandbox: &str,
+    mut visit: impl FnMut(&PrefixedLogLine<'_>, &[u8]) -> io::Result<()>,
+) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    for path in files {
+        let mut file = open(path)?;
+        while (&mut file).take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes)? > 0 {
+            if let Some(text) = bytes.strip_suffix(b"\n") {
+                if let Some(line) = PrefixedLogLine::parse(&String::from_utf8_lossy(text), sandbox) {
+                    visit(&line, &bytes)?;
+                }
+                bytes.clear();
+            } else if bytes.len() as u64 >= MAX_LINE_BYTES {
+                bytes.clear();
+            }
+        }
+    }
+    Ok(bytes)
+}
+
+fn open(path: &Path) -> io::Result<impl BufRead> {
+    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    let file = OpenOptions::new().read(true).custom_flags(flags).open(path)?;
+    Ok(BufReader::new(file))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    fn archive(files: &[&str], max_bytes: u64, oldest_second: u64) -> String {
+        let dir = TestTempDir::new();
+        let paths = Vec::from_iter((0..files.len()).map(|number| dir.0.join(number.to_string())));
+        for (path, text) in paths.iter().zip(files) {
+            std::fs::write(path, text.replace('@', "1970-01-01T00:00:0")).unwrap();
+        }
+        let limits = ArchiveLimits {
+            max_bytes,
+            oldest_time: UnixTime::from_secs(oldest_second),
+        };
+        let mut output = Vec::new();
+        write(&paths, "shop", &limits, &mut output).unwrap();
+        String::from_utf8(output)
+            .unwrap()
+            .replace("1970-01-01T00:00:0", "@")
+    }
+
+    #[test]
+    fn each_process_keeps_its_newest_lines_after_a_marker() {
+        let files = [
+            "fragment\n@1Z shop/worker.0: failed\n@2Z shop/web.0: a\n@3Z shop/w",
+            "eb.1: b\n@4Z shop/web.0: c\n@5Z shop/we",
+        ];
+        assert_eq!(
+            archive(&files, 100, 0),
+            "@1Z shop/worker.0: failed\n\
+             @3Z: ----- Log rotation deleted older lines of \"shop/web.*\" -----\n\
+             @4Z shop/web.0: c\n\
+             @5Z shop/we"
+        );
+    }
+
+    #[test]
+    fn expired_lines_leave_only_a_marker() {
+        let marker = "@2Z: ----- Log rotation deleted older lines of \"shop/web.*\" -----\n";
+        let lines = "@1Z shop/web.0: a\n@2Z shop/web.0: b\n";
+        assert_eq!(archive(&[lines], 1000, 3), marker);
+        assert_eq!(archive(&[marker], 1000, 3), marker);
+    }
+}

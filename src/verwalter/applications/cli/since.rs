@@ -1,0 +1,75 @@
+//! Parses the value of `--since`, in the forms that `docker logs` accepts.
+
+use crate::config::duration;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::time::UnixTime;
+
+/// Supplies the fields that a time omits. The year is always given.
+const MIDNIGHT: &str = "0000-00-00T00:00:00";
+const DATE_CHARS: usize = "0000-00-00".len();
+
+/// Returns the time that `text` names, rounded down to whole seconds like the timestamps of a log.
+///
+/// `utc_offset_at` returns the local time zone's offset east of UTC at a Unix time, both in seconds.
+pub fn parse(text: &str, now: UnixTime, utc_offset_at: impl Fn(i64) -> i64) -> Option<UnixTime> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    if let (Ok(seconds), Ok(_)) = (whole.parse(), fraction.parse::<u64>()) {
+        return Some(UnixTime::from_secs(seconds));
+    }
+    let compose_age = || duration::parse_compose(text).filter(|_| !text.trim().is_empty());
+    if let Some(age) = duration::parse(text).ok().or_else(compose_age) {
+        return Some(UnixTime::from_secs((now - age).as_secs()));
+    }
+    let zone_start = text.get(DATE_CHARS..)?.find(['Z', 'z', '+', '-']);
+    let (time, zone) = text.split_at(zone_start.map_or(text.len(), |start| DATE_CHARS + start));
+    let time = format!("{time}{}", MIDNIGHT.get(time.len()..).unwrap_or_default());
+    let seconds = if zone.is_empty() {
+        let local = UtcDateTime::parse(&format!("{time}Z"))?.to_seconds();
+        // The offset depends on the result, because of daylight saving time.
+        local - utc_offset_at(local - utc_offset_at(local))
+    } else {
+        UtcDateTime::parse(&format!("{time}{zone}"))?.to_seconds()
+    };
+    Some(UnixTime::from_secs(seconds.max(0) as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn since(text: &str) -> Option<String> {
+        let now = UtcDateTime::parse("2031-04-05T12:00:00Z").unwrap().to_seconds();
+        let time = parse(text, UnixTime::from_millis(now as u64 * 1000 + 500), |_| 7200)?;
+        assert_eq!(time.as_millis() % 1000, 0);
+        Some(UtcDateTime::from_seconds(time.as_secs() as i64).to_string())
+    }
+
+    #[test]
+    fn accepts_durations_times_and_dates() {
+        for (text, expected) in [
+            ("10m", "2031-04-05T11:50:00Z"),
+            ("1h30m", "2031-04-05T10:30:00Z"),
+            ("1.5h", "2031-04-05T10:30:00Z"),
+            ("2d", "2031-04-03T12:00:00Z"),
+            ("2031-04-05T06:07:08Z", "2031-04-05T06:07:08Z"),
+            ("2031-04-05T06:07:08.9-01:00", "2031-04-05T07:07:08Z"),
+            ("2031-04-05T06:07Z", "2031-04-05T06:07:00Z"),
+            ("2031-04-05 06:07", "2031-04-05T04:07:00Z"),
+            ("2031-04-05", "2031-04-04T22:00:00Z"),
+            ("86400.5", "1970-01-02T00:00:00Z"),
+        ] {
+            assert_eq!(since(text).as_deref(), Some(expected), "{text}");
+        }
+        for text in [
+            "",
+            "yesterday",
+            "-5m",
+            "2031-02-30",
+            "2031-04",
+            "2031-04-0é",
+            "06:07",
+        ] {
+            assert_eq!(since(text), None, "{text}");
+        }
+    }
+}
