@@ -120,6 +120,24 @@ page.wait(".output", "worker.0 payment 4711 failed")
 PY
 }
 
+@test "the overview shows that it loads, releases have their subject, and a message covers no button" {
+    console <<'PY'
+page.wait(".application", "shop")
+page.ask("Fetch.enable", patterns=[{"urlPattern": "*/v1/peers"}])
+page.ask("Page.reload")
+page.until("document.querySelector('main h1') && document.querySelector('main').innerText.includes('Loading')")
+page.ask("Fetch.disable")
+page.click(".application", "shop")
+page.wait("#releases tbody tr", "Add shop")
+page.wait(".facts", "Add shop")
+page.run("""import("/act.js").then(({ ask }) => { ask("Restart", null, () => Promise.reject(new Error("refused ".repeat(40)))); })""")
+page.click("dialog button", "Confirm")
+page.wait(".message .bad", "refused")
+page.run("scrollTo(0, document.body.scrollHeight)")
+assert page.run("document.querySelector('main').getBoundingClientRect().bottom <= document.querySelector('.message').getBoundingClientRect().top + 1")
+PY
+}
+
 @test "restart and drain act on the cluster" {
     cache=$(instances cache) web=$(instances web)
     console <<'PY'

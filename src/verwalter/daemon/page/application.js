@@ -8,14 +8,14 @@ import { drainButton } from "./placing.js";
 import { ReleaseHistory } from "./releases.js";
 import { table as sortableTable } from "./table.js";
 import { address, count, home, some, table } from "./view.js";
-import { instanceBar, pill, relativeTime, sectionHeading } from "./widgets.js";
+import { instanceBar, loading, pill, relativeTime, sectionHeading } from "./widgets.js";
 
 const REFRESH_SECONDS = 2;
 const MAX_VISIBLE_PROBLEMS = 3;
 const SECTION_TITLES = ["Services", "Metrics", "Releases", "Jobs", "Logs"];
 
 const name = decodeURIComponent(location.pathname.replace(/^.*\/application\//, ""));
-const summary = el("div");
+const summary = el("div", {}, loading());
 const tabs = el("nav", { class: "tabs" }, SECTION_TITLES.map(title => el("a", { href: `#${title.toLowerCase()}` }, title)));
 const sections = Object.fromEntries(SECTION_TITLES.map(title => [title, el("section", { id: title.toLowerCase() })]));
 const releases = new ReleaseHistory(name, render), charts = new ApplicationCharts(name, sections.Metrics);

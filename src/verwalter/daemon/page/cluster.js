@@ -7,9 +7,9 @@ import { nodeTable, watchUsage } from "./nodes.js";
 import { rebalanceButton } from "./placing.js";
 import { about, byName, daemons, instances, object, places, roleNames, upgrade } from "./schedule.js";
 import { address, applicationUrl, count, home, isApplication, more, numbers, since, some, table, templateOf, troubled } from "./view.js";
-import { sectionHeading } from "./widgets.js";
+import { loading, sectionHeading } from "./widgets.js";
 
-const main = el("div"), applications = el("section"), roles = el("section"), nodes = el("section"), deployed = el("div");
+const main = el("div", {}, el("h1", {}, "Overview"), loading()), applications = el("section"), roles = el("section"), nodes = el("section"), deployed = el("div");
 const imageList = el("details", { class: "images" }, el("summary", {}, "Images"), deployed);
 imageList.addEventListener("toggle", () => images(deployed), { once: true });
 document.querySelector("main").replaceChildren(main, applications, roles, nodes, imageList);
@@ -128,7 +128,14 @@ function role(name, data, silent, [[mark, state], sick]) {
 }
 
 async function draw(status) {
-  const { peers, data, pending } = await more(status), others = await troubled(peers), waiting = pending.length;
+  const details = await more(status);
+  // A node with errors may respond slowly, so the first view does not wait for its status.
+  if (!latestStatus) render(status, details, new Map());
+  render(status, details, await troubled(details.peers));
+}
+
+function render(status, { peers, data, pending }, others) {
+  const waiting = pending.length;
   const all = machines(status, peers), names = roleNames(data).filter(name => !String(templateOf(name)).startsWith("builtin/")), now = status.peers_timestamp ?? Date.now();
   const silent = new Set(all.filter(node => node.alive === false).map(node => node.hostname)), statuses = [...others, [status.hostname, status]];
   const hasApplications = roleNames(data).some(isApplication);
@@ -147,6 +154,7 @@ async function draw(status) {
   drawNodes();
   // The applications have their own loop, so that an unresponsive leader does not delay the rest of the page.
   if (hasApplications) {
+    if (!refreshApplications) show(applications, sectionHeading("Applications"), loading());
     refreshApplications ??= live(() => fetchApplications(latestStatus), 2, found => show(applications, sectionHeading("Applications"), applicationCards(found)));
   }
 }

@@ -65,13 +65,14 @@ export class ReleaseHistory {
     return release.author ?? (original?.time < release.time ? this.#authorOf(original) : null);
   }
 
-  /** Describes a version in one line, with its commit, author and age if they are available. */
+  /** Describes a version in one line, with its commit, author, subject and age if they are available. */
   describe(version) {
     const release = this.#find(version), author = release && this.#authorOf(release);
     return [
       el("code", {}, version || "No release"),
       release?.rollback_of ? el("span", {}, "rollback to ", el("code", {}, release.rollback_of)) : null,
       release?.commit ? el("span", {}, "commit ", el("code", {}, shortCommit(release)), author ? ` by ${author}` : null) : null,
+      release?.commit_subject ? el("span", {}, release.commit_subject) : null,
       release ? el("span", {}, "deployed ", relativeTime(release.time)) : null,
     ];
   }

@@ -32,3 +32,6 @@ export function instanceBar({ instances, ready, failing }) {
   const mark = index => index < readyLength ? "good" : index < readyLength + failingLength ? "bad" : null;
   return el("span", { class: "segments", "aria-hidden": "true" }, Array.from({ length }, (_, index) => el("span", { class: mark(index) })));
 }
+
+/** Returns the placeholder for content whose first response has not arrived. */
+export const loading = () => el("p", { class: "quiet" }, "Loading…");
