@@ -152,6 +152,46 @@ YAML
     has "$output" '"./site": CHOICE' 'proxy publishes port 443'
 }
 
+@test "an edited file that would not reach its volume stops the deployment, and an old checkout causes a warning" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["./conf:/conf"]}}'
+    mkdir conf
+    echo 'access: all' > conf/rules.yaml
+    echo 'mounts: {./conf: data}' > shop.deploy.yaml
+    echo 'services: {}' > docker-compose.override.yml
+    commit
+    deploy
+    activate
+    echo 'access: none' > conf/rules.yaml
+    git commit -qam 'Close the site'
+    run -126 vagga --on shop _deploy
+    has "$output" 'conf/rules.yaml changed since the running release' './conf/rules.yaml:/conf/rules.yaml:ro' 'in docker-compose.override.yml'
+    echo 'services: {web: {volumes: ["./conf/rules.yaml:/conf/rules.yaml:ro"]}}' > docker-compose.override.yml
+    git commit -qam 'Deploy the rules'
+    deploy
+    [[ $stderr != *'older than'* ]]
+    activate
+    git checkout -q HEAD~1
+    deploy
+    has "$stderr" 'this checkout is older than the running release'
+}
+
+@test "one refusal names a port that is only local and a user that the image lacks" {
+    compose_project <<'YAML'
+services:
+  web:
+    build: .
+    ports: ["127.0.0.1:8080:80"]
+    user: UID:GID
+YAML
+    commit
+    run -126 vagga --on shop _deploy
+    has "$output" '2 problems' 'compose.yaml:4: web publishes its ports only on the loopback address' 'compose.yaml:5: ' 'no user "UID"'
+    echo 'public: web' > shop.deploy.yaml
+    echo 'services: {web: {user: "1000:1000"}}' > compose.override.yaml
+    commit
+    deploy
+}
+
 @test "a host directory keeps the anonymous volume that has its data" {
     compose_project 'VOLUME /data' <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: ["/srv/data:/data"]}}'
     commit

@@ -124,6 +124,10 @@ pub struct DeployedApplication {
     pub version: Option<String>,
     /// The release's [`RULES_VARIABLE`], which the releases of 0.11 lack.
     pub rules: Option<String>,
+    /// The commit from which the release was built, and whether the checkout had uncommitted changes.
+    pub commit: Option<String>,
+    #[serde(rename = "dirty")]
+    pub is_dirty: bool,
     /// `volumes` is also filled in for a release of 0.11.
     pub processes: ReleaseProcesses,
     /// The service of each domain. An empty name selects the release's web service.

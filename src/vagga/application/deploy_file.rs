@@ -66,7 +66,7 @@ keys! {
         mounts: BTreeMap<String, MountPurpose>,
         /// Encrypted contents of mounted project files by path, from `vagga --on APP _secret --file`.
         secret_files: BTreeMap<String, String>,
-        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories.
+        /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories, and `edited-data-files` accepts edits that do not reach a volume.
         ignore: Vec<String>,
         /// The version whose deployment rules apply: `"0.11"` or `"0.12"`. Defaults to that of the running release.
         rules: Option<String>,

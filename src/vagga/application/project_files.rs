@@ -77,6 +77,54 @@ pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
     variables
 }
 
+/// The cluster reports the commit, and git must not take it for an option.
+fn is_commit_id(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Lists the tracked files at `path` whose contents differ from `commit`. A shallow clone may lack that commit,
+/// and then has no such files.
+pub fn modified_since(project: &VaggaProject, commit: &str, path: &Path) -> Vec<PathBuf> {
+    let pathspec = format!(":(literal)./{}", path.display());
+    let arguments = [
+        "diff",
+        "--name-only",
+        "-z",
+        "--relative",
+        "--no-renames",
+        "--diff-filter=M",
+        commit,
+        "--",
+        &pathspec,
+    ];
+    let output = is_commit_id(commit)
+        .then(|| git(project, &arguments))
+        .flatten()
+        .unwrap_or_default();
+    let names = output.split(|byte| *byte == 0).filter(|name| !name.is_empty());
+    names.map(|name| PathBuf::from(OsStr::from_bytes(name))).collect()
+}
+
+/// Deploying an earlier commit is a valid way to roll back, so it causes only a warning.
+pub fn warn_if_behind(project: &VaggaProject, running_commit: &str) {
+    let count = |range: String| {
+        String::from_utf8(git(project, &["rev-list", "--count", &range])?)
+            .ok()?
+            .trim()
+            .parse::<u32>()
+            .ok()
+    };
+    let missing = is_commit_id(running_commit)
+        .then(|| count(format!("HEAD..{running_commit}")))
+        .flatten();
+    if missing.is_some_and(|missing| missing > 0) && count(format!("{running_commit}..HEAD")) == Some(0) {
+        log::warn!(
+            "this checkout is older than the running release (commit {running_commit:.8}), so this deployment \
+             reverts its changes; if you did not intend that, run `git pull` and deploy again"
+        );
+    }
+}
+
 /// The project files that a release may contain.
 pub struct DeployedProjectFiles {
     pub selection: ExportedProjectFileSelection,

@@ -50,6 +50,7 @@ pub fn select(
             service.release.is_web && has_default_domain || context.is_named_as_public(&service.name);
         if is_strict && gets_requests && context.images.contains_key(&service.info.container) {
             check_port(service, context, problems);
+            check_local_ports(service, context, problems);
         }
         service.release.is_web &= service.release.port.is_some();
     }
@@ -87,6 +88,35 @@ fn candidates(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
         .iter()
         .filter(|service| best.is_some() && rank(service) == best);
     chosen.map(|service| service.name.clone()).collect()
+}
+
+/// A service that only its host can reach may have no login, so the user must make it public by name.
+fn check_local_ports(
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+    problems: &mut DeploymentProblems,
+) {
+    let name = &service.name;
+    let is_public = context.is_named_as_public(name)
+        || context
+            .deployed
+            .processes
+            .get(name)
+            .is_some_and(|running| running.is_web);
+    if let Some(location) = service
+        .declared
+        .and_then(|declared| declared.local_ports_location.as_ref())
+        .filter(|_| !is_public)
+    {
+        problems.add(
+            format!("{location}: {name} publishes its ports only on the loopback address, but the domain would open it to everybody."),
+            format!(
+                "If it has its own login, add `public: {name}` to {}. Otherwise first set `passwords` under `sites` in the \
+                 application's sandbox.",
+                context.file.name
+            ),
+        );
+    }
 }
 
 /// Checks that `service` has exactly one port that is likely to serve plain HTTP.

@@ -10,7 +10,7 @@ use super::passwords::PasswordLinks;
 use super::problems::DeploymentProblems;
 use super::production::{self, DeploymentContext};
 use super::production_values::ProductionValues;
-use super::project_files::DeployedProjectFiles;
+use super::project_files::{warn_if_behind, DeployedProjectFiles};
 use super::rules::DeploymentRules;
 use super::variables::{self, DeployedContainerEnviron, DeployedEnvironByContainer};
 use super::verwalter::VerwalterInvocation;
@@ -34,6 +34,9 @@ pub fn deploy(
     let file = ApplicationDeployFile::load(project, application)?;
     let files = DeployedProjectFiles::list(project, &file)?;
     let deployed = verwalter.describe(application)?;
+    if let Some(commit) = &deployed.commit {
+        warn_if_behind(project, commit);
+    }
     let rules = DeploymentRules::select(&file, &deployed)?;
     let mut problems = DeploymentProblems::default();
     variables::check_secrets(&file)?;

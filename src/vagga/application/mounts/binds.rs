@@ -14,6 +14,7 @@ use crate::vagga::application::production::DeploymentContext;
 use crate::vagga::application::project_files::is_placeholder;
 use crate::vagga::application::rules::DeploymentRules;
 use crate::vagga::config::{VaggaProject, VaggaVolumeConfig};
+use crate::vagga::import::compose::override_file_name;
 use crate::vagga::run::planning::volumes::PROJECT_MOUNT_POINT;
 use crate::vagga::to_lithos::release_mounts::{
     FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed,
@@ -164,7 +165,7 @@ impl<'a> BindPlanner<'a> {
             let decision = match purpose {
                 Ok(MountPurpose::omit) => continue,
                 Ok(MountPurpose::data) => planner.data(source, &uses, &subject, problems),
-                Ok(MountPurpose::code) => match planner.missing_files(bind, &facts) {
+                Ok(MountPurpose::code) => match planner.missing_files(project, bind, &facts) {
                     None => BindDecision::Code,
                     Some((reason, hint)) => {
                         if may_ask {
@@ -235,18 +236,28 @@ impl<'a> BindPlanner<'a> {
     }
 
     /// Returns the reason and the next step if the release cannot provide the files of `bind`.
-    fn missing_files(&self, bind: &BindMount, facts: &SourceFacts) -> Option<(&'static str, String)> {
+    fn missing_files(
+        &self,
+        project: &VaggaProject,
+        bind: &BindMount,
+        facts: &SourceFacts,
+    ) -> Option<(&'static str, String)> {
         let (file, source) = (self.context.file, &bind.source);
+        // An empty file is no substitute for a configuration file.
+        let empty_volume = match facts.is_file && facts.has_local_content {
+            true => String::new(),
+            false => format!("`\"{source}\": data` (a new, empty volume) or "),
+        };
         let alternatives = format!(
-            "To deploy without its contents, add `\"{source}\": data` (a new, empty volume) or \
-             `\"{source}\": omit` under `mounts` in {}.",
+            "To deploy without its contents, add {empty_volume}`\"{source}\": omit` under `mounts` in {}.",
             file.name
         );
         let BindSource::Project(path) = source else {
             let hint = format!(
-                "Copy it into the project, add `./COPY:{}:ro` to the service's `volumes` in compose.override.yaml, \
+                "Copy it into the project, add `./COPY:{}:ro` to the service's `volumes` in {}, \
                  and `git add` both.\n{alternatives}",
-                bind.point.display()
+                bind.point.display(),
+                override_file_name(&project.root)
             );
             return Some(("but the cluster does not have that path", hint));
         };

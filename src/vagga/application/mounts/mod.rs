@@ -1,6 +1,7 @@
 //! Decides what each mount of a service is in production: a volume, files of the release, or temporary space.
 
 mod binds;
+mod outdated;
 mod questions;
 mod service;
 mod untracked;
@@ -32,7 +33,7 @@ pub fn assign(
     add_project_dir(project, context, processes)?;
     let services = processes
         .iter()
-        .map(|process| MountedService::read(project, context, process));
+        .map(|process| MountedService::read(project, context, process, problems));
     let services = services.collect::<Result<Vec<_>, _>>()?;
     let mut questions = MountQuestions::default();
     let binds = BindPlanner::new(project, context, &services, &mut questions, problems);
@@ -50,6 +51,8 @@ pub fn assign(
     }
     check_secret_files(processes, context, problems);
     untracked::check(project, context, processes, problems);
+    outdated::check_volumes(project, context, processes, problems);
+    outdated::report_secret_files(project, context);
     if context.rules == DeploymentRules::V0_11 {
         merge_project_dirs(processes);
     }

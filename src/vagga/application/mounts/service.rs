@@ -10,6 +10,7 @@ use crate::sys::fs::FileKind;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::application::deploy_file::MountPurpose;
 use crate::vagga::application::plan::PlannedReleaseProcess;
+use crate::vagga::application::problems::DeploymentProblems;
 use crate::vagga::application::production::DeploymentContext;
 use crate::vagga::application::rules::DeploymentRules;
 use crate::vagga::config::command::RootfsWriteMode;
@@ -17,6 +18,7 @@ use crate::vagga::config::volume::PersistentVolumeOptions;
 use crate::vagga::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids::{self, ContainerIdMaps};
+use crate::vagga::import::compose::override_file_name;
 use crate::vagga::run::planning::service_mounts::{
     service_mounts, DefaultMountConvention, MountOrigin, ServiceMount,
 };
@@ -48,6 +50,7 @@ impl<'a> MountedService<'a> {
         project: &VaggaProject,
         context: &'a DeploymentContext<'a>,
         process: &'a PlannedReleaseProcess<'a>,
+        problems: &mut DeploymentProblems,
     ) -> Result<Self, VaggaError> {
         let info = &process.info;
         let container = project.config.containers.get(&info.container);
@@ -64,9 +67,25 @@ impl<'a> MountedService<'a> {
             ids: ids::maps_for(&container.uids, &container.gids)?,
         };
         if let Some(image) = context.images.get(&info.container) {
-            let (resolved, _) = image_command::resolve(info, image, &service.ids, &[])
-                .map_err(|e| e.with_context(&process.name))?;
-            service.user = FileOwner::of(&resolved);
+            let user_location = process
+                .declared
+                .and_then(|declared| declared.user_location.as_ref());
+            match (
+                image_command::resolve(info, image, &service.ids, &[]),
+                user_location,
+            ) {
+                (Ok((resolved, _)), _) => service.user = FileOwner::of(&resolved),
+                // An error of its own has a hint. The one about an unknown user has none.
+                (Err(failure), Some(location)) if failure.hint.is_none() => problems.add(
+                    format!("{location}: {}.", failure.message),
+                    format!(
+                        "Correct `user` there, or set it in {}:\n  services: {{{}: {{user: \"1000:1000\"}}}}",
+                        override_file_name(&project.root),
+                        process.original_name
+                    ),
+                ),
+                (Err(failure), _) => return Err(failure.with_context(&process.name)),
+            }
             service.image_volumes = image_volumes::declared(process.volume_owner(), info, image)?;
             service.image_root = Some(ConfinedRootDir::open(image.root()).with_path("open", image.root())?);
         }

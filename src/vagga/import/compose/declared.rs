@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::service::{string_list, TranslatedComposeService};
 use super::tree::ComposeYamlNode;
-use super::{keys, network, volumes};
+use super::{keys, network, ports, volumes};
 use crate::vagga::import::ConfigImportWarning;
 
 /// Docker refuses a lower memory limit.
@@ -34,6 +34,9 @@ pub struct DeclaredService {
     pub watched_paths: BTreeSet<PathBuf>,
     /// The TCP ports under `expose`.
     pub exposed_ports: Vec<u16>,
+    /// The location of `ports`, if all of them are published only on the host's loopback address.
+    pub local_ports_location: Option<String>,
+    pub user_location: Option<String>,
     pub replicas: Option<u32>,
     pub memory_bytes: Option<u64>,
     /// The CPU limit in percent of one core.
@@ -84,6 +87,11 @@ pub(super) fn services(
                 .iter()
                 .filter_map(|port| port.trim_end_matches("/tcp").parse().ok())
                 .collect(),
+            local_ports_location: item
+                .get("ports")
+                .filter(|list| ports::are_local(list))
+                .map(|list| list.location.to_string()),
+            user_location: item.get("user").map(|user| user.location.to_string()),
             has_read_only_root: item.get("read_only").is_some_and(ComposeYamlNode::is_true),
             never_restarts: matches!(restart.and_then(ComposeYamlNode::text), Some("no" | "none")),
             ..DeclaredService::default()

@@ -52,6 +52,14 @@ const OVERRIDE_FILE_NAMES: [&str; 4] = [
     "docker-compose.override.yaml",
 ];
 
+/// Returns the override file that a hint should name. A second one would displace an existing one.
+pub fn override_file_name(project_dir: &std::path::Path) -> &'static str {
+    let mut names = OVERRIDE_FILE_NAMES.into_iter();
+    names
+        .find(|name| project_dir.join(name).exists())
+        .unwrap_or("compose.override.yaml")
+}
+
 /// Returns the files that Compose loads by default: those in `COMPOSE_FILE`, or else a file with a standard
 /// name and its override file.
 fn default_files(project: &ConfinedRootDir, context: &InterpolationContext) -> Result<Vec<String>, String> {

@@ -13,6 +13,8 @@ const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 /// Offset added to privileged host ports, so that 80 becomes 8080.
 const PRIVILEGED_PORT_OFFSET: u16 = 8000;
 
+const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "::1"];
+
 /// A parsed entry of a Compose service's `ports` list. Port ranges are inclusive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ComposePortMapping {
@@ -20,6 +22,16 @@ struct ComposePortMapping {
     published: Option<(u16, u16)>,
     target: (u16, u16),
     protocol: String,
+}
+
+/// Returns whether a service's `ports` has entries, and only the host itself can reach them.
+pub fn are_local(ports: &ComposeYamlNode) -> bool {
+    let is_local = |item| {
+        parse(item)
+            .and_then(|port| port.host_ip)
+            .is_some_and(|host| LOOPBACK_HOSTS.contains(&host.as_str()))
+    };
+    !ports.list().is_empty() && ports.list().into_iter().all(is_local)
 }
 
 /// The host ports of all services.
@@ -86,7 +98,7 @@ pub fn translate(
         }
         if let Some(host) = port
             .host_ip
-            .filter(|host| !["", "127.0.0.1", "localhost", "::1"].contains(&host.as_str()))
+            .filter(|host| !host.is_empty() && !LOOPBACK_HOSTS.contains(&host.as_str()))
         {
             note(format!("{label:?} is published on 127.0.0.1 instead of {host}"));
         }

@@ -21,6 +21,9 @@ pub struct ReleasePlan {
     application: String,
     /// The release with which the new one was compared.
     based_on: Option<String>,
+    /// The target of a rollback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rollback_to: Option<String>,
     changes: Vec<PlannedChange>,
 }
 
@@ -62,7 +65,11 @@ enum ChangeKind {
 
 impl fmt::Display for ReleasePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "plan for {}:", self.application)?;
+        let target = self
+            .rollback_to
+            .as_ref()
+            .map(|version| format!(" (rollback to {version})"));
+        write!(f, "plan for {}{}:", self.application, target.unwrap_or_default())?;
         if self.changes.is_empty() {
             return write!(f, " no changes");
         }
@@ -109,6 +116,11 @@ impl ReleasePlan {
         let mut plan = ReleasePlan {
             application: manifest.application.clone(),
             based_on: current.map(|release| release.version.clone()),
+            rollback_to: manifest
+                .variables
+                .get("rollback_of")
+                .and_then(|version| version.as_str())
+                .map(String::from),
             changes: Vec::new(),
         };
         plan.add_interruptions(history, manifest);

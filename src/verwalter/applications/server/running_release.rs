@@ -84,9 +84,11 @@ pub fn describe(
         .map_err(|reason| (503, reason))?
         .first()
     {
-        let rules = release.manifest.variables.get(RULES_VARIABLE);
+        let variables = &release.manifest.variables;
+        let text = |name| variables.get(name)?.as_str().map(String::from);
         deployed.version = Some(release.manifest.version.clone());
-        deployed.rules = rules.and_then(|rules| rules.as_str()).map(String::from);
+        (deployed.rules, deployed.commit) = (text(RULES_VARIABLE), text("commit"));
+        deployed.is_dirty = variables.get("dirty").is_some_and(|dirty| dirty == true);
         deployed.processes =
             processes_with_volumes(release, &process.store).map_err(|reason| (503, reason))?;
     }
