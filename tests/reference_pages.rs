@@ -100,6 +100,7 @@ mod lithos {
         ConfiguredProcess, IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosMasterConfig,
         LithosVolumeConfig, SandboxConfig, TcpPortConfig, TemplateVariableType,
     };
+    use orchestration::lithos_config::sites::SiteConfig;
 
     pub const PAGES: &[ReferencePage] = &[ReferencePage {
         name: "lithos-files.md",
@@ -118,6 +119,7 @@ mod lithos {
             "container" => ("", LithosContainerConfig::KEYS),
             "id-map" => ("uid-map: ", IdMappingConfig::KEYS),
             "io-rates" => ("max-io: PATH: ", IoRateLimits::KEYS),
+            "site" => ("sites: DOMAIN: ", SiteConfig::KEYS),
             "rlimit" => ("rlimits: NAME: ", RlimitConfig::KEYS),
             "tcp-port" => ("tcp-ports: PORT: ", TcpPortConfig::KEYS),
             _ => return None,

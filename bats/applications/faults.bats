@@ -3,6 +3,7 @@
 # names the cause within 30 seconds and an alert follows. After each fault, the cluster must recover without an operator.
 # bats file_tags=root,young,system
 load shop
+load console
 load faults
 
 setup() {
@@ -10,7 +11,7 @@ setup() {
     cat >www/cgi-bin/write <<'SH'
 #!/bin/sh
 body=$(head -c "$CONTENT_LENGTH")
-if wget -qT 3 -O /dev/null --post-data "${body%%;*}" "$DB_URL/cgi-bin/table?writes"; then
+if timeout 3 wget -q -O /dev/null --post-data "${body%%;*}" "$DB_URL/cgi-bin/table?writes"; then
     printf 'Content-Type: text/plain\r\n\r\n%s' "$body"
 else
     printf 'Status: 500 No database\r\n\r\n'
@@ -96,6 +97,23 @@ has_every_write() {
     start_writing
     for step in $sequence; do survive "${step%:*}" "${step#*:}"; done
     has_every_write
+}
+
+# bats test_tags=long
+@test "the first screen of the web UI names the cause of an outage" {
+    local outage
+    start_writing
+    for outage in 'stopped_caddy:Caddy is not running' 'blocked_tunnel:through the WireGuard tunnel' 'dropping_firewall:in its firewall'; do
+        "begin_${outage%%:*}" gamma
+        console <<PY
+page.wait(".verdict.bad", "${outage#*:}")
+page.wait(".application.is-bad", "Failing")
+page.click(".application", "shop")
+page.wait(".verdict.bad", "${outage#*:}")
+PY
+        "end_${outage%%:*}" gamma
+        within 120 has_recovered
+    done
 }
 
 # bats test_tags=long

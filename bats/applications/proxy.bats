@@ -42,7 +42,7 @@ response() { https alpha "https://$1" --no-fail --output /dev/null --write-out '
         add rule inet fault rules tcp dport 8000 tcp flags syn / syn,ack numgen inc mod 2 0 reject with tcp reset'; }
     refuse_connections
     small=$(https alpha https://shop.example.com/cgi-bin/echo --data hello) || true
-    large=$(response shop.example.com/cgi-bin/echo --data "@$BATS_TEST_TMPDIR/large")
+    large=$(response shop.example.com/cgi-bin/echo --http1.1 --data "@$BATS_TEST_TMPDIR/large")
     on alpha nft delete table inet fault
     [ "$small $large" = 'hello 502 ' ]
     https alpha https://shop.example.com/cgi-bin/echo --data "@$BATS_TEST_TMPDIR/large" | cmp - "$BATS_TEST_TMPDIR/large"
@@ -99,7 +99,7 @@ sites:
 YAML
     within 60 prints 'alpha has no certificate for blog.example.com' shop _ps
     run -10 on alpha verwalter status
-    contains "$output" 'blog.example.com on alpha: has no certificate'
+    prints 'blog.example.com on alpha +has no certificate' echo "$output"
     contains "$output" 'ignores the site shop.example.com in /etc/caddy/sites.d/closed.caddy:1'
     within 30 prints 'alpha has no certificate for blog.example.com' on alpha cantal alerts
     rm "$CLUSTER/alpha/etc/caddy/sites.d/closed.caddy"

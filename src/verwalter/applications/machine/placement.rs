@@ -8,7 +8,8 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::output::NodeRole;
 use super::state::Phase;
-use super::{period_start, ReleaseMachine};
+use super::ReleaseMachine;
+use crate::sys::time::UnixTime;
 
 /// A node that has returned must stay up for this long before it gets instances back.
 const RETURN_DELAY: Duration = Duration::from_secs(60);
@@ -39,6 +40,14 @@ pub struct ServicePlacement {
     pub placed: BTreeMap<String, u32>,
     /// The instances that may receive requests.
     pub serving: BTreeMap<String, u32>,
+}
+
+/// An `Option` cannot replace this type, because Lua drops a null value together with its key.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VacatedNode {
+    Away,
+    UsableSince(UnixTime),
 }
 
 impl ReleaseMachine<'_> {
@@ -83,22 +92,25 @@ impl ReleaseMachine<'_> {
         let mut vacated = std::mem::take(&mut self.records.vacated_nodes);
         for (host, role) in &input.previous.roles {
             if input.node_if_up(host).is_none() && !role.daemons.is_empty() {
-                vacated.insert(host.clone(), None);
+                vacated.insert(host.clone(), VacatedNode::Away);
             }
         }
         let is_settled = matches!(self.state.phase, Phase::Deployed | Phase::Failed { .. });
         let mut has_returned = false;
-        for (host, returned_at) in vacated
+        for (host, node) in vacated
             .into_iter()
-            .filter(|(host, _)| input.nodes.contains_key(host))
+            .filter(|(host, _)| input.members.contains_key(host))
         {
-            let since = usable_hosts
-                .contains(&host)
-                .then(|| period_start(returned_at, self.now));
-            if since.is_some_and(|since| self.has_elapsed(since, RETURN_DELAY)) && is_settled {
+            let node = match node {
+                _ if !usable_hosts.contains(&host) => VacatedNode::Away,
+                VacatedNode::Away => VacatedNode::UsableSince(self.now),
+                VacatedNode::UsableSince(since) => VacatedNode::UsableSince(since.min(self.now)),
+            };
+            if matches!(node, VacatedNode::UsableSince(since) if self.has_elapsed(since, RETURN_DELAY) && is_settled)
+            {
                 has_returned |= !self.has_every_spread_service(&host);
             } else {
-                self.records.vacated_nodes.insert(host, since);
+                self.records.vacated_nodes.insert(host, node);
             }
         }
         has_returned

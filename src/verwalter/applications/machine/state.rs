@@ -10,6 +10,7 @@ use super::data_node::DataNodeRecord;
 use super::data_stores::ReadyImage;
 use super::health::DependencyOutage;
 use super::jobs::JobRun;
+use super::placement::VacatedNode;
 use super::process::{ScheduledRelease, VariableSets};
 use super::removal::RetainedState;
 use super::timers::CommandTimer;
@@ -158,9 +159,9 @@ pub struct ApplicationRecords {
     pub timers: BTreeMap<String, CommandTimer>,
     pub command_failures: BTreeMap<String, String>,
 
-    /// The nodes whose outage has moved instances, each with the time since which it has been usable again.
+    /// The nodes whose outage has moved instances.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub vacated_nodes: BTreeMap<String, Option<UnixTime>>,
+    pub vacated_nodes: BTreeMap<String, VacatedNode>,
 
     pub data: Option<DataNodeRecord>,
     /// The machine ID of each node that has created the application's network.

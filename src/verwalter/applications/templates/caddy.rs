@@ -68,14 +68,9 @@ pub(super) fn apply(
         .any(|(_, _, network)| network.sites.values().any(|site| site.caddy.is_some()))
     {
         // A failed reload would delay visitors at each retry of this role.
-        steps
-            .run(
-                &CADDY.find()?,
-                &["adapt", "--config", &draft, "--adapter", "caddyfile"],
-            )
-            .map_err(|e| {
-                format!("Caddy keeps its configuration: {e}; correct `caddy` under `sites` in the sandbox")
-            })?;
+        caddy_reload::run_caddy(steps, "adapt", &draft).map_err(|e| {
+            format!("Caddy keeps its configuration: {e}; correct `caddy` under `sites` in the sandbox")
+        })?;
     }
     steps.write_unlogged(CADDYFILE.as_ref(), &text, 0o644)?;
     if connect_to_admin_socket().is_ok() {

@@ -49,7 +49,7 @@ pub(super) fn site_directives() -> String {
 }
 
 pub(super) fn reload(steps: &mut BuiltinRenderSteps<'_, '_>, caddyfile: &str) -> Result<(), String> {
-    let (caddy, nft) = (CADDY.find()?, NFT.find()?);
+    let nft = NFT.find()?;
     let delay = steps.write_input("delay.nft", &format!("{DELETE_TABLE}{DELAY_CONNECTIONS}"))?;
     let resume = steps.write_input("resume.nft", DELETE_TABLE)?;
     let is_dry_run = steps.is_dry_run();
@@ -59,10 +59,7 @@ pub(super) fn reload(steps: &mut BuiltinRenderSteps<'_, '_>, caddyfile: &str) ->
     wait(KEEP_ALIVE_DRAIN_TIME);
     let reloaded = steps.run(&nft, &["-f", &delay]).and_then(|()| {
         wait(HANDSHAKE_TIME);
-        steps.run(
-            &caddy,
-            &["reload", "--config", caddyfile, "--adapter", "caddyfile"],
-        )
+        run_caddy(steps, "reload", caddyfile)
     });
     if !is_dry_run {
         // A leftover marker only disables keep-alive until the next reload.
@@ -70,4 +67,20 @@ pub(super) fn reload(steps: &mut BuiltinRenderSteps<'_, '_>, caddyfile: &str) ->
     }
     let resumed = steps.run(&nft, &["-f", &resume]);
     reloaded.and(resumed)
+}
+
+/// Caddy logs several notices before the reason for a failure, and the status shows only the first line of an error.
+pub(super) fn run_caddy(
+    steps: &mut BuiltinRenderSteps<'_, '_>,
+    command: &str,
+    caddyfile: &str,
+) -> Result<(), String> {
+    let result = steps.run(
+        &CADDY.find()?,
+        &[command, "--config", caddyfile, "--adapter", "caddyfile"],
+    );
+    result.map_err(|error| match error.trim_end().rsplit_once('\n') {
+        Some((_, reason)) => format!("caddy {command} failed: {reason}"),
+        None => error,
+    })
 }

@@ -8,7 +8,7 @@ use serde_json::{from_value, json, Value};
 use super::caddy::{self, CaddyfileOrigin};
 use super::ruleset::{self, HostFirewallFacts};
 use super::topology::{NetworkTopology, SavedNetworkState};
-use super::{application, interfaces};
+use super::{application, interfaces, BuiltinTemplate};
 use crate::config::keys::HasConfigSchema;
 use crate::config::YamlDocument;
 use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
@@ -271,5 +271,26 @@ fn only_generated_and_default_caddyfiles_are_replaceable() {
         (String::new(), CaddyfileOrigin::Unused),
     ] {
         assert_eq!(caddy::origin(&text), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_reinstalled_node_ignores_the_role_of_its_predecessor() {
+    let [own, other] = ["a", "b"].map(|digit| digit.repeat(32));
+    for (role, is_ignored) in [
+        (
+            json!({"template": "builtin/application", "machine_id": other}),
+            true,
+        ),
+        (
+            json!({"template": "builtin/application", "machine_id": own}),
+            false,
+        ),
+        (json!({"template": "builtin/application"}), false),
+        (json!({"template": "mail/v1", "machine_id": other}), false),
+    ] {
+        let found =
+            BuiltinTemplate::is_for_other_installation(role.as_object().unwrap(), own.parse().unwrap());
+        assert_eq!(found, is_ignored, "{role}");
     }
 }

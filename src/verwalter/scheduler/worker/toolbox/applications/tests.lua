@@ -596,6 +596,19 @@ function tests.an_overdue_scheduled_run_is_reported_and_its_predecessor_can_be_c
     same(world:take_starts(), "shop/report-scheduled on a, shop/report-scheduled on a")
 end
 
+function tests.a_service_spreads_out_again_a_minute_after_its_node_has_returned()
+    local world = running()
+    world.down.c, world.nodes.c.down_since = true, world.now
+    world:run(10)
+    world.down.c = nil
+    world:run(50)
+    same(weights(world, "web").c, nil)
+    world:take_starts()
+    for _ = 1, 30 do step_without_failed_requests(world) end
+    same(world:take_starts(), "shop/web on c")
+    same(weights(world, "web"), { a = 1, b = 1, c = 1 })
+end
+
 function tests.a_hotfix_without_jobs_is_deployed_while_the_data_node_is_down()
     local world = running()
     world:power_off "b"

@@ -44,7 +44,10 @@ local function play(choose)
         world.starts = {}
         table.sort(starts)
         local results = ((schedule.application_status or {}).shop or {}).results or {}
-        return json.encode { starts, schedule.nodes, schedule.roles, func.map_pairs(function(_, result) return result.result end, results) }
+        -- 0.11.0 does not write this variable, which has no effect on the containers.
+        local nodes = func.deepcopy(schedule.nodes)
+        for _, node in pairs(nodes) do (node.roles.shop or {}).machine_id = nil end
+        return json.encode { starts, nodes, schedule.roles, func.map_pairs(function(_, result) return result.result end, results) }
     end, STAGES)
 end
 
