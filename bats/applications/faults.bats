@@ -34,31 +34,32 @@ on_running_nodes() {
     for node in $(running_nodes); do on "$node" timeout 3 "$@" || true; done
 }
 
-failures() { grep -c ' failed: ' "$CLUSTER/load.log" || true; }
+# failures_after TIME: the failed requests that were sent after this Unix time. A timeout is reported much later.
+failures_after() { awk -v time="$1" '/ failed: / && $NF > time' "$CLUSTER/load.log"; }
 status_names_cause() { on_running_nodes verwalter status | grep -E -- "$cause"; }
 alert_names_cause() { on_running_nodes cantal alerts | grep -E -- "$cause"; }
 
 has_recovered() {
-    local node before
+    local node now
     for node in $NODES; do on "$node" verwalter status || return; done
-    before=$(failures)
-    sleep 3
-    [ "$(failures)" = "$before" ]
+    now=$EPOCHSECONDS
+    sleep 4
+    [ -z "$(failures_after "$now")" ]
 }
 
 # survive FAULT NODE
 survive() {
-    local start=$SECONDS scale=${TEST_TIMEOUT_SCALE:-1} early=0 verdict=''
+    local start=$SECONDS scale=${TEST_TIMEOUT_SCALE:-1} healed_by verdict=''
     echo "injecting $1 on $2"
     "begin_$1" "$2"
+    healed_by=$((EPOCHSECONDS + 10 * scale))
     while [ -z "$verdict" ] && [ $((SECONDS - start)) -lt $((30 * scale)) ]; do
-        [ $((SECONDS - start)) -gt $((10 * scale)) ] || early=$(failures)
         if status_names_cause; then verdict="named after $((SECONDS - start)) s"; else sleep 1; fi
     done
     if [ -n "$verdict" ]; then
         within 120 alert_names_cause
     else
-        [ "$(failures)" = "$early" ] || { on_running_nodes verwalter status; false; }
+        [ -z "$(failures_after "$healed_by")" ] || { on_running_nodes verwalter status; false; }
         verdict=healed
     fi
     "end_$1" "$2"

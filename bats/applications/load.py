@@ -67,12 +67,13 @@ class Client(threading.Thread):
             due = max(due + interval, time.monotonic())
             self.sent += 1
             body = f"client {self.number} request {self.sent};".encode() * 20 if self.sent % 2 else None
+            sent_at = time.time()
             try:
                 self.send(body)
             except (OSError, http.client.HTTPException) as error:
                 self.failed += 1
                 self.connection.close()
-                report(f"{time.strftime('%T')} {'POST' if body else 'GET'} at {self.address} failed: {error!r}")
+                report(f"{time.strftime('%T')} {'POST' if body else 'GET'} at {self.address} failed: {error!r}, sent at {sent_at:.0f}")
 
 
 stopping = threading.Event()

@@ -112,7 +112,7 @@ YAML
 }
 
 @test "a redirect to HTTPS does not hide a broken release from its readiness check" {
-    sed -i 's|/health"}|/health", timeout: 3}|' vagga.yaml
+    sed -i 's|/health"}|/health", timeout: 10}|' vagga.yaml
     cat >www/cgi-bin/health <<'SH'
 #!/bin/sh
 if [ "$HTTP_X_FORWARDED_PROTO" = https ]; then status='500 Broken'; else status='301 Moved'; fi

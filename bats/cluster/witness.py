@@ -40,6 +40,12 @@ def decode(data, at=0):
     if kind in (2, 3):
         text = data[at : at + size]
         return text.hex() if kind == 2 else text.decode(), at + size
+    if kind == 4:
+        items = []
+        for _ in range(size):
+            item, at = decode(data, at)
+            items.append(item)
+        return items, at
     if kind == 5:
         result = {}
         for _ in range(size):

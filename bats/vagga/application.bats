@@ -53,7 +53,8 @@ YAML
     released 'sorted(p)' '["db", "manage", "manage-collect", "migrate", "psql", "run-app", "run-db", "run-manage-collect", "run-migrate", "run-store", "run-web", "web"]'
     released 'sorted(p["web"]["checks"])' '["liveness", "readiness"]'
     released '{key: value for key, value in p["web"].items() if key != "checks"}' '{"after": ["db", "migrate"], "environ": {"DEBUG": "false"}, "has_private_config": true, "image": "app", "instances": 3, "is_web": true, "kind": "service", "memory": 1048576, "port": 8000, "secrets": {"SECRET_KEY": "v2:00"}}'
-    released 'p["db"]' '{"has_private_config": true, "has_volume": true, "image": "store", "instances": 1, "kind": "service", "once": true, "port": 5433, "stops_first": true, "volumes": {"/data": "db"}}'
+    released 'sorted(p["db"]["checks"])' '["readiness"]'
+    released '{key: value for key, value in p["db"].items() if key != "checks"}' '{"has_private_config": true, "has_volume": true, "image": "store", "instances": 1, "kind": "service", "once": true, "port": 5433, "stops_first": true, "volumes": {"/data": "db"}}'
     released '[p["manage-collect"]["kind"], p["manage-collect"]["after"], p["manage"]["schedule"]]' '["job", ["db"], "03:30"]'
     released '[v["commit"], v["dirty"], v["author"]]' "[\"$(git rev-parse HEAD)\", true, \"Ada\"]"
     diff "$RECORD/app/web.yaml" - <<'YAML'

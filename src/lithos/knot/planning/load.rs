@@ -155,13 +155,16 @@ impl LoadedContainerConfig {
         channel.is_some() && self.instance.kind != ConfiguredProcessKind::Command
     }
 
-    /// Returns a domain whose requests this instance receives. A domain without a service belongs to the web
-    /// service, which is the only one that verwalter gives a drain timeout.
+    /// Returns a domain whose requests this instance receives. A route that names the service comes first. A
+    /// route without a service belongs to a web service, which verwalter gives a drain timeout.
     fn public_domain(&self) -> Option<&str> {
         let routes = self.sandbox.application.as_ref()?.domains.iter();
         let is_web_service = self.instance.drain_timeout_secs.is_some();
-        routes
-            .filter(|(_, service)| **service == self.name.process || service.is_empty() && is_web_service)
+        let named = routes
+            .clone()
+            .filter(|(_, service)| **service == self.name.process);
+        named
+            .chain(routes.filter(|(_, service)| service.is_empty() && is_web_service))
             .filter_map(|(route, _)| route.split('/').next())
             .find(|domain| {
                 self.sandbox

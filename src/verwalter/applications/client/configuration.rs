@@ -1,5 +1,6 @@
 //! Checks the applications of a configuration before anything is sent.
 
+use crate::lithos_config::sandbox::SandboxConfig;
 use crate::verwalter::applications::admission::sandbox_rules::{
     parse_directory, validate_directory, SANDBOXES_DIR,
 };
@@ -12,12 +13,8 @@ pub fn check_configuration(
     preflight: &DeployPreflightResponse,
 ) -> Result<(), String> {
     let dir = options.path.join(SANDBOXES_DIR);
-    // An older lithos rejects a sandbox with this key.
-    if parse_directory(&dir)?
-        .iter()
-        .any(|sandbox| !sandbox.max_rlimits.is_empty())
-    {
-        require_0_12(preflight).map_err(|reason| format!("{}: max-rlimits: {reason}", dir.display()))?;
+    if let Some(setting) = parse_directory(&dir)?.iter().find_map(setting_since_0_12) {
+        require_0_12(preflight).map_err(|reason| format!("{}: {setting}: {reason}", dir.display()))?;
     }
     let applications = validate_directory(&dir)?;
     let outdated = match &preflight.outdated_nodes {
@@ -53,6 +50,20 @@ pub fn check_configuration(
             dir.display()
         )),
         None => Ok(()),
+    }
+}
+
+/// Returns a setting for which a node with 0.11 would reject the whole sandbox.
+fn setting_since_0_12(sandbox: &SandboxConfig) -> Option<&'static str> {
+    let mut routes = sandbox.application.iter().flat_map(|found| found.domains.keys());
+    if !sandbox.max_rlimits.is_empty() {
+        Some("max-rlimits")
+    } else if !sandbox.sites.is_empty() {
+        Some("sites")
+    } else {
+        routes
+            .any(|route| route.contains('/'))
+            .then_some("a domain with a path")
     }
 }
 

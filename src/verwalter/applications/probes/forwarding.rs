@@ -22,7 +22,10 @@ pub struct DamagedNetwork;
 #[derive(Debug, Clone, Copy, Default)]
 struct ConnectionCounts {
     admitted: u64,
+    /// The counter's value after `admitted` was read.
     forwarded: u64,
+    /// The connections that were forwarded while the counters were read. They may belong to either round.
+    uncertain: u64,
 }
 
 #[derive(Default)]
@@ -57,8 +60,8 @@ impl ForwardingCheck {
         ) else {
             return;
         };
-        // The counters are read one after the other, so a busy node shows small differences.
-        let dropped = admitted.saturating_sub(forwarded);
+        // A packet may be between the two counters, so a busy node shows small differences.
+        let dropped = admitted.saturating_sub(forwarded + before.uncertain);
         if dropped >= 2 && dropped >= admitted / 10 {
             (self.last_drop_at, self.is_proven) = (Some(now), false);
         } else if forwarded > 0 {
@@ -84,9 +87,13 @@ impl ForwardingCheck {
 
 fn read_counts() -> io::Result<ConnectionCounts> {
     let mut socket = NetlinkSocket::netfilter()?;
+    let forwarded_before = socket.counted_packets(TABLE_NAME, FORWARDED_COUNTER)?;
+    let admitted = socket.counted_packets(TABLE_NAME, ADMITTED_COUNTER)?;
+    let forwarded = socket.counted_packets(TABLE_NAME, FORWARDED_COUNTER)?;
     Ok(ConnectionCounts {
-        admitted: socket.counted_packets(TABLE_NAME, ADMITTED_COUNTER)?,
-        forwarded: socket.counted_packets(TABLE_NAME, FORWARDED_COUNTER)?,
+        admitted,
+        forwarded,
+        uncertain: forwarded.saturating_sub(forwarded_before),
     })
 }
 
@@ -97,18 +104,28 @@ mod tests {
     #[test]
     fn dropped_connections_are_a_problem_until_connections_pass_again() {
         let mut check = ForwardingCheck::default();
-        for (seconds, admitted, forwarded, is_failing) in [
-            (0, 500, 0, false),
-            (2, 9500, 8990, false),
-            (4, 9506, 8990, true),
-            (6, 9506, 8990, true),
-            (8, 0, 0, true),
-            (10, 1, 1, false),
-            (12, 9, 5, true),
-            (400, 9, 5, false),
+        for (seconds, admitted, forwarded, uncertain, is_failing) in [
+            (0, 500, 0, 0, false),
+            (2, 9500, 8990, 0, false),
+            (4, 9506, 8990, 0, true),
+            (6, 9506, 8990, 0, true),
+            (8, 0, 0, 0, true),
+            (10, 1, 1, 0, false),
+            (12, 9, 5, 0, true),
+            (400, 9, 5, 0, false),
+            // Five connections arrive between the two reads.
+            (402, 9, 10, 5, false),
+            (404, 14, 10, 0, false),
         ] {
             let now = MonotonicTime::from_millis(seconds * 1000);
-            check.compare(ConnectionCounts { admitted, forwarded }, now);
+            check.compare(
+                ConnectionCounts {
+                    admitted,
+                    forwarded,
+                    uncertain,
+                },
+                now,
+            );
             assert_eq!(check.failure().is_some(), is_failing, "after {seconds} s");
         }
     }

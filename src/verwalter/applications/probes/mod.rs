@@ -4,6 +4,7 @@
 //! The checks need no leader and never block. The load balancer avoids the nodes that fail them, and a problem
 //! that lasts appears in this node's health report.
 
+mod caddy_options;
 mod certificate;
 mod forwarding;
 mod https;
@@ -81,7 +82,9 @@ impl RequestPathMonitor {
             self.needs_repair |= self.forwarding.run_round(now.monotonic).is_err();
             let domains = topology.domains();
             self.site_conflicts = site_conflicts::find(&domains);
-            self.https.set_domains(&domains);
+            let is_checkable = caddy_options::listens_on_default_address();
+            self.https
+                .set_domains(&if is_checkable { domains } else { BTreeSet::new() });
         }
         self.https.advance(now);
         let report = RequestPathReport {

@@ -13,6 +13,8 @@ use crate::verwalter::instances::ClusterProblemKind;
 
 /// The port of the discard protocol.
 const PROBE_PORT: u16 = 9;
+/// The port after a missed round. On a node with 0.11, ufw may drop the first probe before it is rejected.
+const FALLBACK_PORT: u16 = 80;
 /// The kernel repeats the packet after one second, so a round sends it twice.
 const MAX_MISSED_ROUNDS: u32 = 2;
 
@@ -30,13 +32,13 @@ pub struct TunnelProbes {
 impl TunnelProbes {
     /// Evaluates the probes of the previous round, and sends the next ones.
     pub fn run_round(&mut self, targets: BTreeMap<String, Ipv4Addr>) {
-        self.run_round_with(targets, |address| connect::begin((address, PROBE_PORT).into()));
+        self.run_round_with(targets, |address, port| connect::begin((address, port).into()));
     }
 
     fn run_round_with(
         &mut self,
         targets: BTreeMap<String, Ipv4Addr>,
-        connect: impl Fn(Ipv4Addr) -> io::Result<TcpStream>,
+        connect: impl Fn(Ipv4Addr, u16) -> io::Result<TcpStream>,
     ) {
         let mut previous = std::mem::take(&mut self.probes);
         self.unreachable_nodes.clear();
@@ -48,7 +50,8 @@ impl TunnelProbes {
             if missed_rounds >= MAX_MISSED_ROUNDS {
                 self.unreachable_nodes.insert(node.clone());
             }
-            let attempt = connect(address);
+            let port = [PROBE_PORT, FALLBACK_PORT][missed_rounds as usize % 2];
+            let attempt = connect(address, port);
             self.probes.insert(
                 node,
                 TunnelProbe {
@@ -71,7 +74,7 @@ impl TunnelProbes {
             text: format!(
                 "cannot reach {} through the WireGuard tunnel; check that the firewalls between these nodes \
                  allow UDP port 51820, for example with `verwalter check-ports`",
-                nodes.join(", ")
+                nodes.join(" and ")
             ),
         })
     }
@@ -95,11 +98,24 @@ mod tests {
         let mut probes = TunnelProbes::default();
         let mut round = |outcome: io::ErrorKind| {
             let targets = BTreeMap::from([("beta".to_string(), Ipv4Addr::LOCALHOST)]);
-            probes.run_round_with(targets, |_| Err(outcome.into()));
+            probes.run_round_with(targets, |_, _| Err(outcome.into()));
             probes.failure().is_some()
         };
         // Each round evaluates the outcome of the previous one.
         let results = [Lost, Reset, Lost, Lost, Lost, Reset, Reset].map(&mut round);
         assert_eq!(results, [false, false, false, false, true, true, false]);
+    }
+
+    #[test]
+    fn a_node_that_responds_only_on_port_80_is_reachable() {
+        let mut probes = TunnelProbes::default();
+        for _ in 0..6 {
+            let targets = BTreeMap::from([("beta".to_string(), Ipv4Addr::LOCALHOST)]);
+            probes.run_round_with(targets, |_, port| match port {
+                80 => Err(io::ErrorKind::ConnectionRefused.into()),
+                _ => Err(io::ErrorKind::TimedOut.into()),
+            });
+            assert_eq!(probes.failure(), None);
+        }
     }
 }

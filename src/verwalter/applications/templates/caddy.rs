@@ -80,10 +80,20 @@ pub(super) fn apply(
         })
     } else {
         // Caddy is stopped, or still runs the package's default, which has another admin address.
-        steps
-            .run(Path::new("systemctl"), &["restart", "caddy"])
-            .map_err(|e| format!("cannot start Caddy: {e}; see `journalctl -u caddy`"))
+        restart(steps).inspect_err(|_| {
+            // The domains that worked before must not stay down because of a new setting.
+            if origin == CaddyfileOrigin::Generated && text != existing {
+                let _ = steps.write_unlogged(CADDYFILE.as_ref(), &existing, 0o644);
+                let _ = restart(steps);
+            }
+        })
     }
+}
+
+fn restart(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), String> {
+    steps
+        .run(Path::new("systemctl"), &["restart", "caddy"])
+        .map_err(|e| format!("cannot start Caddy: {e}; see `journalctl -u caddy`"))
 }
 
 /// Returns the domains in the Caddyfile, or an error if Caddy is not running with a generated file. It never blocks

@@ -72,7 +72,8 @@ function problems(status, others, all, data, now) {
   }
   const told = all.flatMap(node => node.troubles.map(one => [one, node])).filter(([{ kind }]) => kind !== "errors" && kind !== "silent");
   for (const [[one, node], ...same] of alike(told, ([{ node, role, daemon, text }]) => role ? `${role}/${daemon} ${String(text).split(",")[0]}` : daemon ? text : node)) {
-    add("bad", trouble(one, node), same.length ? `; also on ${count(same.length, "other node")}` : null);
+    const likewise = count(same.length, "other node");
+    add("bad", trouble(one, node), same.length ? one.role ? `; also on ${likewise}` : ` This also affects ${likewise}.` : null);
   }
   // Only the leader knows a machine by the name that it has from --hostname.
   for (const one of wrong(status).filter(one => !all.some(node => node.hostname === one.node))) add("bad", trouble(one));

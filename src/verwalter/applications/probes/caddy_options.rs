@@ -1,0 +1,32 @@
+//! Detects the operator's global options that move Caddy away from the address of the HTTPS check.
+
+use std::fs;
+
+const OPTIONS_DIR: &str = "/etc/caddy/global.d";
+
+pub fn listens_on_default_address() -> bool {
+    let entries = fs::read_dir(OPTIONS_DIR).into_iter().flatten().flatten();
+    !entries
+        .map(|entry| entry.path())
+        .filter(|path| path.is_file() && path.extension() == Some("caddy".as_ref()))
+        .any(|path| changes_address(&String::from_utf8_lossy(&fs::read(path).unwrap_or_default())))
+}
+
+fn changes_address(options: &str) -> bool {
+    let mut names = options.lines().filter_map(|line| line.split_whitespace().next());
+    names.any(|name| ["default_bind", "https_port"].contains(&name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_active_option_changes_the_address() {
+        assert!(changes_address(
+            "email ops@example.com\r\n\tdefault_bind 192.0.2.1\r\n"
+        ));
+        assert!(changes_address("https_port 8443"));
+        assert!(!changes_address("# https_port 8443\nlocal_certs\n"));
+    }
+}
