@@ -93,7 +93,9 @@ start_cluster() {
 
     for name in beta gamma; do cp "$name.lua" "$CLUSTER/$name/etc/verwalter/scheduler/v1/main.lua"; done
     machine_kill alpha
-    LEADER=beta took 60 set_note old
+    has_new_leader() { for LEADER in beta gamma; do [ "$(election "$LEADER" is_leader)" != true ] || return 0; done; false; }
+    took 60 has_new_leader
+    took 60 set_note old
     machine_start alpha
     took 60 runs old "${NAMES[@]}"
 }

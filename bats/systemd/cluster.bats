@@ -128,7 +128,7 @@ has_stopped_everything() {
     run -10 release broken
     eventually in_journal alpha verwalter 'receiving release shop'
     for node in $NODES; do
-        for event in 'became the leader' 'shop: v[0-9.]+ on ' 'shop: v[0-9.]+ failed on .*rolling back'; do
+        for event in 'became the leader' 'shop: v[0-9.]+ on ' 'shop: v[0-9.]+ is rolled back to .*crash loop'; do
             eventually in_journal "$node" verwalter "$event"
         done
     done
@@ -182,6 +182,7 @@ has_stopped_everything() {
 
 @test "the application returns with its data after all nodes have rebooted" {
     migrations=$(rows migrations)
+    shutdown_at=$EPOCHSECONDS
     server_reboot $NODES
     within 90 serves one
     # Caddy and web start from saved files. A command also needs verwalter and the database.
@@ -191,7 +192,8 @@ has_stopped_everything() {
     for node in $NODES; do
         has_healthy_units "$node"
         on "$node" systemctl is-active verwalter-network
-        ! on "$node" journalctl --boot -1 | grep -E 'timed out|Killing process' || false
+        # An earlier test has made systemd kill a frozen daemon, so only the shutdown counts.
+        ! on "$node" journalctl --boot -1 --since "@$shutdown_at" | grep -E 'timed out|Killing process' || false
     done
 }
 
