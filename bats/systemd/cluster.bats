@@ -42,7 +42,7 @@ has_healthy_units() {
         contains "$state" 'NRestarts=0 SubState=running Type=notify' || return
     done
     ! on "$1" journalctl --boot --unit 'verwalter*' --unit lithos --unit cantal |
-        grep -E 'not permitted|ermission denied|Read-only file|notification message|Unknown key'
+        grep -E 'not permitted|ermission denied|Read-only file|notification message|Unknown key|uses the same cgroup'
 }
 
 # The daemons and containers have exited. verwalter lets a running render finish after the daemon has exited.

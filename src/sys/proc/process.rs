@@ -33,6 +33,11 @@ pub fn start_time(pid: i32) -> Option<u64> {
     with_stat(pid, |stat| Some(stat.start_ticks))
 }
 
+/// Returns the PID of the process's parent.
+pub fn parent_of(pid: i32) -> Option<u32> {
+    with_stat(pid, |stat| Some(stat.parent_pid))
+}
+
 /// Returns the name (`comm`) of a running process, or `None` if the process does not exist or is a zombie.
 pub fn running_name(pid: i32) -> Option<String> {
     let name = |stat: &ProcPidStatFields<'_>| String::from_utf8_lossy(stat.name).into_owned();

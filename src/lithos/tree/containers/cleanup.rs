@@ -18,7 +18,7 @@ use crate::sys::at;
 use crate::sys::cgroup::{CgroupManager, ContainerCgroup};
 use crate::sys::fs::force_remove_at;
 use crate::sys::path::ConfinedRootDir;
-use crate::sys::proc::{is_alive, running_name};
+use crate::sys::proc::{is_alive, parent_of, running_name};
 use crate::sys::time::MonotonicTime;
 
 /// The time allowed for a cgroup to become empty after its container exits.
@@ -185,7 +185,11 @@ impl ContainerCleaner {
         let own_pid = std::process::id() as i32;
         let members = self.cgroups.as_ref()?.supervisor_pids().into_iter();
         let mut others = members.filter(|pid| *pid > 0 && *pid != own_pid);
-        others.find(|pid| running_name(*pid).as_deref() == Some("lithos_tree"))
+        // A helper that was just forked still has the supervisor's name.
+        others.find(|pid| {
+            running_name(*pid).as_deref() == Some("lithos_tree")
+                && parent_of(*pid).is_some_and(|parent| parent != own_pid as u32)
+        })
     }
 
     /// Returns the names of the state directories that belong neither to a container in `alive` nor to a
