@@ -74,6 +74,8 @@ volumes:
   /tmp: !Scratch {mode: 0o1777}
   /work/tmp: !Tmpfs {size: 104857600, mode: 0o1777}
 kill-timeout: 30
+restart-backoff:
+  max: 8
 ready:
   http: "8000/health"
   timeout: 60
