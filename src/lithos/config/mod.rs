@@ -25,14 +25,13 @@ use crate::config::keys::split;
 use crate::config::{ConfigDiagnosticList, ConfigKeySchema, ConfigValueSchema, YamlDocument};
 use crate::lithos_config::{POSITIVE_LIMIT, SIZE};
 
-pub use crate::lithos_config::{ids, io, network, rlimits, sandbox, sandboxes};
+pub use crate::lithos_config::{ids, io, rlimits, sandbox, sandboxes};
 pub use container::{
     DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
 };
 pub use ids::{is_within, AllowedIdRange, IdMappingConfig};
 pub use io::{IoLimitsByPath, IoRateLimits};
 pub use master::LithosMasterConfig;
-pub use network::BridgedNetworkConfig;
 pub use processes::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfig};
 pub use sandbox::SandboxConfig;
 

@@ -1,7 +1,7 @@
 //! Tests of the YAML syntax and of each kind of lithos configuration file.
 
-use super::network::IpNetwork;
 use super::*;
+use crate::lithos_config::network::IpNetwork;
 
 fn container(text: &str) -> Result<LithosContainerConfig, String> {
     parse("c.yaml", text.as_bytes()).map_err(|e: ConfigDiagnosticList| e.to_string())

@@ -14,7 +14,7 @@ use super::{mounts, project_files, public_service, servers};
 use crate::application::process::{
     self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
 };
-use crate::image::layout::block_digest;
+use crate::image::digest::IndexHashAlgorithm;
 use crate::sys::namespace::UserNamespaceIdMap;
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::clean::remove_trees;
@@ -84,7 +84,7 @@ fn check_digests(process: &PlannedReleaseProcess) -> BTreeMap<String, String> {
         .map(|(kind, check)| {
             (
                 kind.into(),
-                block_digest(check.to_string().as_bytes())[..4].to_hex(),
+                IndexHashAlgorithm::Blake2b.digest(check.to_string().as_bytes())[..4].to_hex(),
             )
         })
         .collect()

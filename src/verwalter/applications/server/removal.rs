@@ -151,7 +151,7 @@ fn start_deletion(dir: &Path, application: &str) -> std::io::Result<Child> {
     command.stdin(Stdio::null()).spawn()
 }
 
-/// Deletes the images in `dir` that [`rename_images`] has renamed.
+/// Deletes the images in `dir` that `rename_images` has renamed.
 pub fn delete_renamed_images(dir: &Path) {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     for entry in entries.filter(|entry| {
