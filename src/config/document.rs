@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use super::check::SchemaValidator;
 use super::fingerprint::fingerprint;
 use super::guard::{self, YamlPlaceholderTable};
-#[cfg(any(test, feature = "internals"))]
+#[cfg(any(test, feature = "internals", feature = "verwalter"))]
 use super::json_view::json_view;
 use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use super::schema::ConfigValueSchema;
@@ -195,7 +195,7 @@ impl YamlDocument {
     }
 
     /// Returns the document as JSON without its tags, or null if it could not be parsed.
-    #[cfg(any(test, feature = "internals"))]
+    #[cfg(any(test, feature = "internals", feature = "verwalter"))]
     pub fn json_view(&self) -> serde_json::Value {
         self.tree.as_ref().map_or(serde_json::Value::Null, json_view)
     }

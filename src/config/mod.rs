@@ -19,7 +19,7 @@ pub mod fingerprint;
 pub mod guard;
 mod hints;
 pub mod json_schema;
-#[cfg(any(test, feature = "internals"))]
+#[cfg(any(test, feature = "internals", feature = "verwalter"))]
 pub mod json_view;
 pub mod keys;
 #[cfg(feature = "vagga")]

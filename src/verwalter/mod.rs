@@ -11,6 +11,7 @@ pub mod error_subject;
 pub mod events;
 pub mod exchange;
 pub mod facts;
+mod help;
 pub mod instances;
 pub mod logs;
 mod multicall;
@@ -28,6 +29,7 @@ mod simulate;
 #[cfg(test)]
 mod stored_format_tests;
 pub mod template;
+mod workstation;
 
 pub use multicall::main;
 
@@ -41,6 +43,11 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_setup", tables(&provision::setup::TOOL)),
         ("verwalter_new", tables(&provision::new::TOOL)),
         ("verwalter_prepare", tables(&provision::prepare::TOOL)),
+        ("verwalter_apply", tables(&workstation::apply::TOOL)),
+        ("verwalter_apps", tables(&workstation::apps::TOOL)),
+        ("verwalter_clusters", tables(&workstation::clusters::TOOL)),
+        ("verwalter_domains", tables(&workstation::domains::TOOL)),
+        ("verwalter_keys", tables(&workstation::keys::TOOL)),
         ("verwalter_app", tables(&applications::cli::TOOL)),
         ("verwalter_plan", tables(&plan::flags::TOOL)),
         ("verwalter_simulate", tables(&simulate::flags::TOOL)),

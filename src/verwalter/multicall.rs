@@ -6,12 +6,14 @@ use std::path::Path;
 use crate::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
 use crate::cli::{CliOption, CliProgramSpec, OptionValueKind};
 use crate::verwalter::applications::cli;
-use crate::verwalter::{ctl, daemon, plan, provision, render, scheduler, simulate};
+use crate::verwalter::{ctl, daemon, help, plan, provision, render, scheduler, simulate, workstation};
 
 const NAME: &str = "verwalter";
+/// `verwalter domains` means `verwalter domains list`.
+const DEFAULT_VERB: &str = "list";
 
 /// The programs that the `verwalter` executable can run as subcommands. In addition to these, every command
-/// of `verwalter_ctl` is a subcommand.
+/// of `verwalter_ctl` is a subcommand. A name may have two words. `help` assigns each name to a group.
 const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "setup",
@@ -24,6 +26,42 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         about: "Create an application",
         tool: || provision::new::TOOL.untyped(),
         main: provision::new::main,
+    },
+    MulticallSubcommand {
+        name: "apps",
+        about: "List or remove applications",
+        tool: || workstation::apps::TOOL.untyped(),
+        main: workstation::apps::main,
+    },
+    MulticallSubcommand {
+        name: "domains",
+        about: "List, add or remove domains",
+        tool: || workstation::domains::TOOL.untyped(),
+        main: workstation::domains::main,
+    },
+    MulticallSubcommand {
+        name: "keys",
+        about: "List, add or revoke the keys of colleagues and CI",
+        tool: || workstation::keys::TOOL.untyped(),
+        main: workstation::keys::main,
+    },
+    MulticallSubcommand {
+        name: "apply",
+        about: "Deploy your edits of the cluster directory",
+        tool: || workstation::apply::TOOL.untyped(),
+        main: workstation::apply::main,
+    },
+    MulticallSubcommand {
+        name: "clusters",
+        about: "List the clusters of this workstation, or choose the default",
+        tool: || workstation::clusters::TOOL.untyped(),
+        main: workstation::clusters::main,
+    },
+    MulticallSubcommand {
+        name: "nodes add",
+        about: "Add servers to the cluster",
+        tool: || workstation::add_node::TOOL.untyped(),
+        main: workstation::add_node::main,
     },
     MulticallSubcommand {
         name: "app",
@@ -80,12 +118,21 @@ pub fn main() -> i32 {
 }
 
 fn dispatch(mut args: Vec<OsString>) -> i32 {
+    if args.first().is_some_and(|first| first == "daemon") {
+        return run_as(NAME, "verwalter daemon", &args[1..], daemon::main);
+    }
     let overview = overview();
+    if args
+        .first()
+        .is_some_and(|first| first == "-h" || first == "--help")
+    {
+        return help::print(&overview.with_subcommands(SUBCOMMANDS));
+    }
     if let Some(index) = command_index(&overview, &args) {
         // Move the subcommand to the front, because options that precede it belong to it, as in `verwalter
         // --node beta status`.
         args[..=index].rotate_right(1);
-        return run_command(&args);
+        return run_command(&overview, &args);
     }
     let is_unknown_command = args.first().is_some_and(|first| !is_option(first));
     if is_unknown_command || requests_documentation(&args) {
@@ -104,19 +151,32 @@ fn overview() -> CliProgramSpec<()> {
         value_completions: [daemon.value_completions, ctl.value_completions].concat().leak(),
         ..daemon
     };
-    overview.with_subcommands(SUBCOMMANDS)
+    // Shell completion needs names that are single words.
+    let subcommands = SUBCOMMANDS
+        .iter()
+        .filter(|subcommand| !subcommand.name.contains(' '));
+    overview.with_subcommands(&Vec::from_iter(subcommands.copied()))
 }
 
 /// Returns the position of the subcommand in `args`. Option values are skipped. For example, `--hostname
 /// status` contains no subcommand, because `status` is the value of `--hostname`.
 fn command_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usize> {
+    first_word_index(overview, args).filter(|index| {
+        overview
+            .commands
+            .iter()
+            .any(|command| args[*index] == command.name)
+    })
+}
+
+/// Returns the position of the first argument that is neither an option nor an option's value.
+fn first_word_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usize> {
     let command_flags = overview.commands.iter().flat_map(|command| command.flags);
     let flags: Vec<_> = overview.flags.iter().chain(command_flags).collect();
     let mut words = args.iter().enumerate();
     while let Some((index, word)) = words.next() {
         if !is_option(word) {
-            let is_command = overview.commands.iter().any(|command| word == command.name);
-            return is_command.then_some(index);
+            return Some(index);
         }
         // In subcommands, `-n` takes a value. For the daemon, `-n` means `--dry-run` and takes none. Treat
         // the next argument as a value only if it is not another option.
@@ -131,7 +191,7 @@ fn command_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<usi
 }
 
 /// Runs the subcommand that is the first of `args`.
-fn run_command(args: &[OsString]) -> i32 {
+fn run_command(overview: &CliProgramSpec<()>, args: &[OsString]) -> i32 {
     let run_ctl = || run_as(ctl::flags::TOOL.name, NAME, args, ctl::main);
     let Some((name, rest)) = args.split_first() else {
         return run_ctl();
@@ -151,10 +211,28 @@ fn run_command(args: &[OsString]) -> i32 {
         let _ = ctl.parse_args(vec![name.clone(), "--help".into()]);
         let _ = crate::cli::output::print("\n");
     }
-    match SUBCOMMANDS.iter().find(|subcommand| name == subcommand.name) {
-        Some(subcommand) => subcommand.run(NAME, rest),
-        None => run_ctl(),
+    let find = |name: &str| SUBCOMMANDS.iter().find(|subcommand| subcommand.name == name);
+    let name = name.to_string_lossy();
+    let mut others = rest.to_vec();
+    let verb = first_word_index(overview, rest).map(|index| others.remove(index));
+    if let Some(subcommand) = verb
+        .as_ref()
+        .and_then(|verb| find(&format!("{name} {}", verb.to_string_lossy())))
+    {
+        return subcommand.run(NAME, &others);
     }
+    let Some(subcommand) = find(&name) else {
+        return run_ctl();
+    };
+    let has_default_verb = (subcommand.tool)()
+        .commands
+        .iter()
+        .any(|command| command.name == DEFAULT_VERB);
+    if has_default_verb && !requests_documentation(rest) {
+        others.insert(0, verb.unwrap_or(DEFAULT_VERB.into()));
+        return subcommand.run(NAME, &others);
+    }
+    subcommand.run(NAME, rest)
 }
 
 /// Returns whether the arguments of `verwalter render` are meant for `verwalter_ctl render ROLE`. Otherwise

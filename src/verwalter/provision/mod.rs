@@ -2,17 +2,24 @@
 //!
 //! `setup` and `new` run on the owner's workstation. `prepare` runs on a node.
 
-mod cluster_dir;
+pub mod apply;
+pub mod cluster_dir;
+pub mod clusters;
 mod firewall;
+mod host_firewall;
+pub mod key_files;
 pub mod new;
+mod operating_system;
 mod plan;
 pub mod prepare;
+pub mod rotate_key;
 mod sandbox;
-mod server;
+pub mod server;
 pub mod setup;
 mod ssh;
-mod vagga_settings;
+pub mod vagga_settings;
 mod webhook;
+mod yaml_edit;
 
 use std::fs;
 use std::path::Path;
@@ -20,9 +27,19 @@ use std::path::Path;
 use crate::cli::output::print;
 use crate::sys::fs::replace;
 
-fn print_line(line: &str) {
+pub fn print_line(line: &str) {
     // A closed stdout must not interrupt a change halfway.
     let _ = print(&format!("{line}\n"));
+}
+
+pub fn confirm() -> Result<(), String> {
+    let _ = print("Continue? [y/N] ");
+    let mut answer = String::new();
+    let _ = std::io::stdin().read_line(&mut answer);
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err("nothing was changed; answer yes, or pass --yes".into()),
+    }
 }
 
 /// Atomically replaces the file at `path`, and creates its directory if necessary.

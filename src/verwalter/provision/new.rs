@@ -2,42 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
-use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
-use super::plan::{ConfigurationPlan, DesiredConfiguration};
-use super::sandbox::{with_application, ReservedHostIds, SandboxAllocation};
-use super::{print_line, read_optional, with_yaml_key, write_file, yaml_list, yaml_string};
+use super::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use super::cluster_dir::ClusterInventory;
+use super::sandbox::{ReservedHostIds, SandboxAllocation};
+use super::{clusters, key_files, print_line, read_optional, vagga_settings};
 use crate::application::process::is_process_name;
 use crate::cli::output::print_stderr;
 use crate::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
-use crate::config::keys::HasConfigSchema;
 use crate::config::YamlDocument;
 use crate::lithos_config::application::SandboxApplicationConfig;
-use crate::secrets::openssh;
 use crate::sys::hostnames;
 use crate::verwalter::applications::admission::sandbox_rules::{
-    parse_directory, startup_fingerprints, validate_directory, SANDBOXES_DIR,
+    parse_directory, validate_directory, SANDBOXES_DIR,
 };
 use crate::verwalter::applications::client::redeploy::{self, RedeployAction};
-use crate::verwalter::applications::model::network_settings::validate_domain;
+use crate::verwalter::applications::model::sites::{split_route, validate_route};
 use crate::verwalter::applications::model::variables::NETWORK_ROLE;
-use crate::verwalter::ctl::resolve_addresses;
-use crate::verwalter::distribution::accept::DeployKeyConfig;
-use crate::verwalter::distribution::client::checkout::{ConfigCheckout, ProtectedChanges};
-use crate::verwalter::distribution::client::{check_configuration, DeployOptions};
-use crate::verwalter::distribution::listing;
-use crate::verwalter::distribution::manifest::{is_application_name, CONFIGURATION};
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
-use crate::verwalter::distribution::revisions::ConfigListings;
-
-const KEYS_DIR: &str = "keys";
-const APPLY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+use crate::verwalter::distribution::client::DeployOptions;
+use crate::verwalter::distribution::manifest::is_application_name;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewApplicationOption {
@@ -62,7 +49,7 @@ pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
         CliOption::new(NewApplicationOption::DryRun, &["--dry-run"], "Only print the plan"),
         CliOption::new(NewApplicationOption::Json, &["--json"], "Print the plan as JSON, and all other output on stderr"),
         CliOption::new(NewApplicationOption::Force, &["--force"], "Apply the directory even if that undoes later changes of the cluster's configuration"),
-        CliOption::new(NewApplicationOption::Directory, &["--directory"], "The cluster's configuration directory (default ./cluster)").takes("DIR"),
+        clusters::option(NewApplicationOption::Directory),
         CliOption::new(NewApplicationOption::To, &["--to"], "Name or address of any node (default: the nodes in cluster/nodes.yaml)").takes("ADDRESS"),
         CliOption::new(NewApplicationOption::Key, &["--key"], "An owner's private key (default: the one that cluster/nodes.yaml names)").takes("FILE"),
     ],
@@ -91,60 +78,45 @@ pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
     ..CliProgramSpec::new("verwalter new", "creates an application on the cluster")
 };
 
-/// A file that is written only after all checks have passed.
-struct PendingClusterFile {
-    path: PathBuf,
-    text: String,
-    /// Details that follow the path in the output.
-    summary: String,
-}
-
 pub fn main() -> i32 {
     TOOL.run(|parsed| run(&parsed))
 }
 
 fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
     let name = parsed.positional(0);
-    let domains = match check_name(name).and_then(|()| parse_domains(parsed)) {
-        Ok(domains) => domains,
-        Err(reason) => return Ok(TOOL.usage_error(&reason)),
-    };
+    let domains =
+        match check_name(name).and_then(|()| parse_domains(&parsed.values(NewApplicationOption::Domain))) {
+            Ok(domains) => domains,
+            Err(reason) => return Ok(TOOL.usage_error(&reason)),
+        };
     let applies = !parsed.has(NewApplicationOption::NoApply);
     if !applies && (parsed.has(NewApplicationOption::DryRun) || parsed.has(NewApplicationOption::Json)) {
         return Ok(
             TOOL.usage_error("--no-apply makes no plan, so it cannot be used with --dry-run or --json")
         );
     }
-    let directory = Path::new(
-        parsed
-            .last(NewApplicationOption::Directory)
-            .unwrap_or(DEFAULT_DIRECTORY),
-    );
-    if !directory.is_dir() {
-        return Err(format!(
-            "the directory \"{}\" does not exist; run this command where you ran `verwalter setup`, or pass \
-             --directory DIR",
-            directory.display()
-        ));
-    }
-    let mut inventory = ClusterInventory::read(directory)?;
+    let mut cluster = OwnedCluster::select(parsed.last(NewApplicationOption::Directory))?;
     if let Some(path) = parsed.last(NewApplicationOption::Key) {
-        inventory.set_owner_key(path)?;
+        cluster.inventory.set_owner_key(path)?;
     }
+    if parsed.has(NewApplicationOption::To) {
+        cluster.destinations = parsed.values(NewApplicationOption::To);
+    }
+    let (directory, inventory) = (&cluster.directory, &cluster.inventory);
     parse_directory(&directory.join(SANDBOXES_DIR))?;
     let data = parsed.last(NewApplicationOption::Data);
     let mut host_ids = ReservedHostIds::read(directory)?;
     let reserved_count = host_ids.applications.len();
     let mut files = vec![sandbox_file(
         directory,
-        &inventory,
+        inventory,
         name,
         &domains,
         data,
         &mut host_ids,
     )?];
     for path in parsed.values(NewApplicationOption::DeployKey) {
-        let file = key_file(directory, Path::new(&path), name)?;
+        let file = key_files::grant(directory, Path::new(&path), None, &[name.into()])?;
         if files
             .iter()
             .any(|other| other.path == file.path && other.text != file.text)
@@ -156,81 +128,43 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
         }
         files.push(file);
     }
-    let mut addresses = parsed.values(NewApplicationOption::To);
-    if addresses.is_empty() {
-        addresses = inventory.addresses();
-    }
-    let mut deployment = DeployOptions {
-        path: directory.into(),
-        application: CONFIGURATION.into(),
-        wait: APPLY_TIMEOUT,
-        is_partial: true,
-        protected_changes: if parsed.has(NewApplicationOption::Force) {
-            ProtectedChanges::None
-        } else {
-            ProtectedChanges::All
-        },
+    let change = ConfigurationChange {
+        files,
         restarted_application: Some(name.into()),
-        ..DeployOptions::default()
+        is_forced: parsed.has(NewApplicationOption::Force),
+        ..ConfigurationChange::default()
     };
-    if applies {
-        let cluster = fetch_configuration(&addresses, &inventory.load_owner_key()?)?;
-        let desired = desired_configuration(directory, name, &files, &cluster)?;
-        check_against_cluster(directory, &desired.listings, &cluster)?;
-        check_configuration(&deployment, &cluster)?;
-        let checkout = ConfigCheckout::open(directory)?;
-        let revisions = cluster
-            .configuration
-            .as_ref()
-            .map(|active| active.revisions.clone())
-            .unwrap_or_default();
-        checkout.check(&desired.listings, &revisions, deployment.protected_changes)?;
-        print_plan(
-            &ConfigurationPlan::new(name, &desired, &cluster),
-            parsed.has(NewApplicationOption::Json),
-        )?;
-        if parsed.has(NewApplicationOption::DryRun) {
-            return Ok(0);
-        }
-        // The directory is up to date, so the following edits must not count as conflicts.
-        if !parsed.has(NewApplicationOption::Force) {
-            checkout.advance(&revisions);
-        }
+    let active = applies
+        .then(|| change.plan(&cluster, parsed.has(NewApplicationOption::Json)))
+        .transpose()?;
+    if parsed.has(NewApplicationOption::DryRun) {
+        return Ok(0);
     }
     if host_ids.applications.len() > reserved_count {
         host_ids.write(directory)?;
     }
-    for PendingClusterFile { path, text, summary } in &files {
-        if read_optional(path)?.as_ref() == Some(text) {
-            print_line(&format!("{} is up to date", path.display()));
-        } else {
-            write_file(path, text, 0o644)?;
-            print_line(&format!("wrote {}{summary}", path.display()));
-        }
-    }
+    change.write(&cluster, active.as_ref())?;
     domains
         .keys()
-        .for_each(|domain| warn_about_dns(domain, &inventory));
+        .for_each(|domain| warn_about_dns(domain, inventory));
     if !applies {
         print_line(&format!("To apply the configuration, run: verwalter new {name}"));
         return Ok(0);
     }
-    deployment.addresses = addresses
-        .iter()
-        .flat_map(|address| resolve_addresses(address))
-        .flatten()
-        .collect();
-    deployment.key = inventory.owner_key_path()?;
+    let deployment = change.deployment(&cluster)?;
     let code = deployment.run()?;
     if code != 0 {
         return Ok(code);
     }
-    let cluster = fetch_configuration(&addresses, &inventory.load_owner_key()?)?;
     if cluster
+        .fetch()?
         .configuration
         .is_some_and(|active| active.pending_restarts.contains(name))
     {
         return restart_services(name, deployment);
+    }
+    if let Some(cluster) = clusters::name_of(directory).filter(|_| !vagga_settings::deploys_to(inventory)) {
+        print_line(&format!("vagga does not deploy to this cluster by default; to switch, run: verwalter clusters use {cluster}"));
     }
     print_line(&format!(
         "Next, deploy it from its project directory: vagga --on {name} _deploy"
@@ -256,57 +190,6 @@ fn restart_services(name: &str, deployment: DeployOptions) -> Result<i32, String
     result
 }
 
-/// Prints the plan. After a JSON plan, stdout is redirected to stderr, so that it holds only that document.
-fn print_plan(plan: &ConfigurationPlan, is_json: bool) -> Result<(), String> {
-    if !is_json {
-        print_line(&plan.text());
-        return Ok(());
-    }
-    print_line(&format!("{:#}", serde_json::json!(plan)));
-    nix::unistd::dup2_stdout(std::io::stderr().as_fd()).map_err(|e| format!("cannot redirect stdout: {e}"))
-}
-
-/// Reads the directories that the cluster accepts. The first of `pending` is the sandbox of `application`.
-fn desired_configuration(
-    directory: &Path,
-    application: &str,
-    pending: &[PendingClusterFile],
-    cluster: &DeployPreflightResponse,
-) -> Result<DesiredConfiguration, String> {
-    let mut listings = ConfigListings::new();
-    for name in cluster.directories.keys() {
-        let dir = directory.join(name);
-        let will_exist = pending.iter().any(|file| file.path.starts_with(&dir));
-        listings.insert(
-            name.clone(),
-            listing::from_directory(&dir)?.or(will_exist.then(BTreeMap::new)),
-        );
-    }
-    let mut edited_files = Vec::new();
-    for file in pending {
-        if read_optional(&file.path)?.as_ref() != Some(&file.text) {
-            edited_files.extend(
-                file.path
-                    .strip_prefix(directory)
-                    .map(|path| path.display().to_string()),
-            );
-        }
-    }
-    let sandboxes = directory.join(SANDBOXES_DIR);
-    let mut applications = validate_directory(&sandboxes)?;
-    let document = YamlDocument::parse(application, &pending[0].text);
-    if let Some(config) = SandboxApplicationConfig::read(&document, &pending[0].path)? {
-        let settings = applications.entry(application.into()).or_default();
-        (settings.domains, settings.data) = (config.domains, config.data);
-    }
-    Ok(DesiredConfiguration {
-        listings,
-        applications,
-        startup_fingerprints: startup_fingerprints(&sandboxes),
-        edited_files,
-    })
-}
-
 fn check_name(name: &str) -> Result<(), String> {
     if name == NETWORK_ROLE {
         Err(format!("the name {name:?} is reserved; choose another one"))
@@ -320,12 +203,13 @@ fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Returns the service of each `--domain`, which is empty if none is given.
-fn parse_domains(parsed: &ParsedArgs<NewApplicationOption>) -> Result<BTreeMap<String, String>, String> {
-    let parse = |value: String| {
-        let (domain, service) = value.split_once('=').unwrap_or((&value, ""));
-        let domain = domain.to_ascii_lowercase();
-        validate_domain(&domain)?;
+/// Returns the service of each `DOMAIN[=SERVICE]`, which is empty if none is given.
+pub fn parse_domains(values: &[String]) -> Result<BTreeMap<String, String>, String> {
+    let parse = |value: &String| {
+        let (domain, service) = value.split_once('=').unwrap_or((value, ""));
+        let (host, path) = split_route(domain);
+        let domain = host.to_ascii_lowercase() + path;
+        validate_route(&domain)?;
         if value.contains('=') && !is_process_name(service) {
             return Err(format!(
                 "invalid service name {service:?} for {domain}; use the name of one of the project's services"
@@ -333,11 +217,7 @@ fn parse_domains(parsed: &ParsedArgs<NewApplicationOption>) -> Result<BTreeMap<S
         }
         Ok((domain, service.to_string()))
     };
-    parsed
-        .values(NewApplicationOption::Domain)
-        .into_iter()
-        .map(parse)
-        .collect()
+    values.iter().map(parse).collect()
 }
 
 /// Creates the application's sandbox. In an existing one, only the key `application` changes.
@@ -351,20 +231,6 @@ fn sandbox_file(
 ) -> Result<PendingClusterFile, String> {
     let dir = directory.join(SANDBOXES_DIR);
     let path = dir.join(format!("{name}.yaml"));
-    for (other, settings) in validate_directory(&dir)?
-        .iter()
-        .filter(|(other, _)| *other != name)
-    {
-        if let Some(domain) = domains
-            .keys()
-            .find(|domain| settings.domains.contains_key(*domain))
-        {
-            return Err(format!(
-                "the domain {domain} belongs to the application {other}; remove it from {}/{other}.yaml first",
-                dir.display()
-            ));
-        }
-    }
     let mut details = Vec::new();
     let text = match read_optional(&path)? {
         Some(text) => text,
@@ -375,46 +241,54 @@ fn sandbox_file(
                 "user IDs from {}, network 10.{}.0.0/16",
                 allocation.first_id, allocation.network_number
             ));
-            allocation.sandbox_text(name) + "application: {}\n"
+            allocation.sandbox_text(name) + "application:\n  domains: {}\n  max-instances: 20\n"
         }
     };
-    let before = SandboxApplicationConfig::read(&YamlDocument::parse(name, &text), &path)?.ok_or_else(|| {
+    let settings = SandboxApplicationConfig::read(&YamlDocument::parse(name, &text), &path)?.ok_or_else(|| {
         format!(
             "{} exists and has no key `application`, so it belongs to your own scheduler; choose another name",
             path.display()
         )
     })?;
-    let mut settings = before.clone();
-    for (domain, service) in domains {
-        let current = settings.domains.entry(domain.clone()).or_default();
-        if !service.is_empty() {
-            current.clone_from(service);
-        }
-    }
+    let mut file = PendingClusterFile::new(path, Some(text));
+    add_domains(directory, name, &mut file, domains)?;
     if data.is_some() || settings.data.is_none() {
         let node = data_node(inventory, data)?;
         if let Some(old) = settings.data.as_ref().filter(|old| **old != node) {
             print_stderr(&format!(
                 "Warning: the volumes stay on {old}, and their services will wait. Copy /var/lib/lithos-data/{name} \
-                 to {node}, and then run on a node: verwalter action {name} data host={node}\n"
+                 to {node}, and then run: verwalter action {name} data host={node}\n"
             ));
         }
         details.push(format!("data on {node}"));
-        settings.data = Some(node);
+        file.set(&["application", "data"], node)?;
     }
-    Ok(PendingClusterFile {
-        text: if settings == before {
-            text
-        } else {
-            with_application(&text, &settings)
-        },
-        summary: if details.is_empty() {
-            String::new()
-        } else {
-            format!(" ({})", details.join(", "))
-        },
-        path,
-    })
+    if !details.is_empty() {
+        file.summary = format!(" ({})", details.join(", "));
+    }
+    Ok(file)
+}
+
+/// Adds `domains` to the `sandbox` of the application `name`. An existing domain keeps its service unless one is given.
+pub fn add_domains(
+    directory: &Path,
+    name: &str,
+    sandbox: &mut PendingClusterFile,
+    domains: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let applications = validate_directory(&directory.join(SANDBOXES_DIR))?;
+    for (domain, service) in domains {
+        match applications.iter().find(|(_, settings)| settings.domains.contains_key(domain)) {
+            Some((other, _)) if other != name => {
+                return Err(format!(
+                    "the domain {domain} belongs to the application {other}; run `verwalter domains remove {domain}` first"
+                ))
+            }
+            Some(_) if service.is_empty() => {}
+            _ => sandbox.set(&["application", "domains", domain], service.as_str())?,
+        }
+    }
+    Ok(())
 }
 
 fn data_node(inventory: &ClusterInventory, requested: Option<&str>) -> Result<String, String> {
@@ -435,119 +309,15 @@ fn data_node(inventory: &ClusterInventory, requested: Option<&str>) -> Result<St
     }
 }
 
-/// Adds `application` to the file of the public key at `source`. A new file is named after `source`.
-fn key_file(directory: &Path, source: &Path, application: &str) -> Result<PendingClusterFile, String> {
-    let fail = |reason: &dyn std::fmt::Display| format!("--deploy-key {}: {reason}", source.display());
-    let content = std::fs::read_to_string(source).map_err(|e| fail(&e))?;
-    if content.contains("PRIVATE KEY") {
-        return Err(fail(&"this is a private key; pass its .pub file"));
-    }
-    let key = openssh::parse_public_key(&content).map_err(|e| fail(&e))?;
-    let dir = directory.join(KEYS_DIR);
-    // Nodes use only the first file that has a key, so a known key must stay in its file.
-    let mut paths: Vec<PathBuf> = dir
-        .read_dir()
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|file| file.path())
-        .collect();
-    paths.sort();
-    for path in paths
-        .into_iter()
-        .filter(|path| path.extension().is_some_and(|end| end == "yaml"))
-    {
-        let mut known: DeployKeyConfig =
-            crate::config::load(&path, &DeployKeyConfig::KIND).map_err(|problems| problems.first_line())?;
-        if openssh::parse_public_key(&known.key) == Ok(key) {
-            let mut text = read_optional(&path)?.unwrap_or_default();
-            if !known.applications.iter().any(|name| name == application) {
-                known.applications.push(application.into());
-                text = with_yaml_key(
-                    &text,
-                    "applications",
-                    &format!(" {}", yaml_list(&known.applications)),
-                );
-            }
-            return Ok(PendingClusterFile {
-                path,
-                text,
-                summary: String::new(),
-            });
-        }
-    }
-    let name = source
-        .file_stem()
-        .unwrap_or_default()
-        .to_string_lossy()
-        .to_lowercase();
-    let path = dir.join(format!("{name}.yaml"));
-    if !is_application_name(&name) || path.exists() {
-        return Err(fail(&format!(
-            "the key name {name:?} is invalid or belongs to another key; copy the file to a name such as alice.pub"
-        )));
-    }
-    let line = yaml_string(content.lines().next().unwrap_or_default().trim());
-    Ok(PendingClusterFile {
-        path,
-        text: format!("key: {line}\napplications: [{}]\n", yaml_string(application)),
-        summary: String::new(),
-    })
-}
-
-/// Fails if applying `directory` would remove a file from the nodes. Warns about files that it would replace,
-/// if no revision shows whether another owner has deployed them.
-fn check_against_cluster(
-    directory: &Path,
-    listings: &ConfigListings,
-    cluster: &DeployPreflightResponse,
-) -> Result<(), String> {
-    let (mut missing, mut replaced) = (Vec::new(), Vec::new());
-    for (name, active) in &cluster.directories {
-        // A directory that does not exist is not sent, so the nodes keep theirs.
-        let Some(Some(local)) = listings.get(name) else {
-            continue;
-        };
-        let files = active
-            .iter()
-            .flatten()
-            .filter(|(file, _)| !file.is_empty() && !file.starts_with('.'));
-        for (file, summary) in files {
-            // The first word is the mode, which depends on the umask of the checkout.
-            let content = |summary: &String| summary.split_once(' ').map(|(_, content)| content.to_string());
-            match local.get(file) {
-                None => missing.push(format!("{name}/{file}")),
-                Some(own) if content(own) != content(summary) => replaced.push(format!("{name}/{file}")),
-                Some(_) => {}
-            }
-        }
-    }
-    let has_revision = cluster.configuration.is_some() && ConfigCheckout::open(directory)?.base.is_some();
-    let (node, directory) = (&cluster.node, directory.display());
-    if !missing.is_empty() {
-        return Err(format!(
-            "nothing was changed, because applying the directory \"{directory}\" would remove {} from the \
-             cluster; get these files with `git pull` or from {node}. To remove them, use `verwalter deploy \
-             --configuration {directory}`",
-            missing.join(", ")
-        ));
-    }
-    if !replaced.is_empty() && !has_revision {
-        print_stderr(&format!(
-            "Warning: {node} has another version of {}, which will be replaced by the version in the \
-             directory \"{directory}\"\n",
-            replaced.join(", ")
-        ));
-    }
-    Ok(())
-}
-
 fn node_ips(inventory: &ClusterInventory) -> Vec<IpAddr> {
     let ips = inventory.nodes.iter().flat_map(|node| &node.ips);
     ips.filter_map(|ip| ip.parse().ok()).collect()
 }
 
-fn warn_about_dns(domain: &str, inventory: &ClusterInventory) {
+pub fn warn_about_dns(domain: &str, inventory: &ClusterInventory) {
+    if domain.contains(['*', '/']) {
+        return;
+    }
     let resolve = |name: &str| {
         let addresses = hostnames::resolve(name, 0).unwrap_or_default();
         Vec::from_iter(addresses.iter().map(|address| address.ip()))
@@ -558,7 +328,7 @@ fn warn_about_dns(domain: &str, inventory: &ClusterInventory) {
     } else {
         // Behind NAT, a node's public address is only known as the address that the workstation uses.
         let mut nodes = node_ips(inventory);
-        nodes.extend(inventory.addresses().iter().flat_map(|address| resolve(address)));
+        nodes.extend(inventory.nodes.iter().flat_map(|node| resolve(&node.address)));
         match resolved
             .iter()
             .find(|ip| !nodes.is_empty() && !nodes.contains(ip))

@@ -3,16 +3,20 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use super::{print_line, read_optional, write_file};
+use super::{host_firewall, print_line, read_optional, write_file};
 use crate::cli::output::print_stderr;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
+use crate::sys::time::MonotonicTime;
 use crate::verwalter::applications::node::programs::{
     PackagedProgram, CADDY, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
 
 pub(super) const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
 const EXIT_WOULD_CHANGE: i32 = 10;
+const APT_LOCK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const APT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const SSHD_DROP_IN: &str = "/etc/ssh/sshd_config.d/verwalter.conf";
 const SUDO_RULE: &str = "/etc/sudoers.d/verwalter";
 const CADDY_OPTIONS_DIR: &str = "/etc/caddy/global.d";
@@ -54,7 +58,7 @@ pub const TOOL: CliProgramSpec<()> = CliProgramSpec {
     },
     ..CliProgramSpec::new(
         "verwalter prepare",
-        "installs the packages, systemd units and SSH access that applications need on this node",
+        "installs the packages, systemd units, firewall rules and SSH access that applications need on this node",
     )
 };
 
@@ -72,6 +76,7 @@ pub fn main() -> i32 {
         }
         node.configure_sudo()?;
         node.configure_sshd()?;
+        node.configure_firewall()?;
         node.enable_services()?;
         if !node.has_changes {
             print_line("nothing to change");
@@ -85,12 +90,14 @@ pub fn main() -> i32 {
 }
 
 /// Runs `program` and returns its standard output.
-fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
+pub(super) fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
     let arguments = Vec::from_iter(arguments);
     let path = std::env::var("PATH").map_or(SYSTEM_PATH.into(), |path| format!("{path}:{SYSTEM_PATH}"));
     let output = Command::new(program)
         .args(&arguments)
         .env("PATH", path)
+        .env("LC_ALL", "C")
+        .env_remove("LANGUAGE")
         .env("DEBIAN_FRONTEND", "noninteractive")
         // needrestart would restart lithos, and with it all containers.
         .env("NEEDRESTART_SUSPEND", "1")
@@ -106,6 +113,20 @@ fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a str>) -> Resul
         output.status,
         String::from_utf8_lossy(&output.stderr).trim()
     ))
+}
+
+/// Runs apt-get, and waits while another program holds one of its locks, as the first upgrade of a new server does.
+/// apt's own timeout covers neither the package lists nor the download cache.
+fn run_apt_get(arguments: &str, deadline: MonotonicTime) -> Result<String, String> {
+    loop {
+        match run("apt-get", arguments.split(' ')) {
+            // apt has no exit code for a lock.
+            Err(reason) if reason.contains("Could not get lock") && MonotonicTime::now() < deadline => {
+                std::thread::sleep(APT_RETRY_INTERVAL)
+            }
+            result => return result,
+        }
+    }
 }
 
 fn systemctl(arguments: &str) -> Result<String, String> {
@@ -213,11 +234,13 @@ impl NodePreparation {
             ));
         }
         self.change(&format!("install the packages {packages}"), || {
+            let deadline = MonotonicTime::now() + APT_LOCK_TIMEOUT;
             // One unreachable repository fails the update, although the packages may be in another.
-            let updated = run("apt-get", ["update"]);
-            // A new cloud server often holds the lock for its first upgrade.
-            let install = format!("install -y --no-install-recommends -oDPkg::Lock::Timeout=300 {packages}");
-            run("apt-get", install.split(' '))
+            let updated = run_apt_get("update", deadline);
+            // A provider's image may already have a package's configuration file, and dpkg would ask about it.
+            let install =
+                format!("install -y --no-install-recommends -oDPkg::Options::=--force-confold {packages}");
+            run_apt_get(&install, deadline)
                 .map_err(|e| updated.err().map_or(e.clone(), |first| format!("{first}\n{e}")))?;
             missing.iter().try_for_each(|program| program.find().map(drop))
         })
@@ -250,7 +273,7 @@ impl NodePreparation {
 
     fn configure_sudo(&mut self) -> Result<(), String> {
         let text = format!(
-            "{HEADER}Defaults:app env_keep += \"SSH_ORIGINAL_COMMAND TERM\"\n\
+            "{HEADER}Defaults:app env_keep += \"SSH_ORIGINAL_COMMAND SSH_CONNECTION TERM\"\n\
              app ALL=(root) NOPASSWD: {}/verwalter app enter *\n",
             self.bin
         );
@@ -267,6 +290,8 @@ impl NodePreparation {
 
     fn configure_sshd(&mut self) -> Result<(), String> {
         let command = format!("{}/verwalter app authorized-keys", self.bin);
+        let lists = sshd_lists_without_app();
+        let exceptions = String::from_iter(lists.iter().map(|list| format!("    {list} app\n")));
         let text = format!(
             "{HEADER}Match User app
     AuthorizedKeysCommand {command}
@@ -276,15 +301,21 @@ impl NodePreparation {
     DisableForwarding yes
     ClientAliveInterval 10
     ClientAliveCountMax 3
-# End the block, so that the settings after this file apply to all users.
+    MaxSessions 200
+{exceptions}# End the block, so that the settings after this file apply to all users.
 Match all
 "
         );
         let path = Path::new(SSHD_DROP_IN);
-        self.change_file(path, &text, || {
-            let previous = read_optional(path)?;
-            // sshd needs this directory even for a check. With socket activation, it may not exist yet.
-            let _ = fs::create_dir("/run/sshd");
+        let previous = read_optional(path)?;
+        if previous.as_ref() == Some(&text) {
+            return Ok(());
+        }
+        let mut description = format!("write {SSHD_DROP_IN}");
+        if !lists.is_empty() {
+            description += &format!(", which exempts the user app from {}", lists.join(" and "));
+        }
+        self.change(&description, || {
             write_file(path, &text, 0o644)?;
             activate_sshd_rule(&command).map_err(|reason| {
                 let restored = match &previous {
@@ -305,6 +336,14 @@ Match all
         })
     }
 
+    fn configure_firewall(&mut self) -> Result<(), String> {
+        for command in host_firewall::missing_rules()? {
+            let (program, arguments) = command.split_once(' ').unwrap_or_default();
+            self.change(&format!("run `{command}`"), || run(program, arguments.split(' ')))?;
+        }
+        Ok(())
+    }
+
     fn enable_services(&mut self) -> Result<(), String> {
         if !Path::new(CADDY_OPTIONS_DIR).is_dir() {
             self.change(&format!("create {CADDY_OPTIONS_DIR}"), || {
@@ -323,6 +362,31 @@ Match all
     }
 }
 
+/// Returns the allow lists of sshd that would refuse the user `app`. An entry such as `app@10.0.0.0/8` is the
+/// owner's decision about this user, and stays in force.
+fn sshd_lists_without_app() -> Vec<&'static str> {
+    // sshd needs this directory even for a check. With socket activation, it may not exist yet.
+    let _ = fs::create_dir("/run/sshd");
+    // The settings of another user do not include our own `Match` block.
+    let settings = run("sshd", ["-T", "-C", "user=nobody,host=localhost,addr=127.0.0.1"]).unwrap_or_default();
+    let groups = run("id", ["-Gn", "app"]).unwrap_or("app".into());
+    let refuses = |(list, names): &(&str, &str)| {
+        let prefix = format!("{} ", list.to_lowercase());
+        let patterns = Vec::from_iter(
+            settings
+                .lines()
+                .filter_map(|line| line.strip_prefix(&prefix)?.split('@').next()),
+        );
+        !patterns.is_empty()
+            && !names
+                .split_whitespace()
+                .chain(["*"])
+                .any(|name| patterns.contains(&name))
+    };
+    let lists = [("AllowUsers", "app"), ("AllowGroups", groups.as_str())];
+    lists.into_iter().filter(refuses).map(|(list, _)| list).collect()
+}
+
 /// Checks that sshd accepts its configuration and runs `command` for the user `app`, and then reloads sshd.
 fn activate_sshd_rule(command: &str) -> Result<(), String> {
     run("sshd", ["-t"])?;
@@ -334,12 +398,10 @@ fn activate_sshd_rule(command: &str) -> Result<(), String> {
                 .into(),
         );
     }
-    for list in ["AllowUsers", "AllowGroups"] {
-        let prefix = format!("\n{} ", list.to_lowercase());
-        if settings.contains(&prefix) && !settings.contains(&format!("{prefix}app\n")) {
+    for list in ["DenyUsers", "DenyGroups"] {
+        if settings.contains(&format!("\n{} app\n", list.to_lowercase())) {
             print_stderr(&format!(
-                "Warning: sshd's {list} does not list app; add \"app\" to {list} in the sshd configuration, \
-                 or logs and commands will not work\n"
+                "Warning: sshd's {list} lists app; remove that entry, or workstations cannot connect to this node\n"
             ));
         }
     }

@@ -11,6 +11,10 @@ echo "machine-id $(cat /etc/machine-id)"
 echo "free-kib $(df -Pk /var/lib | { read -r _; read -r _ _ _ free _; echo "$free"; })"
 if [ -d /run/systemd/system ] && has systemctl; then echo systemd yes; fi
 for name in apt-get ${programs:-}; do has "$name" || echo "missing $name"; done
+# shellcheck disable=SC1091 # The file is on the server.
+[ ! -e /etc/os-release ] || (. /etc/os-release; echo "system ${ID:-} ${VERSION_ID:-}")
+if grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf; then echo firewall ufw; fi
+if has firewall-cmd && systemctl is-active --quiet firewalld; then echo firewall firewalld; fi
 
 bin=/usr/local/bin
 if [ ! -e $bin/verwalter ] && [ -e /usr/bin/verwalter ]; then bin=/usr/bin; fi

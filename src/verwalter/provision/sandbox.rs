@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use super::{read_optional, with_yaml_key, write_file, yaml_string};
+use super::{read_optional, write_file, yaml_string};
 use crate::cluster::subnet::IpSubnet;
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::YamlDocument;
-use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::lithos_config::host_resources::SandboxBridgeConfig;
 use crate::lithos_config::images::SandboxImageConfig;
 use crate::lithos_config::sandboxes;
@@ -152,22 +151,6 @@ output-rotate-keep: 5
 "
         )
     }
-}
-
-/// Returns the sandbox file `text` with its key `application` set to `settings`.
-pub fn with_application(text: &str, settings: &SandboxApplicationConfig) -> String {
-    let mut value = format!(
-        "\n  domains:{}",
-        if settings.domains.is_empty() { " {}" } else { "" }
-    );
-    for (domain, service) in &settings.domains {
-        value += &format!("\n    {}: {}", yaml_string(domain), yaml_string(service));
-    }
-    if let Some(node) = &settings.data {
-        value += &format!("\n  data: {}", yaml_string(node));
-    }
-    value += &format!("\n  max-instances: {}", settings.max_instances);
-    with_yaml_key(text, "application", &value)
 }
 
 #[cfg(test)]

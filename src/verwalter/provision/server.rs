@@ -8,8 +8,10 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::cluster_dir::InventoryNode;
+use super::operating_system::{is_supported, SUPPORTED_SYSTEMS};
 use super::prepare::REQUIRED_PROGRAMS;
 use super::ssh::{quote, SshConnection};
+use crate::cli::output::print_stderr;
 use crate::cluster::subnet::is_public;
 use crate::verwalter::ctl::setup::network::is_host_only;
 use crate::verwalter::ctl::setup::ports::PortCheckResult;
@@ -137,7 +139,31 @@ impl SetupServer {
                 packages.join(" ")
             ));
         }
+        self.check_system(&packages)?;
         self.values("socket").try_for_each(|line| self.check_socket(line))
+    }
+
+    /// Refuses an unsupported system unless its owner has provided the packages, as existing clusters have.
+    fn check_system(&self, missing_packages: &[&str]) -> Result<(), String> {
+        let system = self.value("system").unwrap_or("an unknown system").trim();
+        if self.is_member() || is_supported(system) {
+            return Ok(());
+        }
+        let unavailable = self.ssh.run(&format!(
+            "for name in {}; do apt-get install --simulate $name > /dev/null 2>&1 || printf ' %s' $name; done",
+            missing_packages.join(" ")
+        ))?;
+        if !unavailable.is_empty() {
+            return Err(format!(
+                "it runs {system}, which is not supported, so nothing was changed; reinstall it with \
+                 {SUPPORTED_SYSTEMS}, or install these packages yourself:{unavailable}"
+            ));
+        }
+        print_stderr(&format!(
+            "Warning: {} runs {system}, which is not supported; prefer {SUPPORTED_SYSTEMS}\n",
+            self.name
+        ));
+        Ok(())
     }
 
     /// Fails if a `line` of `ss -Hlntup` shows another program on a port that the node needs.
@@ -268,13 +294,26 @@ impl SetupServer {
         }
         changes
             .push("configure the systemd units, Caddy, and the user app with its sshd and sudo rules".into());
+        changes.extend(self.values("firewall").map(|firewall| {
+            format!(
+                "add the missing {firewall} rules for ports 80, 443 and 51820, the tunnel and the containers"
+            )
+        }));
         Ok(changes)
+    }
+
+    fn prepare(&self) -> Result<(), String> {
+        let output = self.verwalter("prepare", "")?;
+        for warning in output.lines().filter_map(|line| line.strip_prefix("Warning: ")) {
+            print_stderr(&format!("Warning: {}: {warning}\n", self.name));
+        }
+        Ok(())
     }
 
     /// Installs or upgrades the programs, and runs `verwalter prepare`.
     pub fn install(&self, programs: &[LocalNodeProgram]) -> Result<(), String> {
         if !self.needs_programs(programs) {
-            return self.verwalter("prepare", "").map(drop);
+            return self.prepare();
         }
         let enter = format!("mkdir -p {0}/{STAGING_DIR}; cd {0}/{STAGING_DIR}", self.bin());
         let mut activate = String::new();
@@ -297,7 +336,7 @@ impl SetupServer {
             ../lithos --link"#
         ))?;
         // The daemons restart even if `prepare` fails, because verwalter needs a renderer of its own version.
-        let prepared = self.verwalter("prepare", "");
+        let prepared = self.prepare();
         let restarted = self
             .ssh
             .run(&format!("cd {}\n{RESTART}\nrm -r {STAGING_DIR}", self.bin()));

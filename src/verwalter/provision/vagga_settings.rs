@@ -20,12 +20,37 @@ const KEYS: [&str; 2] = ["deploy-to", "deploy-key"];
 /// Updates the settings, and returns the file's path if it has changed. `previous` has the addresses that the
 /// cluster had before. Fails without a change if the settings belong to another cluster.
 pub fn update(inventory: &ClusterInventory, previous: &[String]) -> Result<Option<PathBuf>, String> {
+    write(inventory, Some(previous))
+}
+
+/// Replaces the settings of any other cluster.
+pub fn switch_to(inventory: &ClusterInventory) -> Result<Option<PathBuf>, String> {
+    write(inventory, None)
+}
+
+pub fn current_destinations() -> Vec<String> {
+    select_file().map_or(Vec::new(), |(_, text)| {
+        deploy_to(&YamlDocument::parse("settings", &text))
+    })
+}
+
+/// Returns whether `deploy-to` names a node of this cluster.
+pub fn deploys_to(inventory: &ClusterInventory) -> bool {
+    let mut own = inventory.addresses();
+    own.extend(inventory.nodes.iter().map(|node| node.address.clone()));
+    current_destinations()
+        .iter()
+        .any(|destination| own.contains(destination))
+}
+
+fn write(inventory: &ClusterInventory, previous: Option<&[String]>) -> Result<Option<PathBuf>, String> {
+    let is_switch = previous.is_none();
     let (path, text) = select_file()?;
     let addresses = inventory.addresses();
     let values = [yaml_list(&addresses), yaml_string(&inventory.owner_key)];
     let refuse = |reason: &str| {
         format!(
-            "{} was not changed, because {reason}. To deploy to this cluster, set:\n  {}: {}\n  {}: {}",
+            "{} was not changed, because {reason}. To deploy to this cluster, run `verwalter clusters use NAME`, or set:\n  {}: {}\n  {}: {}",
             path.display(),
             KEYS[0],
             values[0],
@@ -35,19 +60,20 @@ pub fn update(inventory: &ClusterInventory, previous: &[String]) -> Result<Optio
     };
     let before = YamlDocument::parse("settings", &text);
     let current = deploy_to(&before);
-    let is_known = |address: &String| addresses.contains(address) || previous.contains(address);
+    let is_known =
+        |address: &String| addresses.contains(address) || previous.is_none_or(|old| old.contains(address));
     if !current.is_empty() && !current.iter().any(is_known) {
         return Err(refuse("its deploy-to names another cluster"));
     }
     let key = before.scalar("deploy_key").map(|(key, _)| key);
-    if current.is_empty() && key.as_ref().is_some_and(|key| *key != inventory.owner_key) {
+    if !is_switch && current.is_empty() && key.as_ref().is_some_and(|key| *key != inventory.owner_key) {
         return Err(refuse("its deploy-key is another key"));
     }
     let mut updated = text.clone();
     if current != addresses {
         updated = with_yaml_key(&updated, KEYS[0], &format!(" {}", values[0]));
     }
-    if key.is_none() {
+    if key.is_none() || is_switch {
         updated = with_yaml_key(&updated, KEYS[1], &format!(" {}", values[1]));
     }
     if updated == text {

@@ -1,0 +1,86 @@
+#!/usr/bin/env bats
+# The owner's routine tasks. The commands run outside the cluster directory, and without root's SSH access unless a test restores it.
+# bats file_tags=root,young,long
+load shop
+
+setup_file() {
+    shop_create alpha beta
+    mv cluster "$CLUSTER/home/production"
+    workstation verwalter clusters add production "$CLUSTER/home/production"
+    export DIRECTORY=$CLUSTER/home/production
+}
+
+teardown_file() { cluster_destroy; }
+teardown() { shop_report; }
+
+setup() {
+    shop_reset
+    rm -f "$CLUSTER"/{alpha,beta}/root/.ssh/authorized_keys
+}
+
+allow_root() { for node in $NODES; do cp "$CLUSTER/home/.ssh/id_ed25519.pub" "$CLUSTER/$node/root/.ssh/authorized_keys"; done; }
+admin() { workstation timeout 300 verwalter "$@"; }
+new_key() { ssh-keygen -q -t ed25519 -N '' -f "$1"; }
+ps_with_key() { admin app ps --to alpha --key "$1" shop; }
+
+@test "a domain is added, listed and removed without a restart" {
+    before=$(instances web)
+    cp "$DIRECTORY/sandboxes/shop.yaml" original
+    run -1 admin domains add shpo live.example.com
+    contains "$output" 'has no application "shpo"'
+    run -1 admin domains add shop live.example.com/api=web
+    contains "$output" 'needs its domain'
+    prints 'route live.example.com: shop' admin domains add shop live.example.com --dry-run
+    cmp original "$DIRECTORY/sandboxes/shop.yaml"
+
+    admin domains add shop live.example.com
+    admin --cluster production domains add shop live.example.com/api=web
+    within 60 serves one live
+    prints '^live.example.com/api +shop +web$' admin domains
+    admin domains remove LIVE.example.com
+    within 30 not serves one live
+    cmp original "$DIRECTORY/sandboxes/shop.yaml"
+    [ "$(instances web)" = "$before" ]
+}
+
+@test "a revoked key is refused, and an old checkout cannot restore it" {
+    new_key id
+    run -2 admin keys add id.pub shop --until 2001-01-01
+    run -1 admin keys add id.pub shpo
+    admin keys add id.pub shop --name ci --until 2099-01-01
+    prints '^ci +active +shop .*2099-01-01$' admin keys
+    ps_with_key id
+    cp -r "$DIRECTORY" outdated
+    admin keys remove ci
+    run -1 ps_with_key id
+    prints '^ci +not applied' admin keys --cluster outdated
+    run -1 admin apply --cluster outdated
+    contains "$output" 'restore the revoked key'
+    run -1 admin keys remove ../sandboxes/shop
+    contains "$output" 'unknown key'
+}
+
+@test "apply revokes a key whose file was deleted" {
+    new_key bob
+    admin keys add bob.pub shop
+    rm "$DIRECTORY/keys/bob.yaml"
+    prints '^bob +only on the nodes' admin keys
+    admin apply
+    run -1 ps_with_key bob
+}
+
+@test "an application is removed only after a confirmation, and leaves its data but no grants" {
+    new_key editor
+    application_create blog --deploy-key editor.pub
+    app blog _deploy
+    prints '^blog .*blog.example.com$' admin apps
+    run -1 admin apps remove blog </dev/null
+    [ -e "$DIRECTORY/sandboxes/blog.yaml" ]
+    admin apps remove blog --yes
+    within 60 has_instances 0 '[a-z]+' blog
+    run -0 admin apps --json
+    [[ $output == *shop* && $output != *blog* ]]
+    prints '^editor +active +- ' admin keys
+    ls -d "$CLUSTER"/*/lib/lithos-data/blog
+    serves one
+}

@@ -1,0 +1,337 @@
+//! Changes files in the cluster directory and deploys it. Every command that edits the configuration takes these
+//! steps: check the directory against the cluster, print the plan, write the files, and deploy.
+
+use std::collections::BTreeMap;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::cluster_dir::{fetch_configuration, ClusterInventory};
+use super::plan::{ConfigurationPlan, DesiredConfiguration};
+use super::{clusters, print_line, read_optional, write_file, yaml_edit};
+use crate::cli::output::print_stderr;
+use crate::config::YamlDocument;
+use crate::lithos_config::application::SandboxApplicationConfig;
+use crate::verwalter::applications::admission::sandbox_rules::{
+    startup_fingerprints, validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
+};
+use crate::verwalter::ctl::resolve_addresses;
+use crate::verwalter::distribution::client::checkout::{ConfigCheckout, ProtectedChanges};
+use crate::verwalter::distribution::client::{check_configuration, DeployOptions};
+use crate::verwalter::distribution::listing;
+use crate::verwalter::distribution::manifest::CONFIGURATION;
+use crate::verwalter::distribution::messages::DeployPreflightResponse;
+use crate::verwalter::distribution::revisions::ConfigListings;
+
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// A cluster whose directory is on this workstation.
+pub struct OwnedCluster {
+    pub directory: PathBuf,
+    pub inventory: ClusterInventory,
+    /// The nodes to connect to, as in `deploy-to`.
+    pub destinations: Vec<String>,
+}
+
+impl OwnedCluster {
+    /// `value` is the value of `--cluster`.
+    pub fn select(value: Option<&str>) -> Result<OwnedCluster, String> {
+        let directory = clusters::select(value)?;
+        let inventory = ClusterInventory::read(&directory)?;
+        Ok(OwnedCluster {
+            destinations: inventory.addresses(),
+            directory,
+            inventory,
+        })
+    }
+
+    /// Requests the configuration that is active on the nodes.
+    pub fn fetch(&self) -> Result<DeployPreflightResponse, String> {
+        fetch_configuration(&self.destinations, &self.inventory.load_owner_key()?)
+    }
+
+    pub fn local_applications(&self) -> Result<ApplicationSettingsByName, String> {
+        validate_directory(&self.directory.join(SANDBOXES_DIR))
+    }
+
+    pub fn sandbox_path(&self, application: &str) -> PathBuf {
+        self.directory
+            .join(SANDBOXES_DIR)
+            .join(format!("{application}.yaml"))
+    }
+
+    /// Opens the sandbox file of an existing application for editing.
+    pub fn sandbox(&self, application: &str) -> Result<PendingClusterFile, String> {
+        if !self.local_applications()?.contains_key(application) {
+            return Err(format!(
+                "the directory \"{}\" has no application {application:?}; `verwalter apps` lists the applications",
+                self.directory.display()
+            ));
+        }
+        PendingClusterFile::read(self.sandbox_path(application))
+    }
+}
+
+/// A file that is written only after the checks have passed.
+pub struct PendingClusterFile {
+    pub path: PathBuf,
+    /// `None` deletes the file.
+    pub text: Option<String>,
+    /// Details that follow the path in the output.
+    pub summary: String,
+}
+
+impl PendingClusterFile {
+    pub fn new(path: PathBuf, text: Option<String>) -> PendingClusterFile {
+        PendingClusterFile {
+            path,
+            text,
+            summary: String::new(),
+        }
+    }
+
+    pub fn read(path: PathBuf) -> Result<PendingClusterFile, String> {
+        read_optional(&path).map(|text| PendingClusterFile::new(path, text))
+    }
+
+    pub fn set(&mut self, keys: &[&str], value: impl Into<Value>) -> Result<(), String> {
+        self.edit(keys, Some(value.into()))
+    }
+
+    pub fn unset(&mut self, keys: &[&str]) -> Result<(), String> {
+        self.edit(keys, None)
+    }
+
+    fn edit(&mut self, keys: &[&str], value: Option<Value>) -> Result<(), String> {
+        let edited = yaml_edit::with_value(self.text.as_deref().unwrap_or_default(), keys, value);
+        self.text = Some(edited.map_err(|reason| format!("{}: {reason}", self.path.display()))?);
+        Ok(())
+    }
+
+    fn write(&self) -> Result<(), String> {
+        match &self.text {
+            text if *text == read_optional(&self.path)? => Ok(()),
+            Some(text) => write_file(&self.path, text, 0o644),
+            None => std::fs::remove_file(&self.path)
+                .map_err(|e| format!("cannot remove {}: {e}", self.path.display())),
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct ConfigurationChange {
+    pub files: Vec<PendingClusterFile>,
+    /// The application that the caller restarts if its sandbox has changed.
+    pub restarted_application: Option<String>,
+    pub removed_application: Option<String>,
+    /// Whether the nodes may lose the files that the owner has deleted from the directory.
+    pub allows_deleted_files: bool,
+    pub is_forced: bool,
+}
+
+impl ConfigurationChange {
+    /// Checks the directory against the cluster and prints the plan. Returns the active configuration.
+    pub fn plan(&self, cluster: &OwnedCluster, is_json: bool) -> Result<DeployPreflightResponse, String> {
+        let (directory, active) = (&cluster.directory, cluster.fetch()?);
+        let desired = self.desired_configuration(directory, &active)?;
+        let is_deleted = |path: &str| {
+            self.files
+                .iter()
+                .any(|file| file.text.is_none() && file.path.ends_with(path))
+        };
+        check_against_cluster(directory, &desired.listings, &active, |path| {
+            self.allows_deleted_files || is_deleted(path)
+        })?;
+        let mut deployment = self.deployment(cluster)?;
+        // The sandbox of a removed application usually still exists at this point.
+        deployment
+            .removed_applications
+            .retain(|name| !cluster.sandbox_path(name).exists());
+        check_configuration(&deployment, &active)?;
+        if let Some(configuration) = &active.configuration {
+            ConfigCheckout::open(directory)?.check(
+                &desired.listings,
+                &configuration.revisions,
+                deployment.protected_changes,
+            )?;
+        }
+        let application = self.restarted_application.as_deref().unwrap_or_default();
+        print_plan(&ConfigurationPlan::new(application, &desired, &active), is_json)?;
+        Ok(active)
+    }
+
+    /// Writes the files, and restores them if the result is invalid. `active` is the result of [`Self::plan`].
+    pub fn write(
+        &self,
+        cluster: &OwnedCluster,
+        active: Option<&DeployPreflightResponse>,
+    ) -> Result<(), String> {
+        let originals = self
+            .files
+            .iter()
+            .map(|file| PendingClusterFile::read(file.path.clone()));
+        let originals: Vec<_> = originals.collect::<Result<_, _>>()?;
+        let written = self
+            .files
+            .iter()
+            .try_for_each(PendingClusterFile::write)
+            .and_then(|()| match active {
+                Some(active) => check_configuration(&self.deployment(cluster)?, active),
+                None => cluster.local_applications().map(drop),
+            });
+        if written.is_err() {
+            return originals
+                .iter()
+                .try_for_each(PendingClusterFile::write)
+                .and(written);
+        }
+        // The plan has shown that the directory was up to date, so these edits must not count as conflicts.
+        if let Some(configuration) = active
+            .and_then(|active| active.configuration.as_ref())
+            .filter(|_| !self.is_forced)
+        {
+            ConfigCheckout::open(&cluster.directory)?.advance(&configuration.revisions);
+        }
+        for (file, original) in self.files.iter().zip(originals) {
+            let path = file.path.display();
+            print_line(&match &file.text {
+                None => format!("deleted {path}"),
+                text if *text == original.text => format!("{path} is up to date"),
+                Some(_) => format!("wrote {path}{}", file.summary),
+            });
+        }
+        Ok(())
+    }
+
+    pub fn deployment(&self, cluster: &OwnedCluster) -> Result<DeployOptions, String> {
+        Ok(DeployOptions {
+            path: cluster.directory.clone(),
+            application: CONFIGURATION.into(),
+            addresses: cluster
+                .destinations
+                .iter()
+                .flat_map(|name| resolve_addresses(name))
+                .flatten()
+                .collect(),
+            key: cluster.inventory.owner_key_path()?,
+            wait: APPLY_TIMEOUT,
+            // git removes `keys/` together with its last file, and that key must be revoked too.
+            is_partial: !self.allows_deleted_files,
+            protected_changes: if self.is_forced {
+                ProtectedChanges::None
+            } else {
+                ProtectedChanges::All
+            },
+            restarted_application: self.restarted_application.clone(),
+            removed_applications: self.removed_application.iter().cloned().collect(),
+            ..DeployOptions::default()
+        })
+    }
+
+    /// Reads the directories that the cluster accepts, and adds the effects of the pending files.
+    fn desired_configuration(
+        &self,
+        directory: &Path,
+        active: &DeployPreflightResponse,
+    ) -> Result<DesiredConfiguration, String> {
+        let sandboxes = directory.join(SANDBOXES_DIR);
+        let mut desired = DesiredConfiguration {
+            listings: ConfigListings::new(),
+            applications: validate_directory(&sandboxes)?,
+            startup_fingerprints: startup_fingerprints(&sandboxes),
+            edited_files: Vec::new(),
+        };
+        for name in active.directories.keys() {
+            let dir = directory.join(name);
+            let will_exist = self.files.iter().any(|file| file.path.starts_with(&dir));
+            let mut files = listing::from_directory(&dir)?.or(will_exist.then(BTreeMap::new));
+            if let Some(files) = &mut files {
+                files.retain(|name, _| {
+                    !self
+                        .files
+                        .iter()
+                        .any(|file| file.text.is_none() && file.path == dir.join(name))
+                });
+            }
+            desired.listings.insert(name.clone(), files);
+        }
+        desired
+            .applications
+            .retain(|name, _| Some(name) != self.removed_application.as_ref());
+        for PendingClusterFile { path, text, .. } in &self.files {
+            let Some(text) = text else { continue };
+            if read_optional(path)?.as_ref() != Some(text) {
+                desired.edited_files.extend(
+                    path.strip_prefix(directory)
+                        .map(|path| path.display().to_string()),
+                );
+            }
+            let name = path.file_stem().unwrap_or_default().to_string_lossy();
+            if let Some(config) = SandboxApplicationConfig::read(&YamlDocument::parse(&name, text), path)? {
+                let settings = desired.applications.entry(name.into()).or_default();
+                (settings.domains, settings.data) = (config.domains, config.data);
+            }
+        }
+        Ok(desired)
+    }
+}
+
+/// Prints the plan. After a JSON plan, stdout is redirected to stderr, so that it holds only that document.
+fn print_plan(plan: &ConfigurationPlan, is_json: bool) -> Result<(), String> {
+    if !is_json {
+        print_line(&plan.text());
+        return Ok(());
+    }
+    print_line(&format!("{:#}", serde_json::json!(plan)));
+    nix::unistd::dup2_stdout(std::io::stderr().as_fd()).map_err(|e| format!("cannot redirect stdout: {e}"))
+}
+
+/// Fails if applying `directory` would remove a file from the nodes. Warns about files that it would replace,
+/// if no revision shows whether another owner has deployed them.
+fn check_against_cluster(
+    directory: &Path,
+    listings: &ConfigListings,
+    cluster: &DeployPreflightResponse,
+    may_remove: impl Fn(&str) -> bool,
+) -> Result<(), String> {
+    let (mut missing, mut replaced) = (Vec::new(), Vec::new());
+    for (name, active) in &cluster.directories {
+        // A directory that does not exist is not sent, so the nodes keep theirs.
+        let Some(Some(local)) = listings.get(name) else {
+            continue;
+        };
+        let files = active
+            .iter()
+            .flatten()
+            .filter(|(file, _)| !file.is_empty() && !file.starts_with('.'));
+        for (file, summary) in files {
+            // The first word is the mode, which depends on the umask of the checkout.
+            let content = |summary: &String| summary.split_once(' ').map(|(_, content)| content.to_string());
+            match local.get(file) {
+                None => missing.push(format!("{name}/{file}")),
+                Some(own) if content(own) != content(summary) => replaced.push(format!("{name}/{file}")),
+                Some(_) => {}
+            }
+        }
+    }
+    missing.retain(|path| !may_remove(path));
+    let has_revision = cluster.configuration.is_some() && ConfigCheckout::open(directory)?.base.is_some();
+    let (node, directory) = (&cluster.node, directory.display());
+    if !missing.is_empty() {
+        return Err(format!(
+            "nothing was changed, because applying the directory \"{directory}\" would remove {} from the \
+             cluster; get these files with `git pull` or from {node}. To remove them, use `verwalter apply`",
+            missing.join(", ")
+        ));
+    }
+    if !replaced.is_empty() && !has_revision {
+        print_stderr(&format!(
+            "Warning: {node} has another version of {}, which will be replaced by the version in the \
+             directory \"{directory}\"\n",
+            replaced.join(", ")
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! Selects the cluster that a workstation command addresses.
+//!
+//! Each known cluster is a symlink from `~/.config/verwalter/clusters/NAME` to its directory. The default cluster
+//! is the one that vagga deploys to, so the two tools cannot have different defaults.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::cluster_dir::{home, ClusterInventory, DEFAULT_DIRECTORY};
+use super::vagga_settings;
+use crate::cli::output::print_stderr;
+use crate::cli::CliOption;
+use crate::sys::fs::replace_symlink;
+use crate::verwalter::distribution::manifest::is_application_name;
+
+pub const fn option<K: Copy>(key: K) -> CliOption<K> {
+    CliOption::new(
+        key,
+        &["--cluster", "--directory"],
+        "Name or directory of the cluster (default: ./cluster, or else the default in `verwalter clusters`)",
+    )
+    .takes("DIR")
+}
+
+fn registry() -> Result<PathBuf, String> {
+    Ok(home()?.join(".config/verwalter/clusters"))
+}
+
+/// Returns the directory of each known cluster, by name.
+pub fn known() -> BTreeMap<String, PathBuf> {
+    let links = registry().into_iter().flat_map(fs::read_dir).flatten().flatten();
+    links
+        .filter_map(|link| {
+            Some((
+                link.file_name().into_string().ok()?,
+                fs::read_link(link.path()).ok()?,
+            ))
+        })
+        .collect()
+}
+
+pub fn has_nodes(directory: &Path) -> bool {
+    directory.join("nodes.yaml").exists()
+}
+
+/// Returns the directory for a value of `--cluster`. The directory may not exist.
+pub fn resolve(value: &str) -> PathBuf {
+    let path = Path::new(value);
+    let is_cluster_directory = has_nodes(path) || path.join("sandboxes").is_dir();
+    known()
+        .remove(value)
+        .filter(|_| !is_cluster_directory)
+        .unwrap_or(path.into())
+}
+
+/// Returns the name of the cluster that commands use outside a cluster directory.
+pub fn default_name() -> Option<String> {
+    let mut clusters = known();
+    clusters.retain(|_, directory| {
+        ClusterInventory::read(directory).is_ok_and(|inventory| vagga_settings::deploys_to(&inventory))
+    });
+    clusters
+        .pop_first()
+        .filter(|_| clusters.is_empty())
+        .map(|(name, _)| name)
+}
+
+/// Returns the existing directory that the value of `--cluster`, the current directory or the default selects.
+pub fn select(value: Option<&str>) -> Result<PathBuf, String> {
+    let local = Path::new(DEFAULT_DIRECTORY);
+    let directory = match value {
+        Some(value) => resolve(value),
+        None if local.is_dir() => local.into(),
+        None => {
+            let (mut clusters, current) = (known(), std::env::current_dir().unwrap_or_default());
+            let enclosing = current
+                .ancestors()
+                .find(|dir| has_nodes(dir) && dir.join("sandboxes").is_dir());
+            let default = || clusters.remove(&default_name()?);
+            enclosing
+                .map(PathBuf::from)
+                .or_else(default)
+                .unwrap_or(local.into())
+        }
+    };
+    if directory.is_dir() {
+        return Ok(directory);
+    }
+    let next_step = match Vec::from_iter(known().into_keys()).join(", ").as_str() {
+        "" => "run this command where you ran `verwalter setup`, or pass --cluster DIR".into(),
+        names => format!("pass --cluster with a directory or one of these names: {names}"),
+    };
+    Err(format!(
+        "the directory \"{}\" does not exist; {next_step}",
+        directory.display()
+    ))
+}
+
+/// Gives the cluster in `directory` a name, which replaces its previous one.
+pub fn add(name: &str, directory: &Path) -> Result<(), String> {
+    if !is_application_name(name) {
+        return Err(format!(
+            "invalid cluster name {name:?}; use lowercase letters, digits, `_`, `.` and `-`"
+        ));
+    }
+    let Some(directory) = directory.canonicalize().ok().filter(|path| has_nodes(path)) else {
+        return Err(format!(
+            "{} has no nodes.yaml; pass the directory that `verwalter setup` wrote",
+            directory.display()
+        ));
+    };
+    if let Some(other) = known()
+        .get(name)
+        .filter(|other| **other != directory && has_nodes(other))
+    {
+        return Err(format!(
+            "the name {name} belongs to {}; choose another one",
+            other.display()
+        ));
+    }
+    let (registry, previous) = (registry()?, name_of(&directory));
+    fs::create_dir_all(&registry)
+        .and_then(|()| replace_symlink(&registry.join(name), &directory))
+        .map_err(|e| format!("cannot write to {}: {e}", registry.display()))?;
+    previous
+        .filter(|old| old != name)
+        .map_or(Ok(()), |old| remove(&old))
+}
+
+pub fn remove(name: &str) -> Result<(), String> {
+    directory_of(name)?;
+    let link = registry()?.join(name);
+    fs::remove_file(&link).map_err(|e| format!("cannot remove {}: {e}", link.display()))
+}
+
+pub fn directory_of(name: &str) -> Result<PathBuf, String> {
+    known()
+        .remove(name)
+        .ok_or_else(|| format!("unknown cluster {name:?}; `verwalter clusters` lists the clusters"))
+}
+
+pub fn name_of(directory: &Path) -> Option<String> {
+    let directory = directory.canonicalize().ok()?;
+    known()
+        .into_iter()
+        .find(|(_, other)| *other == directory)
+        .map(|(name, _)| name)
+}
+
+/// Names a new cluster after its directory, or else after one of its nodes.
+pub fn register(directory: &Path) {
+    let own_name = directory
+        .file_name()
+        .and_then(|name| name.to_str())
+        .filter(|name| *name != DEFAULT_DIRECTORY);
+    let nodes = ClusterInventory::read(directory)
+        .into_iter()
+        .flat_map(|inventory| inventory.nodes);
+    let mut names = own_name
+        .map(String::from)
+        .into_iter()
+        .chain(nodes.map(|node| node.name.to_lowercase()));
+    if name_of(directory).is_none() && !names.any(|name| add(&name, directory).is_ok()) {
+        print_stderr(&format!(
+            "Warning: cannot choose a name for this cluster; run `verwalter clusters add NAME {}`\n",
+            directory.display()
+        ));
+    }
+}

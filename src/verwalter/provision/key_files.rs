@@ -1,0 +1,94 @@
+//! Reads and edits the deploy key files in the cluster directory.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use super::apply::PendingClusterFile;
+use super::yaml_string;
+use crate::config::keys::HasConfigSchema;
+use crate::secrets::openssh;
+use crate::verwalter::distribution::accept::DeployKeyConfig;
+use crate::verwalter::distribution::manifest::is_application_name;
+
+pub const KEYS_DIR: &str = "keys";
+
+pub fn path(directory: &Path, name: &str) -> PathBuf {
+    directory.join(KEYS_DIR).join(format!("{name}.yaml"))
+}
+
+/// Returns the name of the key in a file, or `None` if nodes ignore the file.
+pub fn key_name(file_name: &str) -> Option<&str> {
+    file_name
+        .strip_suffix(".yaml")
+        .filter(|name| !name.starts_with('.'))
+}
+
+pub fn read_all(directory: &Path) -> Result<BTreeMap<String, DeployKeyConfig>, String> {
+    let mut keys = BTreeMap::new();
+    for file in directory
+        .join(KEYS_DIR)
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
+        if let Some(name) = key_name(&file.file_name().to_string_lossy()) {
+            let key = crate::config::load(&file.path(), &DeployKeyConfig::KIND);
+            keys.insert(name.into(), key.map_err(|problems| problems.first_line())?);
+        }
+    }
+    Ok(keys)
+}
+
+/// Adds `applications` to the file of the public key at `source`. Without a `name`, a new file is named after `source`.
+pub fn grant(
+    directory: &Path,
+    source: &Path,
+    name: Option<&str>,
+    applications: &[String],
+) -> Result<PendingClusterFile, String> {
+    let fail = |reason: &dyn std::fmt::Display| format!("cannot add the key {}: {reason}", source.display());
+    let content = std::fs::read_to_string(source).map_err(|e| fail(&e))?;
+    if content.contains("PRIVATE KEY") {
+        return Err(fail(&"this is a private key; pass its .pub file"));
+    }
+    let key = openssh::parse_public_key(&content).map_err(|e| fail(&e))?;
+    // Nodes use only the first file that has a key, so a known key must stay in its file.
+    let known = read_all(directory)?
+        .into_iter()
+        .find(|(_, known)| openssh::parse_public_key(&known.key) == Ok(key));
+    let (mut file, mut granted) = match known {
+        Some((known, _)) if name.is_some_and(|name| name != known) => {
+            return Err(fail(&format!("it already has the name {known}; omit --name")))
+        }
+        Some((name, known)) => (
+            PendingClusterFile::read(path(directory, &name))?,
+            known.applications,
+        ),
+        None => {
+            let stem = source
+                .file_stem()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .to_lowercase();
+            let name = name.unwrap_or(&stem);
+            if !is_application_name(name) || path(directory, name).exists() {
+                return Err(fail(&format!(
+                    "the key name {name:?} is invalid or belongs to another key; choose one with `verwalter keys add --name`"
+                )));
+            }
+            let line = yaml_string(content.lines().next().unwrap_or_default().trim());
+            (
+                PendingClusterFile::new(path(directory, name), Some(format!("key: {line}\n"))),
+                Vec::new(),
+            )
+        }
+    };
+    for application in applications {
+        if !granted.contains(application) {
+            granted.push(application.clone());
+        }
+    }
+    file.set(&["applications"], granted)?;
+    Ok(file)
+}

@@ -1,0 +1,57 @@
+//! Replaces the cluster key on all nodes over SSH, in the three steps that `cluster::keyring` describes.
+
+use std::time::Duration;
+
+use rustc_serialize::hex::ToHex;
+use zeroize::Zeroizing;
+
+use super::print_line;
+use super::ssh::SshConnection;
+use crate::cluster::KEY_FILE;
+use crate::sys::random;
+
+/// The daemons check the key files at least every 10 seconds.
+const RELOAD_DELAY: Duration = Duration::from_secs(13);
+
+/// Gives `nodes` a key that no other host has seen. Every other node loses its access to the cluster.
+pub fn rotate(nodes: &[&SshConnection]) -> Result<(), String> {
+    // Some nodes may already sign with the key of an interrupted rotation, so that rotation has to finish. Its
+    // key cannot stay, because a node that is now excluded may have received it.
+    let switched = run_on_all(nodes, "[ ! -e $key.old ] || echo yes", "")?;
+    if switched.iter().any(|output| !output.is_empty()) {
+        print_line("finishing an interrupted rotation of the cluster key");
+        switch_to_new_key(nodes)?;
+    }
+    let secret = random::bytes::<32>().map_err(|e| format!("cannot generate a key: {e}"))?;
+    print_line("sending a new cluster key to all nodes");
+    // `read` fails without the final newline, which detects input that a lost connection has cut short.
+    let install = r#"read -r secret; cp -p $key $key.next; echo "$secret" > $key.next; sync $key.next; mv $key.next $key.new; sync /etc"#;
+    run_on_all(nodes, install, &Zeroizing::new(secret.to_hex() + "\n"))?;
+    std::thread::sleep(RELOAD_DELAY);
+    switch_to_new_key(nodes)?;
+    std::thread::sleep(RELOAD_DELAY);
+    Ok(())
+}
+
+fn switch_to_new_key(nodes: &[&SshConnection]) -> Result<(), String> {
+    let digests = run_on_all(nodes, "[ ! -e $key.new ] || key=$key.new; sha256sum < $key", "")?;
+    if digests.windows(2).any(|pair| pair[0] != pair[1]) {
+        return Err(format!(
+            "the nodes have different new keys, because another rotation has interfered; compare {KEY_FILE}* on the nodes"
+        ));
+    }
+    print_line("switching to the new key");
+    run_on_all(nodes, "if [ -e $key.new ]; then [ $key -ef $key.old ] || ln -f $key $key.old; mv $key.new $key; sync /etc; fi", "")?;
+    std::thread::sleep(RELOAD_DELAY);
+    print_line("revoking the old key");
+    run_on_all(nodes, "rm -f $key.old; sync /etc", "").map(drop)
+}
+
+fn run_on_all(nodes: &[&SshConnection], script: &str, input: &str) -> Result<Vec<String>, String> {
+    let run = |node: &&SshConnection| {
+        node.run_with_input(&format!("key={KEY_FILE}; {script}"), input).map_err(|reason| {
+            format!("{}: {reason}\nThe old cluster key is still valid; run `verwalter rotate-key` to replace it", node.destination)
+        })
+    };
+    nodes.iter().map(run).collect()
+}

@@ -1,0 +1,42 @@
+//! `verwalter nodes add`, which runs `setup` for an existing cluster. Unlike `setup`, it never creates a cluster.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use super::flags::{required, rest, WorkstationOption, WorkstationProgram, CLUSTER, YES};
+use super::select_cluster;
+use crate::daemon::executable;
+
+pub const TOOL: WorkstationProgram = WorkstationProgram {
+    flags: &[CLUSTER, YES],
+    positionals: &[
+        required(
+            "USER@HOST",
+            "Server to add, as for ssh. The user must be root or have passwordless sudo",
+        ),
+        rest("MORE", "Further servers"),
+    ],
+    ..WorkstationProgram::new(
+        "verwalter nodes add",
+        "adds servers to the cluster, and upgrades its nodes to this version",
+    )
+};
+
+pub fn main() -> i32 {
+    TOOL.run(|parsed| {
+        let cluster = select_cluster(&parsed)?;
+        if cluster.inventory.nodes.is_empty() {
+            return Err(format!(
+                "{} has no nodes; create a cluster with `verwalter setup USER@HOST`",
+                cluster.directory.display()
+            ));
+        }
+        let mut setup = Command::new(executable::current_path()?);
+        setup.args(["setup", "--directory"]).arg(&cluster.directory);
+        setup.args(parsed.has(WorkstationOption::Yes).then_some("--yes"));
+        Err(format!(
+            "cannot run verwalter setup: {}",
+            setup.arg("--").args(&parsed.positionals).exec()
+        ))
+    })
+}

@@ -1,0 +1,58 @@
+//! `verwalter apply`, which deploys the cluster directory.
+
+use super::flags::{
+    configuring_program, WorkstationArgs, WorkstationOption, WorkstationProgram, CLUSTER, DRY_RUN, FORCE,
+};
+use super::select_cluster;
+use crate::verwalter::provision::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use crate::verwalter::provision::confirm;
+
+pub const TOOL: WorkstationProgram = WorkstationProgram {
+    flags: &[CLUSTER, DRY_RUN, FORCE],
+    ..configuring_program(
+        "verwalter apply",
+        "deploys your edits of the cluster directory to all nodes",
+    )
+};
+
+pub fn main() -> i32 {
+    TOOL.run(|parsed| {
+        let change = ConfigurationChange {
+            allows_deleted_files: true,
+            ..ConfigurationChange::default()
+        };
+        apply_change(&parsed, &select_cluster(&parsed)?, change)
+    })
+}
+
+pub(super) fn apply_files(
+    parsed: &WorkstationArgs,
+    cluster: &OwnedCluster,
+    files: Vec<PendingClusterFile>,
+) -> Result<i32, String> {
+    apply_change(
+        parsed,
+        cluster,
+        ConfigurationChange {
+            files,
+            ..ConfigurationChange::default()
+        },
+    )
+}
+
+pub(super) fn apply_change(
+    parsed: &WorkstationArgs,
+    cluster: &OwnedCluster,
+    mut change: ConfigurationChange,
+) -> Result<i32, String> {
+    change.is_forced = parsed.has(WorkstationOption::Force);
+    let active = change.plan(cluster, false)?;
+    if parsed.has(WorkstationOption::DryRun) {
+        return Ok(0);
+    }
+    if change.removed_application.is_some() && !parsed.has(WorkstationOption::Yes) {
+        confirm()?;
+    }
+    change.write(cluster, Some(&active))?;
+    change.deployment(cluster)?.run()
+}

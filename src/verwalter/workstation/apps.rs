@@ -1,0 +1,70 @@
+//! `verwalter apps`, which lists and removes applications.
+
+use serde_json::json;
+
+use super::apply::apply_change;
+use super::flags::{
+    configuring_program, list_command, WorkstationArgs, WorkstationProgram, APP, CLUSTER, DRY_RUN, FORCE, YES,
+};
+use super::{active_applications, print_list, select_cluster};
+use crate::cli::CliSubcommandSpec;
+use crate::verwalter::applications::model::sites::whole_domains;
+use crate::verwalter::provision::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use crate::verwalter::provision::key_files;
+
+pub const TOOL: WorkstationProgram = WorkstationProgram {
+    commands: &[
+        list_command("List the applications (default)"),
+        CliSubcommandSpec {
+            name: "remove",
+            about: "Stop an application and delete its releases. Its volumes stay on the nodes",
+            flags: &[CLUSTER, YES, DRY_RUN, FORCE],
+            positionals: &[APP],
+        },
+    ],
+    ..configuring_program(
+        "verwalter apps",
+        "lists and removes applications. `verwalter new` creates one",
+    )
+};
+
+pub fn main() -> i32 {
+    TOOL.run(|parsed| {
+        let cluster = select_cluster(&parsed)?;
+        match parsed.positional(0) {
+            "remove" => remove(&parsed, &cluster, parsed.positional(1)),
+            _ => list(&parsed, &cluster),
+        }
+    })
+}
+
+fn list(parsed: &WorkstationArgs, cluster: &OwnedCluster) -> Result<i32, String> {
+    let rows = active_applications(cluster)?.into_iter().map(|(name, settings)| {
+        let domains = Vec::from_iter(whole_domains(&settings.domains));
+        json!({"name": name, "data": settings.data, "domains": domains})
+    });
+    print_list(parsed, ["name", "data", "domains"], rows.collect())
+}
+
+fn remove(parsed: &WorkstationArgs, cluster: &OwnedCluster, application: &str) -> Result<i32, String> {
+    // After an interrupted removal, only the nodes have the application.
+    if !cluster.fetch()?.application_data.contains_key(application) {
+        cluster.sandbox(application)?;
+    }
+    let mut files = vec![PendingClusterFile::new(cluster.sandbox_path(application), None)];
+    // A later application with this name must not inherit the keys.
+    for (name, mut key) in key_files::read_all(&cluster.directory)? {
+        if key.applications.iter().any(|granted| granted == application) {
+            key.applications.retain(|granted| granted != application);
+            let mut file = PendingClusterFile::read(key_files::path(&cluster.directory, &name))?;
+            file.set(&["applications"], key.applications)?;
+            files.push(file);
+        }
+    }
+    let change = ConfigurationChange {
+        files,
+        removed_application: Some(application.into()),
+        ..ConfigurationChange::default()
+    };
+    apply_change(parsed, cluster, change)
+}

@@ -1,0 +1,175 @@
+//! `verwalter keys`, which lists, adds and revokes deploy keys.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::json;
+
+use super::apply::apply_files;
+use super::flags::{
+    configuring_program, list_command, required, rest, WorkstationArgs, WorkstationOption,
+    WorkstationProgram, CLUSTER, DRY_RUN, FORCE,
+};
+use super::{print_list, select_cluster};
+use crate::cli::{CliOption, CliSubcommandSpec};
+use crate::secrets::openssh;
+use crate::sys::calendar::UtcDateTime;
+use crate::sys::time::UnixTime;
+use crate::verwalter::distribution::listing;
+use crate::verwalter::distribution::revisions::part_digests;
+use crate::verwalter::provision::apply::PendingClusterFile;
+use crate::verwalter::provision::key_files::{self, KEYS_DIR};
+
+pub const TOOL: WorkstationProgram = WorkstationProgram {
+    commands: &[
+        list_command("List the deploy keys (default)"),
+        CliSubcommandSpec {
+            name: "add",
+            about: "Let a key deploy applications, in addition to those that it already may",
+            flags: &[
+                CliOption::new(
+                    WorkstationOption::Name,
+                    &["--name"],
+                    "Name of the key in releases and the history (default: the file's name)",
+                )
+                .takes("NAME"),
+                CliOption::new(
+                    WorkstationOption::Until,
+                    &["--until"],
+                    "Date or time at which the key expires, such as 2031-04-05",
+                )
+                .takes("DATE"),
+                CLUSTER,
+                DRY_RUN,
+                FORCE,
+            ],
+            positionals: &[
+                required("FILE", "Public OpenSSH ed25519 key"),
+                rest("APP", "Applications that the key may deploy"),
+            ],
+        },
+        CliSubcommandSpec {
+            name: "remove",
+            about: "Revoke a key on all nodes",
+            flags: &[CLUSTER, DRY_RUN, FORCE],
+            positionals: &[required("NAME", "Name of the key")],
+        },
+    ],
+    ..configuring_program(
+        "verwalter keys",
+        "lists, adds and revokes the keys of colleagues and CI",
+    )
+};
+
+pub fn main() -> i32 {
+    TOOL.run(|parsed| match parsed.positional(0) {
+        "add" => add(&parsed),
+        "remove" => remove(&parsed, parsed.positional(1)),
+        _ => list(&parsed),
+    })
+}
+
+/// Returns `None` if `until` is not a date or a time.
+fn has_passed(until: &str) -> Option<bool> {
+    let time = UtcDateTime::parse(until).or_else(|| UtcDateTime::parse(&format!("{until}T00:00:00Z")))?;
+    Some(time.to_seconds() <= UnixTime::now().as_secs() as i64)
+}
+
+fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
+    let cluster = select_cluster(parsed)?;
+    let keys = key_files::read_all(&cluster.directory)?;
+    let local = part_digests(
+        &[(
+            KEYS_DIR.into(),
+            listing::from_directory(&cluster.directory.join(KEYS_DIR))?,
+        )]
+        .into(),
+    );
+    let active = part_digests(&cluster.fetch()?.directories);
+    let row = |path: &String| {
+        let name = key_files::key_name(path.strip_prefix("keys/")?)?;
+        let Some(key) = keys.get(name) else {
+            return Some(json!({"name": name, "state": "only on the nodes"}));
+        };
+        let state = match active.get(path) {
+            None => "not applied",
+            digest if digest != local.get(path) => "differs on the nodes",
+            _ if key.until.as_deref().and_then(has_passed) == Some(true) => "expired",
+            _ => "active",
+        };
+        let fingerprint = openssh::parse_public_key(&key.key)
+            .ok()
+            .map(|key| openssh::fingerprint(&key));
+        Some(json!({
+            "name": name, "state": state, "applications": key.applications, "until": key.until,
+            "fingerprint": fingerprint,
+        }))
+    };
+    let rows = BTreeSet::from_iter(local.keys().chain(active.keys()))
+        .into_iter()
+        .filter_map(row);
+    print_list(parsed, ["name", "state", "applications", "until"], rows.collect())
+}
+
+fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
+    let (applications, until) = (parsed.positionals_from(2), parsed.last(WorkstationOption::Until));
+    if applications.is_empty() {
+        return Ok(TOOL.usage_error("name the applications that the key may deploy"));
+    }
+    if let Some(text) = until.filter(|text| has_passed(text) != Some(false)) {
+        return Ok(TOOL.usage_error(&format!(
+            "--until {text}: expected a future date such as 2031-04-05"
+        )));
+    }
+    let cluster = select_cluster(parsed)?;
+    // The sandboxes of a custom scheduler have deploy keys too.
+    for name in applications
+        .iter()
+        .filter(|name| name.contains('/') || !cluster.sandbox_path(name).exists())
+    {
+        cluster.sandbox(name)?;
+    }
+    let source = Path::new(parsed.positional(1));
+    let mut file = key_files::grant(
+        &cluster.directory,
+        source,
+        parsed.last(WorkstationOption::Name),
+        applications,
+    )?;
+    if let Some(until) = until {
+        file.set(&["until"], until)?;
+    }
+    apply_files(parsed, &cluster, vec![file])
+}
+
+fn remove(parsed: &WorkstationArgs, name: &str) -> Result<i32, String> {
+    let cluster = select_cluster(parsed)?;
+    let keys = key_files::read_all(&cluster.directory)?;
+    let mut names = BTreeSet::from([name]);
+    if let Some(revoked) = keys.get(name) {
+        // A second file with the same key would take effect as soon as the first is gone.
+        let is_copy = |line: &str| {
+            openssh::parse_public_key(line)
+                .is_ok_and(|key| openssh::parse_public_key(&revoked.key) == Ok(key))
+        };
+        names.extend(
+            keys.iter()
+                .filter(|(_, other)| is_copy(&other.key))
+                .map(|(name, _)| name.as_str()),
+        );
+    } else if !part_digests(&cluster.fetch()?.directories).contains_key(&format!("{KEYS_DIR}/{name}.yaml")) {
+        return Err(format!("unknown key {name:?}; `verwalter keys` lists the keys, and `verwalter apply` confirms an earlier revocation"));
+    }
+    // Without the directory, the deployment would leave the nodes' keys unchanged.
+    let dir = cluster.directory.join(KEYS_DIR);
+    if !dir.is_dir() {
+        return Err(format!(
+            "the directory \"{}\" is missing; restore it with git, or create it",
+            dir.display()
+        ));
+    }
+    let files = names
+        .iter()
+        .map(|name| PendingClusterFile::new(key_files::path(&cluster.directory, name), None));
+    apply_files(parsed, &cluster, files.collect())
+}

@@ -1,0 +1,56 @@
+//! The commands with which an owner operates a cluster from a workstation.
+//!
+//! A plural noun lists its objects, and its verbs `add` and `remove` change them. `provision::clusters` selects the cluster.
+
+pub mod add_node;
+pub mod apply;
+pub mod apps;
+pub mod clusters;
+pub mod domains;
+mod flags;
+pub mod keys;
+
+use serde_json::Value;
+
+use self::flags::{WorkstationArgs, WorkstationOption};
+use crate::cli::columns;
+use crate::cli::output::{print, stdout_error};
+use crate::verwalter::applications::admission::sandbox_rules::ApplicationSettingsByName;
+use crate::verwalter::distribution::messages::require_upgrade;
+use crate::verwalter::provision::apply::OwnedCluster;
+
+fn select_cluster(parsed: &WorkstationArgs) -> Result<OwnedCluster, String> {
+    OwnedCluster::select(parsed.last(WorkstationOption::Cluster))
+}
+
+/// Returns the applications that the nodes have, which an outdated checkout may lack.
+fn active_applications(cluster: &OwnedCluster) -> Result<ApplicationSettingsByName, String> {
+    let active = cluster.fetch()?;
+    require_upgrade(active.configuration.is_none().then_some(active.node))?;
+    Ok(active.configuration.unwrap_or_default().applications)
+}
+
+/// Prints the `fields` of the objects in `rows` as a table, or the whole objects with `--json`.
+fn print_list<const N: usize>(
+    parsed: &WorkstationArgs,
+    fields: [&str; N],
+    rows: Vec<Value>,
+) -> Result<i32, String> {
+    let text = if parsed.has(WorkstationOption::Json) {
+        format!("{:#}\n", Value::from(rows))
+    } else {
+        let mut table = vec![fields.map(str::to_uppercase)];
+        table.extend(rows.iter().map(|row| fields.map(|field| cell(&row[field]))));
+        columns::table(&table)
+    };
+    print(&text).map(|()| 0).map_err(stdout_error)
+}
+
+fn cell(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Bool(true) => "yes".into(),
+        Value::Array(items) if !items.is_empty() => Vec::from_iter(items.iter().map(cell)).join(", "),
+        _ => "-".into(),
+    }
+}
