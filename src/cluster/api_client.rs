@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read};
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use flate2::read::GzDecoder;
@@ -12,7 +13,9 @@ use serde_json::Value;
 
 use super::auth::{self, SignedRequestParts};
 use super::{read_access, ClusterSecretKey};
-use crate::http::{HttpClient, HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
+use crate::http::{
+    HttpClient, HttpMethod, HttpRequestId, HttpTunnel, OutgoingHttpRequest, ReceivedHttpResponse,
+};
 use crate::sys::poller::{EpollEventBuffer, EpollPoller};
 use crate::sys::time::UnixTime;
 
@@ -91,6 +94,7 @@ pub struct DaemonApiClient {
     poller: EpollPoller,
     client: HttpClient,
     key: Option<ClusterSecretKey>,
+    login: Option<String>,
     post_timeout: Duration,
 }
 
@@ -107,8 +111,16 @@ impl DaemonApiClient {
             client: HttpClient::new(&poller, 1),
             poller,
             key,
+            login: None,
             post_timeout,
         })
+    }
+
+    /// Sends every request through `tunnel`, with the token `login`.
+    pub fn through_tunnel(mut self, tunnel: Rc<dyn HttpTunnel>, login: String) -> DaemonApiClient {
+        self.client.set_tunnel(tunnel);
+        self.login = Some(login);
+        self
     }
 
     /// Sends all requests concurrently and returns the responses in request order.
@@ -130,7 +142,10 @@ impl DaemonApiClient {
 
     /// Starts a request without waiting for the response.
     pub fn send(&mut self, call: OutgoingHttpRequest) -> HttpRequestId {
-        self.client.send(call)
+        self.client.send(match &self.login {
+            Some(login) => call.header(auth::LOGIN_HEADER, login),
+            None => call,
+        })
     }
 
     /// Waits for the next response. At least one request must be in flight. Fails if polling fails.
@@ -263,13 +278,16 @@ pub fn parse_json_response(mut response: ReceivedHttpResponse) -> Result<Value, 
 
 /// Returns the daemon's error message from a failed response, or a generic message with the HTTP status.
 pub fn error_message(response: &ReceivedHttpResponse) -> String {
-    let value: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    error_in_body(response.status, &response.body)
+}
+
+pub fn error_in_body(status: u16, body: &[u8]) -> String {
+    let value: Value = serde_json::from_slice(body).unwrap_or_default();
     match value.get("error").and_then(Value::as_str) {
         Some(message) => message.to_string(),
         None => format!(
-            "the server responded with HTTP status {}; check the address and port, and see the log of \
-             the daemon on that node",
-            response.status
+            "the server responded with HTTP status {status}; check the address and port, and see the log of \
+             the daemon on that node"
         ),
     }
 }

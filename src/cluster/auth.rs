@@ -33,7 +33,7 @@ pub const LOGIN_HEADER: &str = "Cluster-Login";
 pub const SCHEDULE_HEADER: &str = "Cluster-Schedule";
 
 /// Lifetime of a web UI login token.
-const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 
 /// The parts of an HTTP request that its signature covers.
 #[derive(Debug, Clone, Copy)]
@@ -101,7 +101,7 @@ pub fn login_url(key: &ClusterSecretKey, address: SocketAddr, now: UnixTime) -> 
 }
 
 /// Returns a [`LOGIN_HEADER`] value that is valid until `expiry`.
-fn login_token(key: &ClusterSecretKey, expiry: UnixTime) -> String {
+pub fn login_token(key: &ClusterSecretKey, expiry: UnixTime) -> String {
     let expiry = expiry.as_secs().to_string();
     format!(
         "{expiry}.{}",
@@ -166,7 +166,7 @@ pub(super) fn has_signature(request: &HttpRequest) -> bool {
 
 /// Verifies the signature of `request` against `keys`. Returns the value that limits the signature's
 /// validity, which is either a single-use challenge or an expiry time. The error is a message for the user.
-pub(super) fn verify_signature<'a>(
+pub fn verify_signature<'a>(
     keys: &[ClusterSecretKey],
     request: &'a HttpRequest,
 ) -> Result<&'a str, &'static str> {

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::rc::Rc;
 use std::time::Duration;
 
 use super::response_parser::{HttpResponseParser, ReceivedHttpResponse};
@@ -13,11 +15,26 @@ use crate::sys::poller::{self, EpollInterest, EpollPoller};
 use crate::sys::time::MonotonicTime;
 
 const MAX_IDLE_CONNECTIONS: usize = 64;
+/// Additional time for the first response on a tunneled connection.
+const TUNNEL_SETUP_TIME: Duration = Duration::from_secs(3);
 /// Maximum number of bytes read from one connection per poll iteration.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 /// Bit position of the component ID within a poller (epoll) token. The component ID identifies the HTTP
 /// client or server that an event belongs to.
 const TOKEN_COMPONENT_SHIFT: u32 = 56;
+
+/// A non-blocking connection to a server.
+pub trait HttpStream: Read + Write + AsFd {}
+
+impl<T: Read + Write + AsFd> HttpStream for T {}
+
+/// Carries all connections of a client in place of TCP.
+pub trait HttpTunnel {
+    fn connect(&self, address: SocketAddr) -> io::Result<Box<dyn HttpStream>>;
+
+    /// Returns the name of the server at `address`, for error messages.
+    fn label(&self, address: SocketAddr) -> String;
+}
 
 /// Identifies a request from `HttpClient::send` until its result is returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -109,7 +126,7 @@ struct InFlightHttpRequest {
 struct HttpClientConnection {
     token: u64,
     address: SocketAddr,
-    stream: TcpStream,
+    stream: Box<dyn HttpStream>,
     interest: EpollInterest,
     /// The request in progress, or `None` if the connection is idle.
     pending: Option<InFlightHttpRequest>,
@@ -125,6 +142,7 @@ pub struct HttpClient {
     last_id: u64,
     results: VecDeque<(HttpRequestId, io::Result<ReceivedHttpResponse>)>,
     buffer: Vec<u8>,
+    tunnel: Option<Rc<dyn HttpTunnel>>,
 }
 
 impl HttpClient {
@@ -138,7 +156,23 @@ impl HttpClient {
             last_id: 0,
             results: VecDeque::new(),
             buffer: vec![0; READ_BUFFER_BYTES],
+            tunnel: None,
         }
+    }
+
+    pub fn set_tunnel(&mut self, tunnel: Rc<dyn HttpTunnel>) {
+        self.tunnel = Some(tunnel);
+    }
+
+    fn connect(&self, pending: &mut InFlightHttpRequest) -> io::Result<Box<dyn HttpStream>> {
+        let Some(tunnel) = &self.tunnel else {
+            let stream = connect::begin(pending.call.address)?;
+            stream.set_nodelay(true)?;
+            return Ok(Box::new(stream));
+        };
+        let stream = tunnel.connect(pending.call.address)?;
+        pending.deadline = MonotonicTime::now() + pending.call.timeout + TUNNEL_SETUP_TIME;
+        Ok(stream)
     }
 
     /// Starts a request without blocking. The response or error is returned later by `next_result`.
@@ -221,8 +255,7 @@ impl HttpClient {
         }
         self.last_id += 1;
         let token = self.token_prefix | self.last_id;
-        let added = connect::begin(address).and_then(|stream| {
-            stream.set_nodelay(true)?;
+        let added = self.connect(&mut pending).and_then(|stream| {
             self.poller.add(&stream, token, EpollInterest::Both)?;
             Ok(stream)
         });
@@ -292,7 +325,10 @@ impl HttpClient {
     }
 
     fn fail(&mut self, pending: &InFlightHttpRequest, e: &io::Error) {
-        let text = format!("{}: {e}", pending.call.address);
+        let text = match &self.tunnel {
+            Some(tunnel) => format!("{}: {e}", tunnel.label(pending.call.address)),
+            None => format!("{}: {e}", pending.call.address),
+        };
         self.results
             .push_back((pending.id, Err(io::Error::new(e.kind(), text))));
     }
@@ -303,7 +339,7 @@ impl InFlightHttpRequest {
     /// the response once it is complete.
     fn advance(
         &mut self,
-        stream: &mut TcpStream,
+        stream: &mut dyn HttpStream,
         buffer: Option<&mut Vec<u8>>,
     ) -> io::Result<Option<ReceivedHttpResponse>> {
         while let Some(rest) = self.call.request.get(self.written..).filter(|r| !r.is_empty()) {

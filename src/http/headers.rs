@@ -48,9 +48,13 @@ impl HttpHeaders {
     }
 
     /// Replaces all headers called `name` with a single header.
-    pub(super) fn set(&mut self, name: &str, value: &str) {
-        self.0.retain(|line| !line.0.eq_ignore_ascii_case(name));
+    pub fn set(&mut self, name: &str, value: &str) {
+        self.remove(name);
         self.0.push((name.into(), value.into()));
+    }
+
+    pub fn remove(&mut self, name: &str) {
+        self.0.retain(|line| !line.0.eq_ignore_ascii_case(name));
     }
 
     /// Returns whether a comma-separated header such as `Connection: keep-alive, Upgrade` contains `token`,

@@ -57,7 +57,7 @@ mod server;
 mod tests;
 mod websocket;
 
-pub use client::{HttpClient, HttpRequestId, OutgoingHttpRequest};
+pub use client::{HttpClient, HttpRequestId, HttpStream, HttpTunnel, OutgoingHttpRequest};
 pub use connection::HttpServerEvent;
 #[cfg(test)]
 pub use headers::tests::headers;
@@ -68,7 +68,7 @@ pub use request::{HttpMethod, HttpRequest};
 pub use response::{CachedHttpBody, HttpResponse};
 pub use response_parser::ReceivedHttpResponse;
 pub use routes::{HttpRoute, HttpRouteMatch, HttpRouteTable};
-pub use server::{HttpConnectionId, HttpServer};
+pub use server::{HttpConnectionId, HttpServer, RELAY_SOURCE_ADDRESS};
 pub use websocket::WebSocketMessage;
 #[cfg(feature = "internals")]
 pub use {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use super::connection::{HttpConnectionIoInterest, HttpServerConnection, HttpServerEvent};
@@ -32,6 +32,11 @@ const LARGE_RESPONSE_BYTES: usize = 256 << 10;
 const TOKEN_COMPONENT_SHIFT: u32 = 56;
 const TOKEN_GENERATION_SHIFT: u32 = 16;
 
+/// The source address of connections that a local process relays for a remote client. They never count as local.
+pub const RELAY_SOURCE_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 255, 0, 22);
+
+type ResponseObserver = Box<dyn FnOnce(&HttpResponse) + Send>;
+
 /// Identifies a client connection of an `HttpServer`. IDs are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HttpConnectionId(u64);
@@ -41,6 +46,7 @@ struct AcceptedHttpSocket {
     stream: TcpStream,
     connection: HttpServerConnection,
     interest: EpollInterest,
+    observer: Option<ResponseObserver>,
 }
 
 /// A non-blocking HTTP and WebSocket server that is driven by a poller. See [`crate::http`] for usage.
@@ -211,7 +217,22 @@ impl HttpServer {
                 );
             }
         }
+        if let Some(observer) = self.slot_mut(id).and_then(|slot| slot.observer.take()) {
+            observer(&response);
+        }
         self.with_connection(id, |connection, now| connection.respond(response, now))
+    }
+
+    /// Calls `observer` with the response to the pending request, or drops it if the client disconnects first.
+    pub fn observe_response(&mut self, id: HttpConnectionId, observer: ResponseObserver) {
+        if let Some(slot) = self.slot_mut(id) {
+            slot.observer = Some(observer);
+        }
+    }
+
+    fn slot_mut(&mut self, id: HttpConnectionId) -> Option<&mut AcceptedHttpSocket> {
+        let index = (id.0 & ((1 << TOKEN_GENERATION_SHIFT) - 1)) as usize;
+        self.slots.get_mut(index)?.as_mut().filter(|slot| slot.id == id)
     }
 
     /// Upgrades the connection to a WebSocket with the subprotocol `protocol`, such as `graphql-ws`. The
@@ -248,6 +269,7 @@ impl HttpServer {
     /// Returns whether the client runs on this host.
     pub fn is_local(&self, id: HttpConnectionId) -> bool {
         self.socket_addresses(id)
+            .filter(|(peer, _)| peer.ip().to_canonical() != RELAY_SOURCE_ADDRESS)
             .is_some_and(|(peer, local)| peer.ip().to_canonical().is_loopback() || peer.ip() == local.ip())
     }
 
@@ -338,6 +360,7 @@ impl HttpServer {
                 stream,
                 connection,
                 interest: EpollInterest::Read,
+                observer: None,
             });
             self.deadlines[index] = now + self.limits.head_timeout;
         } else {

@@ -8,6 +8,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use serde::de::DeserializeOwned;
 use serde_derive::{Deserialize, Serialize};
 
 use crate::sys::time::UnixTime;
@@ -51,19 +52,15 @@ impl ClusterEventLog {
 
     /// Appends and logs an event unless it duplicates a recent event. The error message names the file.
     pub fn add(&mut self, time: UnixTime, text: &str) -> Result<(), String> {
-        let text = text
-            .chars()
-            .take(MAX_TEXT_CHARS)
-            .map(|c| if c.is_control() { ' ' } else { c });
         let event = ClusterEvent {
             time,
-            text: text.collect(),
+            text: one_line(text),
         };
         if self.recent.contains(&event) {
             return Ok(());
         }
         log::info!("{}", event.text);
-        let written = self.append(&event);
+        let written = append(&self.path, &event, self.is_torn);
         self.is_torn = written.is_err();
         self.recent.push(event);
         self.recent
@@ -71,35 +68,42 @@ impl ClusterEventLog {
         written.map_err(|e| format!("{}: {e}", self.path.display()))
     }
 
-    fn append(&self, event: &ClusterEvent) -> io::Result<()> {
-        let mut file = self.open()?;
-        if file.metadata()?.len() >= MAX_FILE_BYTES {
-            std::fs::rename(&self.path, rotated_path(&self.path))?;
-            file = self.open()?;
-        }
-        let separator = if self.is_torn { "\n" } else { "" };
-        file.write_all(format!("{separator}{}\n", serde_json::to_string(event)?).as_bytes())
-    }
-
-    fn open(&self) -> io::Result<File> {
-        let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-        let mut options = OpenOptions::new();
-        options
-            .append(true)
-            .create(true)
-            .mode(0o600)
-            .custom_flags(flags)
-            .open(&self.path)
-    }
-
     /// Returns all events, oldest first.
     pub fn all(&self) -> Vec<ClusterEvent> {
-        let mut all = read(&rotated_path(&self.path));
-        all.extend(read(&self.path));
-        // Timestamps come from the clocks of different nodes, so the file order may not be chronological.
-        all.sort();
-        all
+        read_all(&self.path)
     }
+}
+
+/// Shortens `text` and replaces its control characters.
+pub(super) fn one_line(text: &str) -> String {
+    let chars = text.chars().take(MAX_TEXT_CHARS);
+    chars.map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// Appends `record` to the log at `path`. `is_torn` means that the file may end with an incomplete line.
+pub(super) fn append(path: &Path, record: &impl serde::Serialize, is_torn: bool) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
+    let mut file = options.open(path)?;
+    if file.metadata()?.len() >= MAX_FILE_BYTES {
+        std::fs::rename(path, rotated_path(path))?;
+        file = options.open(path)?;
+    }
+    let separator = if is_torn { "\n" } else { "" };
+    file.write_all(format!("{separator}{}\n", serde_json::to_string(record)?).as_bytes())
+}
+
+/// Returns the sorted records of both files of the log at `path`.
+pub(super) fn read_all<T: DeserializeOwned + Ord>(path: &Path) -> Vec<T> {
+    let mut all = read(&rotated_path(path));
+    all.extend(read::<T>(path));
+    // Timestamps come from the clocks of different nodes, so the file order may not be chronological.
+    all.sort();
+    all
 }
 
 fn rotated_path(path: &Path) -> PathBuf {
@@ -107,7 +111,7 @@ fn rotated_path(path: &Path) -> PathBuf {
 }
 
 /// Reads the events in a file, skipping corrupt lines.
-fn read(path: &Path) -> Vec<ClusterEvent> {
+fn read<T: DeserializeOwned>(path: &Path) -> Vec<T> {
     let Ok(file) = File::open(path) else {
         return Vec::new();
     };

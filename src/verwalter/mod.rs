@@ -3,6 +3,7 @@
 
 pub mod applications;
 pub mod apply;
+mod audit;
 mod ctl;
 mod daemon;
 pub mod distribution;
@@ -29,6 +30,7 @@ mod simulate;
 #[cfg(test)]
 mod stored_format_tests;
 pub mod template;
+pub mod transport;
 mod workstation;
 
 pub use multicall::main;

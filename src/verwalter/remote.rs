@@ -4,9 +4,12 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use crate::cluster::api_client::DaemonApiError;
+use crate::sys::hostnames;
 
 /// The default port of the verwalter daemon.
 pub const DEFAULT_PORT: u16 = 8379;
+/// The default port of the image distribution process.
+pub const DEFAULT_DEPLOY_PORT: u16 = DEFAULT_PORT + 1;
 /// The request timeout, which is long enough for a scheduler run to complete.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -14,6 +17,24 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub fn parse_address(text: &str) -> Option<SocketAddr> {
     let ip = || text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, DEFAULT_PORT));
     text.parse().or_else(|_| ip()).ok()
+}
+
+/// Resolves a hostname or IP address, with an optional port, to the socket addresses of the image
+/// distribution process on that node.
+pub fn resolve_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
+    if let Ok(address) = text.parse() {
+        return Ok(vec![address]);
+    }
+    let with_port = text
+        .split_once(':')
+        .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = with_port.unwrap_or((text.trim_matches(['[', ']']), DEFAULT_DEPLOY_PORT));
+    hostnames::resolve(host, port).map_err(|e| {
+        format!(
+            "cannot resolve the node address {text}: {e}; check \
+        the spelling, or use the node's IP address"
+        )
+    })
 }
 
 /// Returns the local source address for packets to `to`, without sending a packet.
@@ -37,6 +58,18 @@ pub fn explain_error(error: DaemonApiError) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn addresses_default_to_the_distribution_port() {
+        let first = |text| resolve_addresses(text).unwrap()[0].to_string();
+        assert_eq!(first("10.1.0.2"), "10.1.0.2:8380");
+        assert_eq!(first("10.1.0.2:80"), "10.1.0.2:80");
+        assert_eq!(
+            (first("::1"), first("[::1]")),
+            ("[::1]:8380".into(), "[::1]:8380".into())
+        );
+        assert!(first("localhost:80").ends_with(":80"));
+    }
 
     #[test]
     fn connection_error_gets_only_one_hint() {

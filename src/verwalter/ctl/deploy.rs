@@ -2,7 +2,6 @@
 //! which lists the images on each node.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -14,15 +13,14 @@ use super::VerwalterClient;
 use crate::cli::columns::table;
 use crate::cli::ParsedArgs;
 use crate::config::{duration, number};
-use crate::sys::hostnames;
 use crate::verwalter::applications::admission::release_rules::SKIP_JOBS_VARIABLE;
 use crate::verwalter::distribution::client::checkout::ProtectedChanges;
 use crate::verwalter::distribution::client::{DeployOptions, LocalBaseImage};
 use crate::verwalter::distribution::ipc::ImageRetentionReason;
 use crate::verwalter::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
-use crate::verwalter::distribution::DISTRIBUTION_PORT_OFFSET;
-use crate::verwalter::remote::DEFAULT_PORT;
+pub use crate::verwalter::remote::resolve_addresses;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
+use crate::verwalter::transport::ClusterConnection;
 
 /// Default time to wait for the rollout.
 const DEFAULT_ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -76,21 +74,13 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Re
         (deployment.release_images, deployment.variables) = (file.images, file.variables);
         deployment.base_images = file.base_images;
     }
-    let resolved: Vec<_> = parsed
-        .values(VerwalterCtlOption::To)
-        .iter()
-        .map(|text| resolve_addresses(text))
-        .collect();
-    deployment.addresses = resolved.iter().flatten().flatten().copied().collect();
-    // A hostname that cannot be resolved is ignored, unless none of the given hostnames can be resolved.
-    match resolved
-        .into_iter()
-        .find_map(Result::err)
-        .filter(|_| deployment.addresses.is_empty())
-    {
-        Some(reason) => Err(reason),
-        None => deployment.run(),
-    }
+    deployment.connection = ClusterConnection::open(
+        &parsed.values(VerwalterCtlOption::To),
+        &deployment.key,
+        parsed.last(VerwalterCtlOption::KnownHosts).map(AsRef::as_ref),
+    )?;
+    deployment.addresses = deployment.connection.addresses();
+    deployment.run()
 }
 
 /// Builds the options of the `deploy` command from the command line. An error message describes incorrect
@@ -186,6 +176,7 @@ fn parse_deployment(
             .collect(),
         application: application.into(),
         addresses: Vec::new(),
+        connection: ClusterConnection::default(),
         key: required(VerwalterCtlOption::Key, "--key FILE")?.into(),
         sign_key: parsed.last(VerwalterCtlOption::SignKey).map(Into::into),
         version: parsed.last(VerwalterCtlOption::Version).map(String::from),
@@ -227,27 +218,6 @@ fn set_variable(mut variables: &mut Map<String, Value>, text: &str) -> Option<()
     }
     variables.insert(last.into(), value.into());
     Some(())
-}
-
-/// Resolves a hostname or IP address, with an optional port, to the socket addresses of the image
-/// distribution process on that node.
-pub fn resolve_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
-    if let Ok(address) = text.parse() {
-        return Ok(vec![address]);
-    }
-    let with_port = text
-        .split_once(':')
-        .and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = with_port.unwrap_or((
-        text.trim_matches(['[', ']']),
-        DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET,
-    ));
-    hostnames::resolve(host, port).map_err(|e| {
-        format!(
-            "cannot resolve the node address {text}: {e}; check \
-        the spelling, or use the node's IP address"
-        )
-    })
 }
 
 /// Fetches the deployed images and each node's transfer progress, optionally for one application only.
@@ -300,18 +270,6 @@ pub fn images_text(images: &Value) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn addresses_default_to_the_distribution_port() {
-        let first = |text| resolve_addresses(text).unwrap()[0].to_string();
-        assert_eq!(first("10.1.0.2"), "10.1.0.2:8380");
-        assert_eq!(first("10.1.0.2:80"), "10.1.0.2:80");
-        assert_eq!(
-            (first("::1"), first("[::1]")),
-            ("[::1]:8380".into(), "[::1]:8380".into())
-        );
-        assert!(first("localhost:80").ends_with(":80"));
-    }
 
     #[test]
     fn slashes_create_nested_variables() {

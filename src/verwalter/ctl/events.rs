@@ -1,8 +1,12 @@
-//! The `verwalter_ctl events` command, which prints the cluster's event history as recorded by one node.
+//! The `verwalter_ctl events` command, which prints the cluster's event history or its audit history.
+
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
 use super::{print_value, VerwalterClient};
+use crate::cli::columns::table;
+use crate::cluster::api_client::parse_json_response;
 use crate::sys::calendar::UtcDateTime;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
@@ -22,6 +26,55 @@ pub fn print(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) ->
         .cloned()
         .collect();
     print_value(is_json, &events, format_events)
+}
+
+/// Prints the merged audit history, or only its records that contain `word`. Returns 1 if a node's part is missing.
+pub fn print_audit(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> Result<i32, String> {
+    const FIELDS: [&str; 5] = ["user", "source", "node", "action", "result"];
+    // The nodes do not come from the leader, so that the history is also available during an outage.
+    let (status, peers) = (client.get("/v1/status")?, client.get("/v1/peers")?);
+    let nodes = peers.as_array().into_iter().flatten().chain([&status]);
+    let names = BTreeSet::from_iter(nodes.filter_map(|node| node["hostname"].as_str()));
+    let paths = names.iter().map(|name| format!("/v1/node/{name}/v1/audit"));
+    let calls = paths
+        .map(|path| client.remote.signed_get_request(client.address, &path))
+        .collect();
+    let (mut records, mut code) = (Vec::new(), 0);
+    for (name, response) in names.into_iter().zip(client.remote.send_all(calls)) {
+        match response.map_err(|e| e.to_string()).and_then(parse_json_response) {
+            Ok(list) => {
+                for mut record in list
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter(|r| r.is_object())
+                    .cloned()
+                {
+                    record["node"] = name.into();
+                    records.push(record);
+                }
+            }
+            Err(reason) => {
+                crate::report!("cannot read the audit history of {name}: {reason}");
+                code = 1;
+            }
+        }
+    }
+    let fields = |record: &Value| {
+        FIELDS.map(|field| sanitize_for_terminal(record[field].as_str().unwrap_or_default()))
+    };
+    records.retain(|record| word.is_none_or(|word| has_word(&fields(record).join(" "), word)));
+    records.sort_by_key(|record| record["time"].as_u64());
+    let mut rows = vec![["TIME", "USER", "SOURCE", "NODE", "ACTION", "RESULT"].map(String::from)];
+    for record in &records {
+        let [user, source, node, action, result] = fields(record);
+        rows.push([time_of(record).to_string(), user, source, node, action, result]);
+    }
+    print_value(is_json, &records.into(), |_| table(&rows)).map(|_| code)
+}
+
+fn time_of(event: &Value) -> UtcDateTime {
+    UtcDateTime::from_seconds(event["time"].as_i64().unwrap_or_default() / 1000)
 }
 
 /// Formats the latest cluster events that mention `role`. These events explain why the role runs on its
@@ -55,10 +108,9 @@ fn has_word(text: &str, word: &str) -> bool {
 
 fn format_events(events: &Value) -> String {
     let line = |event: &Value| {
-        let seconds = i64::try_from(event["time"].as_u64().unwrap_or_default() / 1000).unwrap_or_default();
         format!(
             "{}  {}\n",
-            UtcDateTime::from_seconds(seconds),
+            time_of(event),
             sanitize_for_terminal(event["text"].as_str().unwrap_or_default())
         )
     };

@@ -31,6 +31,10 @@ pub enum VerwalterCtlOption {
     To,
     /// `--key`
     Key,
+    /// `--known-hosts`
+    KnownHosts,
+    /// `--audit`
+    Audit,
     /// `--application`
     Application,
     /// `--version`
@@ -112,9 +116,20 @@ const ALL: CliOption<VerwalterCtlOption> = CliOption::new(
 const TO: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::To,
     &["--to"],
-    "Name or address of any node, with :PORT if it is not 8380. Repeat the option to add fallback nodes",
+    "Any node, as ssh://HOST[:PORT], or as HOST[:PORT] for its unencrypted port 8380. Repeat the option to add fallback nodes",
 )
 .takes("ADDRESS");
+const KNOWN_HOSTS: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::KnownHosts,
+    &["--known-hosts"],
+    "Accept only the SSH host keys in this file, such as cluster/known_hosts",
+)
+.takes("FILE");
+const AUDIT: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Audit,
+    &["--audit"],
+    "Print who logged in, deployed, ran commands and requested actions, from all nodes",
+);
 const KEY: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Key,
     &["--key"],
@@ -287,7 +302,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, SKIP_JOBS, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, DRY_RUN],
+            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, SKIP_JOBS, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, DRY_RUN],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",
@@ -316,7 +331,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "events",
             about: "Print the cluster history: leader changes, failures, moves, releases and operator actions",
-            flags: &[NODE, JSON, CLUSTER_KEY],
+            flags: &[AUDIT, NODE, JSON, CLUSTER_KEY],
             positionals: &[PositionalArg {
                 name: "WORD",
                 help: "Print only events that contain this word, such as a role or node name",

@@ -73,6 +73,9 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
             };
             print_value(is_json, &roles, |roles| show::roles_text(roles) + &recent_events)
         }
+        ["events", ref word @ ..] if parsed.has(VerwalterCtlOption::Audit) => {
+            events::print_audit(&mut client, word.first().copied(), is_json)
+        }
         ["events", ref word @ ..] => events::print(&mut client, word.first().copied(), is_json),
         ["nodes"] => {
             let nodes = show::nodes(&client.schedule()?, &client.nodes()?);

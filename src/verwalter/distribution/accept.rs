@@ -80,7 +80,14 @@ keys! {
         applications: Vec<String>,
         /// Date or time at which the key expires.
         until: Option<String>,
+        /// Access to the web UI and the status of all applications. `operate` adds their logs, variables and actions.
+        console: ConsoleAccess,
     }
+}
+
+keys! {
+    /// The rights of a key in the web UI and the daemon's API.
+    pub enum ConsoleAccess = none | read | operate;
 }
 
 /// The amount of disk space that image downloads must leave free.
@@ -129,9 +136,20 @@ pub struct AuthorizedSigner {
     applications: Option<Vec<String>>,
     /// Expiry time of the key, which may be in the past.
     pub expires_at: Option<UtcDateTime>,
+    pub console: ConsoleAccess,
 }
 
 impl AuthorizedSigner {
+    pub fn check_console_access(&self) -> Result<(), String> {
+        if self.console == ConsoleAccess::none {
+            return Err(format!(
+                "key {0} has no console access; an owner can set `console: read` or `console: operate` in keys/{0}.yaml",
+                self.name
+            ));
+        }
+        Ok(())
+    }
+
     pub fn is_expired(&self, now: UnixTime) -> bool {
         self.expires_at
             .is_some_and(|end| end.to_seconds() <= now.as_secs() as i64)
@@ -167,7 +185,16 @@ impl DeployAcceptanceRules {
     ///
     /// A validation error is one line that includes the file name, line and column.
     pub fn read(settings: &ImageDistributionSettings) -> Result<Option<DeployAcceptanceRules>, String> {
-        let path = settings.config.join(ACCEPT_FILE);
+        DeployAcceptanceRules::read_from(&settings.config, &settings.storage, settings.key.as_deref())
+    }
+
+    /// Loads the rules in the directory `config`. They must not allow replacing `storage` or the cluster key's file.
+    pub fn read_from(
+        config: &Path,
+        storage: &Path,
+        key_file: Option<&str>,
+    ) -> Result<Option<DeployAcceptanceRules>, String> {
+        let path = config.join(ACCEPT_FILE);
         let bytes = match read_limited(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(e) => return Err(format!("cannot read {}: {e}", path.display())),
@@ -189,8 +216,8 @@ impl DeployAcceptanceRules {
                 "expected an application name, or \"*\" for all applications",
             ));
         }
-        let key = settings.key.as_deref().unwrap_or(crate::cluster::KEY_FILE);
-        let daemon_paths = [&path, Path::new(key), &settings.storage];
+        let key = key_file.unwrap_or(crate::cluster::KEY_FILE);
+        let daemon_paths = [&path, Path::new(key), storage];
         for (name, dir) in &accept.configuration {
             let others = accept.configuration.iter().filter(|(other, _)| *other != name);
             let protected = daemon_paths
@@ -208,7 +235,7 @@ impl DeployAcceptanceRules {
             keys,
             problems: Vec::new(),
         };
-        rules.add_deploy_keys(&settings.config.join("keys"));
+        rules.add_deploy_keys(&config.join("keys"));
         Ok(Some(rules))
     }
 
@@ -279,6 +306,14 @@ impl DeployAcceptanceRules {
     /// Looks up an authorized key by its fingerprint.
     pub fn find_signer(&self, fingerprint: &str) -> Option<&AuthorizedSigner> {
         self.keys.get(fingerprint)
+    }
+
+    /// Returns the key with `fingerprint`, unless it is revoked or has expired.
+    pub fn valid_signer(&self, fingerprint: &str, now: UnixTime) -> Result<&AuthorizedSigner, String> {
+        let signer = self
+            .find_signer(fingerprint)
+            .filter(|signer| !signer.is_expired(now));
+        signer.ok_or_else(|| format!("key {fingerprint} is revoked or has expired; use another key"))
     }
 
     /// Returns whether the rules allow deployments of `application`. Does not check that the application's
@@ -365,6 +400,7 @@ pub fn parse_owner_key(line: &str) -> Result<AuthorizedSigner, String> {
         key: openssh::parse_public_key(line).map_err(|e| e.to_string())?,
         applications: None,
         expires_at: None,
+        console: ConsoleAccess::operate,
     })
 }
 
@@ -430,6 +466,7 @@ fn read_deploy_key(path: &Path, name: &str) -> Result<AuthorizedSigner, String> 
         key,
         expires_at: until.transpose()?,
         applications: Some(file.applications),
+        console: file.console,
     })
 }
 

@@ -1,20 +1,19 @@
 //! Collects the reports on an application from the nodes of a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::application::process::ReleaseProcessKind;
-use crate::cluster::api_client::DaemonApiClient;
 use crate::verwalter::applications::server::report::ApplicationReport;
 use crate::verwalter::distribution::client::read_key;
 use crate::verwalter::distribution::client::report::{decode_report, report_request, REPORT_TIMEOUT};
+use crate::verwalter::transport::ClusterConnection;
 
 /// The application that a command addresses, and the means to reach it.
 pub struct ApplicationTarget {
     pub application: String,
-    /// The addresses from `--to`, each with the host name as the user wrote it.
-    pub addresses: Vec<(SocketAddr, String)>,
+    pub connection: ClusterConnection,
+    pub known_hosts: Option<PathBuf>,
     pub key_file: PathBuf,
 }
 
@@ -33,10 +32,10 @@ impl ApplicationTarget {
     /// a node that the cluster already considers unreachable. Fails if no node returns a report.
     pub fn query(&self) -> Result<ApplicationClusterView, String> {
         let key = read_key(&self.key_file)?;
-        let mut client = DaemonApiClient::new(None, REPORT_TIMEOUT)?;
+        let mut client = self.connection.client(REPORT_TIMEOUT)?;
         let mut view = ApplicationClusterView::default();
         let (mut queue, mut requested, mut pending) =
-            (self.addresses.clone(), BTreeSet::new(), BTreeMap::new());
+            (self.connection.nodes().to_vec(), BTreeSet::new(), BTreeMap::new());
         let mut errors = BTreeSet::new();
         loop {
             for (address, host) in queue.drain(..).filter(|(address, _)| requested.insert(*address)) {
@@ -57,7 +56,11 @@ impl ApplicationTarget {
                         .iter()
                         .filter(|(name, _)| !view.reports.contains_key(*name));
                     for (name, address) in others.filter_map(|(name, node)| Some((name, node.address?))) {
-                        let given = self.addresses.iter().find(|(given, _)| *given == address);
+                        let given = self
+                            .connection
+                            .nodes()
+                            .iter()
+                            .find(|(given, _)| *given == address);
                         let host = given.map_or(address.ip().to_string(), |(_, host)| host.clone());
                         view.hosts.insert(name.clone(), host.clone());
                         queue.push((address, host));

@@ -6,10 +6,11 @@ use std::path::PathBuf;
 
 use crate::verwalter::ctl::setup::OPTIONS_FILE;
 
-/// The values of the daemon's `--config-dir` and `--storage-dir`.
+/// The values of the daemon's `--config-dir`, `--storage-dir` and `--cluster-key`.
 pub struct VerwalterDaemonDirs {
     pub config: PathBuf,
     pub storage: PathBuf,
+    pub cluster_key: PathBuf,
 }
 
 impl VerwalterDaemonDirs {
@@ -36,6 +37,7 @@ impl VerwalterDaemonDirs {
         VerwalterDaemonDirs {
             config: dir("--config-dir", "/etc/verwalter"),
             storage: dir("--storage-dir", "/var/lib/verwalter"),
+            cluster_key: dir("--cluster-key", crate::cluster::KEY_FILE),
         }
     }
 }

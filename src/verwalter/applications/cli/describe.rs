@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::cluster::ApplicationTarget;
 use crate::application::process::DeployedApplication;
-use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
+use crate::cluster::api_client::parse_json_response;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::client::read_key;
 use crate::verwalter::distribution::client::report::{is_unknown_route, signed_get};
@@ -18,13 +18,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Asks all given nodes at once and returns the first description, so an unreachable node causes no delay.
 pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> {
     let key = read_key(&target.key_file)?;
-    let mut client = DaemonApiClient::new(None, TIMEOUT)?;
+    let mut client = target.connection.client(TIMEOUT)?;
     let path = format!("/v1/deployed/{}", target.application);
     let request = |address| signed_get(address, &key, &path).idle_timeout(TIMEOUT);
     let deadline = MonotonicTime::now() + TIMEOUT;
     let mut pending = BTreeMap::from_iter(
         target
-            .addresses
+            .connection
+            .nodes()
             .iter()
             .map(|node| (client.send(request(node.0)), node)),
     );

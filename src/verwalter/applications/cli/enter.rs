@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::daemon_dirs::VerwalterDaemonDirs;
-use super::{exit_code, print_text};
+use super::{exit_code, print_text, relay};
 use crate::config::document::read_limited;
 use crate::config::YamlDocument;
 use crate::daemon::executable;
@@ -25,33 +25,23 @@ use crate::verwalter::applications::node::protocol::{
     ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest,
 };
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
-use crate::verwalter::distribution::ipc::ImageDistributionSettings;
 use crate::verwalter::events::ClusterEventLog;
+use crate::verwalter::transport::protocol::REQUEST_PREFIX as RELAY_PREFIX;
 
 /// Interval at which a log is read and the connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which a client that follows a log gets its cursor, and its key is checked again.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
-fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, String> {
-    // Only the paths matter for reading the rules.
-    let settings = ImageDistributionSettings {
-        config: dirs.config.clone(),
-        storage: dirs.storage.clone(),
-        schedule: Default::default(),
-        address: ([0; 4], 0).into(),
-        hostname: String::new(),
-        zone: String::new(),
-        cluster: String::new(),
-        key: None,
-        lithos_metrics: None,
-    };
-    DeployAcceptanceRules::read(&settings)?.ok_or_else(|| {
-        format!(
-            "{}/accept.yaml is missing; run `verwalter setup` for this node",
-            dirs.config.display()
-        )
-    })
+pub fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, String> {
+    DeployAcceptanceRules::read_from(&dirs.config, &dirs.storage, dirs.cluster_key.to_str())?.ok_or_else(
+        || {
+            format!(
+                "{}/accept.yaml is missing; run `verwalter setup` for this node",
+                dirs.config.display()
+            )
+        },
+    )
 }
 
 /// Prints the valid keys in the format of `authorized_keys`.
@@ -90,11 +80,7 @@ fn authorize(
     now: UnixTime,
 ) -> Result<String, String> {
     let application = &request.application;
-    let signer = rules
-        .find_signer(fingerprint)
-        .filter(|signer| !signer.is_expired(now));
-    let signer =
-        signer.ok_or_else(|| format!("key {fingerprint} is revoked or has expired; use another key"))?;
+    let signer = rules.valid_signer(fingerprint, now)?;
     rules.authorize(signer, application)?;
     let path = sandboxes.sandbox_file(application);
     let bytes = read_limited(&path).map_err(|e| {
@@ -126,7 +112,11 @@ fn authorize(
 
 /// Serves the request in `SSH_ORIGINAL_COMMAND` for the key with `fingerprint`.
 pub fn serve(fingerprint: &str) -> Result<i32, String> {
-    let request = ApplicationSshRequest::decode(&std::env::var("SSH_ORIGINAL_COMMAND").unwrap_or_default())?;
+    let command = std::env::var("SSH_ORIGINAL_COMMAND").unwrap_or_default();
+    if command.starts_with(RELAY_PREFIX) {
+        return relay::serve(fingerprint, &command);
+    }
+    let request = ApplicationSshRequest::decode(&command)?;
     let sandboxes = LithosDirectories::of_this_host();
     let dirs = VerwalterDaemonDirs::of_this_node()?;
     let check = || {
@@ -139,8 +129,16 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
         )
     };
     let application = &request.application;
-    let key = check()
-        .inspect_err(|reason| record(&dirs, &format!("access to {application} was refused: {reason}")))?;
+    let key = check();
+    let name = || Some(read_rules(&dirs).ok()?.find_signer(fingerprint)?.name.clone());
+    let user = key
+        .clone()
+        .ok()
+        .or_else(name)
+        .unwrap_or_else(|| fingerprint.into());
+    relay::audit(&dirs, &user, &request.summary(), key.as_ref().err());
+    let key =
+        key.inspect_err(|reason| record(&dirs, &format!("access to {application} was refused: {reason}")))?;
     match &request.action {
         ApplicationSshAction::Logs(query) | ApplicationSshAction::LogsSince(query) => {
             record(&dirs, &format!("key {key} read the logs of {application}"));
@@ -257,6 +255,7 @@ mod tests {
         let dirs = VerwalterDaemonDirs {
             config: dir.into(),
             storage: dir.join("storage"),
+            cluster_key: dir.join("key"),
         };
         (read_rules(&dirs).unwrap(), fingerprint(0), fingerprint(1))
     }

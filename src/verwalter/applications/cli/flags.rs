@@ -10,6 +10,7 @@ use crate::cli::{
 pub enum VerwalterAppOption {
     To,
     Key,
+    KnownHosts,
     Json,
     Follow,
     Tail,
@@ -23,9 +24,15 @@ pub enum VerwalterAppOption {
 const TO: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::To,
     &["--to"],
-    "Name or address of any node, with :PORT if it is not 8380. Repeat the option to add fallback nodes",
+    "Any node, as ssh://HOST[:PORT], or as HOST[:PORT] for its unencrypted port 8380. Repeat the option to add fallback nodes",
 )
 .takes("ADDRESS");
+const KNOWN_HOSTS: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::KnownHosts,
+    &["--known-hosts"],
+    "Accept only the SSH host keys in this file, such as cluster/known_hosts",
+)
+.takes("FILE");
 const KEY: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Key,
     &["--key"],
@@ -105,19 +112,19 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "ps",
             about: "List the services and jobs with their nodes and states",
-            flags: &[TO, KEY, JSON],
+            flags: &[TO, KEY, KNOWN_HOSTS, JSON],
             positionals: &[APP],
         },
         CliSubcommandSpec {
             name: "releases",
             about: "List the releases with their commits, authors and results",
-            flags: &[TO, KEY, JSON],
+            flags: &[TO, KEY, KNOWN_HOSTS, JSON],
             positionals: &[APP],
         },
         CliSubcommandSpec {
             name: "logs",
             about: "Print the output of all instances on all nodes",
-            flags: &[TO, KEY, FOLLOW, TAIL, SINCE],
+            flags: &[TO, KEY, KNOWN_HOSTS, FOLLOW, TAIL, SINCE],
             positionals: &[
                 APP,
                 optional("PROCESS", "Print only the output of this service, job or command"),
@@ -126,7 +133,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "run",
             about: "Run a command in a new container of the current release",
-            flags: &[TO, KEY],
+            flags: &[TO, KEY, KNOWN_HOSTS],
             positionals: &[
                 APP,
                 required("COMMAND", "Name of a command of the release"),
@@ -140,13 +147,27 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "exec",
             about: "Run a program in a running instance of a service",
-            flags: &[TO, KEY],
-            positionals: &[APP, required("SERVICE", "Name of the service"), required("PROGRAM", "Program to run"), argument("ARG", PositionalArgArity::Rest, "Arguments for the program")],
+            flags: &[TO, KEY, KNOWN_HOSTS],
+            positionals: &[
+                APP,
+                required("SERVICE", "Name of the service"),
+                required("PROGRAM", "Program to run"),
+                argument("ARG", PositionalArgArity::Rest, "Arguments for the program"),
+            ],
         },
         CliSubcommandSpec {
             name: "rollback",
             about: "Deploy an earlier release again, without running its jobs",
-            flags: &[TO, KEY, WAIT, DETACH_VOLUME, DOWNGRADE, DRY_RUN, JSON],
+            flags: &[
+                TO,
+                KEY,
+                KNOWN_HOSTS,
+                WAIT,
+                DETACH_VOLUME,
+                DOWNGRADE,
+                DRY_RUN,
+                JSON,
+            ],
             positionals: &[
                 APP,
                 optional("VERSION", "Release to return to (default: the previous release)"),
@@ -155,38 +176,44 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "cancel",
             about: "Cancel the release in progress, or stop a running job",
-            flags: &[TO, KEY, WAIT],
+            flags: &[TO, KEY, KNOWN_HOSTS, WAIT],
             positionals: &[APP, optional("JOB", "Job or scheduled command to stop")],
         },
         CliSubcommandSpec {
             name: "restart",
             about: "Restart services with a rolling update",
-            flags: &[TO, KEY, WAIT],
+            flags: &[TO, KEY, KNOWN_HOSTS, WAIT],
             positionals: &[APP, optional("SERVICE", "Restart only this service")],
         },
         CliSubcommandSpec {
             name: "stop",
             about: "Stop services, and keep their secrets, volumes and addresses",
-            flags: &[TO, KEY, WAIT],
+            flags: &[TO, KEY, KNOWN_HOSTS, WAIT],
             positionals: &[APP, SERVICES],
         },
         CliSubcommandSpec {
             name: "start",
             about: "Start stopped services",
-            flags: &[TO, KEY, WAIT],
+            flags: &[TO, KEY, KNOWN_HOSTS, WAIT],
             positionals: &[APP, SERVICES],
         },
         CliSubcommandSpec {
             name: "describe",
             about: "Print the running release with its processes and volumes as JSON",
-            flags: &[TO, KEY],
+            flags: &[TO, KEY, KNOWN_HOSTS],
             positionals: &[APP],
         },
         CliSubcommandSpec {
             name: "encrypt",
             about: "Encrypt standard input as a secret of the application",
-            flags: &[TO, KEY, JSON_SECRETS],
+            flags: &[TO, KEY, KNOWN_HOSTS, JSON_SECRETS],
             positionals: &[APP],
+        },
+        CliSubcommandSpec {
+            name: "connect",
+            about: "Share one SSH connection between several commands (called by vagga)",
+            flags: &[TO, KEY, KNOWN_HOSTS],
+            positionals: &[],
         },
         CliSubcommandSpec {
             name: "authorized-keys",
@@ -196,7 +223,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         },
         CliSubcommandSpec {
             name: "enter",
-            about: "On a node, serve a logs, run or exec request (called by sshd)",
+            about: "On a node, serve a request of the user app (called by sshd)",
             flags: &[],
             positionals: &[required("KEY", "Fingerprint of the key that logged in")],
         },
@@ -206,8 +233,8 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
     manual: ManPageContent {
         section: 1,
         description: &[
-            "Operates a deployed application from a workstation, with only its deploy key. All commands \
-             connect to TCP port 8380 of the nodes. logs, run and exec also connect with ssh, as the user app.",
+            "Operates a deployed application from a workstation, with only its deploy key. With ssh:// \
+             destinations, a command needs only SSH to one node, where it logs in as the user app.",
         ],
         lists: &[(
             "EXIT STATUS",
@@ -218,8 +245,14 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                     "No node is reachable, or the request was rejected. logs: the log of a node is missing.",
                 ),
                 ("2", "Invalid usage."),
-                ("10", "rollback, restart, start: the release failed and was rolled back."),
-                ("11", "rollback, cancel, restart, stop, start: the wait timed out."),
+                (
+                    "10",
+                    "rollback, restart, start: the release failed and was rolled back.",
+                ),
+                (
+                    "11",
+                    "rollback, cancel, restart, stop, start: the wait timed out.",
+                ),
                 ("255", "run, exec: the ssh connection failed."),
                 ("other", "run, exec: the exit code of the command."),
             ],

@@ -93,13 +93,19 @@ pub fn print(
         for stream in &mut streams {
             if stream.retry_at.take_if(|at| *at <= deadline).is_some() {
                 let after = stream.cursor.or(query.since.is_none().then_some(start));
-                stream.connect(
-                    target,
-                    ApplicationLogQuery {
-                        after,
-                        ..query.clone()
-                    },
-                )?;
+                // While no entry node is reachable, the stream's first failure has already been reported.
+                if stream
+                    .connect(
+                        target,
+                        ApplicationLogQuery {
+                            after,
+                            ..query.clone()
+                        },
+                    )
+                    .is_err()
+                {
+                    stream.disconnect(true);
+                }
             }
         }
     }
@@ -189,7 +195,7 @@ fn print_lines(lines: Vec<String>) -> Result<(), String> {
 
 impl NodeLogStream {
     fn connect(&mut self, target: &ApplicationTarget, query: ApplicationLogQuery) -> Result<(), String> {
-        let mut command = ssh::command(target, &self.host, query.into_action(), false);
+        let mut command = ssh::command(target, &self.node, &self.host, query.into_action(), false)?;
         command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -1,7 +1,7 @@
 //! `verwalter app`, which operates a deployed application with only its deploy key.
 //!
-//! The state of an application comes from the distribution port of each node. Logs and commands use OpenSSH,
-//! because that port is not encrypted.
+//! The state of an application comes from the distribution port of each node. Logs and commands always use
+//! OpenSSH, even if the client reaches that port directly.
 
 mod cluster;
 mod daemon_dirs;
@@ -10,6 +10,7 @@ mod encrypt;
 mod enter;
 mod flags;
 mod logs;
+mod relay;
 mod run;
 mod since;
 mod ssh;
@@ -17,6 +18,7 @@ mod stop;
 mod tables;
 
 use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
 use std::process::ExitStatus;
 
 use self::cluster::ApplicationTarget;
@@ -29,9 +31,11 @@ use crate::cli::output::{print, stdout_error};
 use crate::cli::ParsedArgs;
 use crate::sys::calendar;
 use crate::sys::time::UnixTime;
-use crate::verwalter::ctl::{resolve_addresses, rollout_timeout};
+use crate::verwalter::ctl::rollout_timeout;
 use crate::verwalter::distribution::client::DeployOptions;
 use crate::verwalter::distribution::manifest::is_application_name;
+use crate::verwalter::transport::openssh::SshCredentials;
+use crate::verwalter::transport::{sharing, ClusterConnection};
 
 const DEFAULT_TAIL_LINES: usize = 100;
 
@@ -46,7 +50,8 @@ pub fn main() -> i32 {
 
 fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, String> {
     let application = parsed.positional(1);
-    if !is_application_name(application) {
+    let is_sharing = parsed.positional(0) == "connect";
+    if !is_sharing && !is_application_name(application) {
         return Ok(TOOL.usage_error(&format!(
             "invalid application name {application:?}; use lowercase letters, digits, `_`, `.` and `-`"
         )));
@@ -57,9 +62,15 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
     ) else {
         return Ok(TOOL.usage_error("--to ADDRESS and --key FILE are required"));
     };
+    let destinations = parsed.values(VerwalterAppOption::To);
+    let known_hosts = parsed.last(VerwalterAppOption::KnownHosts).map(Path::new);
+    if is_sharing {
+        return sharing::serve(&destinations, SshCredentials::new(key.as_ref(), known_hosts)?);
+    }
     let target = ApplicationTarget {
         application: application.into(),
-        addresses: resolve_nodes(&parsed.values(VerwalterAppOption::To))?,
+        connection: ClusterConnection::open(&destinations, key.as_ref(), known_hosts)?,
+        known_hosts: known_hosts.map(Into::into),
         key_file: key.into(),
     };
     let is_json = parsed.has(VerwalterAppOption::Json);
@@ -81,19 +92,6 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
         "encrypt" => print_text(&encrypt::encrypt_stdin(&target, is_json)?),
         _ => repeat_release(parsed, &target),
     }
-}
-
-/// Resolves the values of `--to`, and keeps the host name of each address. Fails only if none can be resolved.
-fn resolve_nodes(nodes: &[String]) -> Result<Vec<(std::net::SocketAddr, String)>, String> {
-    let (mut resolved, mut error) = (Vec::new(), None);
-    for node in nodes {
-        let addresses = resolve_addresses(node).map_err(|e| error = Some(e));
-        for address in addresses.unwrap_or_default() {
-            let host = node.strip_suffix(&format!(":{}", address.port())).unwrap_or(node);
-            resolved.push((address, host.trim_matches(['[', ']']).into()));
-        }
-    }
-    error.filter(|_| resolved.is_empty()).map_or(Ok(resolved), Err)
 }
 
 fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> Result<i32, String> {
@@ -140,7 +138,8 @@ fn repeat_release(
         is_dry_run: parsed.has(VerwalterAppOption::DryRun),
         is_json: parsed.has(VerwalterAppOption::Json),
         application: target.application.clone(),
-        addresses: target.addresses.iter().map(|(address, _)| *address).collect(),
+        addresses: target.connection.addresses(),
+        connection: target.connection.clone(),
         key: target.key_file.clone(),
         wait,
         detached_volumes: parsed

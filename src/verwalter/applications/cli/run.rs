@@ -92,7 +92,7 @@ fn run_on_node(
     let host = view.hosts.get(node).unwrap_or(node);
     // A terminal would corrupt binary data, and could not pass on the end of the input.
     let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
-    let mut child = ssh::command(target, host, action, has_terminal)
+    let mut child = ssh::command(target, node, host, action, has_terminal)?
         .spawn()
         .map_err(ssh::spawn_error)?;
     let failure = |e: io::Error| format!("cannot wait for ssh: {e}");

@@ -1,57 +1,33 @@
 //! Builds the `ssh` command with which a workstation sends a request to a node.
 
-use std::io;
 use std::process::Command;
 
 use super::cluster::ApplicationTarget;
 use crate::verwalter::applications::node::protocol::{ApplicationSshAction, ApplicationSshRequest};
+pub use crate::verwalter::transport::openssh::spawn_error;
+use crate::verwalter::transport::openssh::{terminal_flag, SshCredentials};
 
 /// The exit code of `ssh` for its own errors.
 pub const SSH_FAILURE: i32 = 255;
 
-/// The settings that override the user's ssh configuration. Ports, jump hosts and known hosts still apply.
-const SSH_OPTIONS: &[&str] = &[
-    "User=app",
-    "BatchMode=yes",
-    "IdentitiesOnly=yes",
-    "PreferredAuthentications=publickey",
-    "StrictHostKeyChecking=accept-new",
-    // A shared connection may have logged in with another key.
-    "ControlPath=none",
-    "ClearAllForwardings=yes",
-    "ForwardAgent=no",
-    "ForwardX11=no",
-    "RemoteCommand=none",
-    "LogLevel=ERROR",
-    "ConnectTimeout=5",
-    "ServerAliveInterval=3",
-    "ServerAliveCountMax=4",
-];
-
+/// `host` is the address of `node`, which is used only without an SSH destination.
 pub fn command(
     target: &ApplicationTarget,
+    node: &str,
     host: &str,
     action: ApplicationSshAction,
     has_terminal: bool,
-) -> Command {
+) -> Result<Command, String> {
     let request = ApplicationSshRequest {
         application: target.application.clone(),
         action,
     };
-    let mut ssh = Command::new("ssh");
-    ssh.args(SSH_OPTIONS.iter().flat_map(|option| ["-o", option]));
-    ssh.arg("-i").arg(&target.key_file);
-    ssh.args([
-        if has_terminal { "-tt" } else { "-T" },
-        "--",
-        host,
-        &request.encode(),
-    ]);
-    ssh
-}
-
-pub fn spawn_error(error: io::Error) -> String {
-    format!("cannot run ssh: {error}; install the package openssh-client")
+    if let Some(transport) = target.connection.ssh() {
+        return transport.command(node, &request.encode(), has_terminal);
+    }
+    let mut ssh = SshCredentials::new(&target.key_file, target.known_hosts.as_deref())?.command(&[]);
+    ssh.args([terminal_flag(has_terminal), "--", host, &request.encode()]);
+    Ok(ssh)
 }
 
 /// Returns the next step after `ssh` has exited with [`SSH_FAILURE`].

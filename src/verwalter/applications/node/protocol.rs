@@ -97,6 +97,18 @@ pub struct ApplicationLogMessage {
 }
 
 impl ApplicationSshRequest {
+    /// Describes the request for the audit history. Arguments are left out, because they may contain passwords.
+    pub fn summary(&self) -> String {
+        let application = &self.application;
+        match &self.action {
+            ApplicationSshAction::Logs(_) | ApplicationSshAction::LogsSince(_) => {
+                format!("logs {application}")
+            }
+            ApplicationSshAction::Run { command, .. } => format!("run {application} {command}"),
+            ApplicationSshAction::Exec { service, .. } => format!("exec {application} {service}"),
+        }
+    }
+
     pub fn encode(&self) -> String {
         format!(
             "{REQUEST_PREFIX}{}",

@@ -3,6 +3,7 @@
 pub mod acknowledgements;
 pub mod catalog;
 pub mod console_api;
+pub mod deploy_audit;
 pub mod removal;
 pub mod report;
 pub mod report_api;

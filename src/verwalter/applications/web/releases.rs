@@ -8,6 +8,7 @@ use serde_json::{json, Map, Value};
 
 use crate::cluster::{api_client, auth, ClockReading, ClusterSecretKey};
 use crate::http::{HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
+use crate::verwalter::daemon::api::logins::user_name;
 use crate::verwalter::daemon::deployment::distribution_supervisor::listen_address;
 use crate::verwalter::daemon::health::history::describe_action;
 use crate::verwalter::daemon::VerwalterDaemon;
@@ -47,7 +48,7 @@ pub fn redeploy_request(
         ("role".into(), application.into()),
         ("action".into(), action.into()),
     ]);
-    let event = describe_action(&json!({ "button": parameters }));
+    let event = describe_action(user_name(request), &json!({ "button": parameters }));
     daemon.history.add(now.wall, &event);
     let call = OutgoingHttpRequest::new(HttpMethod::Post, address, &path).timeout(REQUEST_TIMEOUT);
     Ok(call

@@ -62,6 +62,7 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         VerwalterEndpoint::ApplicationFailure
         | VerwalterEndpoint::ApplicationLog
         | VerwalterEndpoint::ApplicationReleases
+        | VerwalterEndpoint::Audit
         | VerwalterEndpoint::Backup
         | VerwalterEndpoint::ContainerLog
         | VerwalterEndpoint::Events

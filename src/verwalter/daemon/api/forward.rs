@@ -12,7 +12,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::access;
+use super::{access, logins};
 use crate::cluster::read_access::{self, REQUIRE_LOGIN_HEADER};
 use crate::cluster::{api_client, auth, ClockReading};
 use crate::http::{
@@ -25,13 +25,15 @@ const MAX_RESPONSE_BYTES: usize = 32 << 20;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// An action waits for the scheduler. This timeout expires before the server's own response timeout.
 const ACTION_TIMEOUT: Duration = Duration::from_secs(110);
-const REQUEST_HEADERS: [&str; 6] = [
+const VIA: &str = "1.1 verwalter";
+const REQUEST_HEADERS: [&str; 7] = [
     "Accept",
     "Accept-Encoding",
     "If-None-Match",
     "If-Range",
     "Range",
     auth::LOGIN_HEADER,
+    logins::USER_HEADER,
 ];
 const RESPONSE_HEADERS: [&str; 12] = [
     "Accept-Ranges",
@@ -61,7 +63,7 @@ pub struct ForwardingTarget<'a> {
     node: ForwardingNode<'a>,
     is_cantal: bool,
     /// The path without the prefixes.
-    path: &'a str,
+    pub path: &'a str,
 }
 
 impl<'a> ForwardingTarget<'a> {
@@ -121,6 +123,10 @@ impl<'a> ForwardingTarget<'a> {
     }
 }
 
+pub fn is_from_peer(request: &HttpRequest) -> bool {
+    request.headers.get("via") == Some(VIA)
+}
+
 /// Splits `/a/b` into `a` and `/b`.
 fn split_first_segment(path: &str) -> Option<(&str, &str)> {
     let path = path.strip_prefix('/')?;
@@ -147,7 +153,7 @@ pub fn start(
     let is_action = !method.is_safe() && !target.is_cantal;
     // `Via` keeps a destination on this host from trusting the request as a local one.
     let mut call = OutgoingHttpRequest::new(method, target.address(daemon)?, &url)
-        .header("Via", "1.1 verwalter")
+        .header("Via", VIA)
         .max_response_bytes(MAX_RESPONSE_BYTES)
         .idle_timeout(if is_action { ACTION_TIMEOUT } else { IDLE_TIMEOUT });
     for name in REQUEST_HEADERS {

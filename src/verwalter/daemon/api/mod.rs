@@ -10,6 +10,7 @@ mod files;
 pub mod forward;
 mod frontend;
 pub mod graphql;
+pub mod logins;
 pub mod port_checks;
 pub mod routes;
 mod status;
@@ -33,6 +34,7 @@ use crate::sys::poller::EpollEventBuffer;
 use crate::verwalter::applications::web::logs;
 use crate::verwalter::applications::web::overview;
 use crate::verwalter::applications::web::releases;
+use crate::verwalter::audit;
 use crate::verwalter::distribution::manifest::is_application_name;
 use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::reader::{self, RequestedLogStream};
@@ -59,7 +61,7 @@ pub fn serve_clients(daemon: &mut VerwalterDaemon, events: &EpollEventBuffer, no
     daemon.server.process_events(events);
     while let Some((id, event)) = daemon.server.next_event() {
         match event {
-            http::HttpServerEvent::Request(request) => handle_request(daemon, id, &request, now),
+            http::HttpServerEvent::Request(request) => handle_request(daemon, id, request, now),
             http::HttpServerEvent::Closed => {
                 daemon.scheduling.remove_client(id);
                 daemon.subscriptions.remove_client(id);
@@ -73,10 +75,12 @@ pub fn serve_clients(daemon: &mut VerwalterDaemon, events: &EpollEventBuffer, no
 fn handle_request(
     daemon: &mut VerwalterDaemon,
     client: HttpConnectionId,
-    request: &HttpRequest,
+    mut request: HttpRequest,
     now: ClockReading,
 ) {
-    if let Some(response) = respond(daemon, client, request, now).unwrap_or_else(Some) {
+    let result = logins::identify(daemon, client, &mut request, now)
+        .and_then(|()| respond(daemon, client, &request, now));
+    if let Some(response) = result.unwrap_or_else(Some) {
         daemon.server.respond(client, response);
     }
 }
@@ -241,7 +245,14 @@ fn dispatch(
             restored.map_err(|reason| not_found(&reason))
         })?,
         VerwalterEndpoint::Rollback => {
-            return roll_back(daemon, client, matched.param("name"), now).map(|()| None)
+            return roll_back(
+                daemon,
+                client,
+                logins::user_name(request),
+                matched.param("name"),
+                now,
+            )
+            .map(|()| None)
         }
         // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
         _ => page::page_for_path(&request.path),
@@ -276,13 +287,14 @@ fn run_action(
 fn roll_back(
     daemon: &mut VerwalterDaemon,
     client: HttpConnectionId,
+    user: &str,
     name: &str,
     now: ClockReading,
 ) -> Result<(), HttpResponse> {
     let earlier = backup::read(&daemon.options.storage, name).map_err(|reason| not_found(&reason))?;
     let done = daemon.roll_back(&earlier, client, now);
     done.map_err(|reason| HttpResponse::error(503, reason))?;
-    let text = format!("an operator rolled the schedule back to {name}");
+    let text = format!("{user} rolled the schedule back to {name}");
     daemon.history.add(now.wall, &text);
     Ok(())
 }
@@ -338,6 +350,7 @@ fn route_value(
             json!(daemon.active_schedule.roles(schedule))
         }
         VerwalterEndpoint::Images => daemon.distribution.images_json(),
+        VerwalterEndpoint::Audit => json!(audit::read(&daemon.options.storage)),
         VerwalterEndpoint::Events => json!(daemon.history.all()),
         VerwalterEndpoint::Files => {
             json!(files::digests(&daemon.options.config).map_err(|e| HttpResponse::error(500, &e))?)
@@ -407,7 +420,10 @@ fn register_action(
 ) -> Result<u64, HttpResponse> {
     let action: Value = request.json()?;
     require_leader(daemon)?;
-    daemon.history.add(now.wall, &history::describe_action(&action));
+    daemon.history.add(
+        now.wall,
+        &history::describe_action(logins::user_name(request), &action),
+    );
     let id = daemon.scheduling.register(action, client, now);
     daemon.own_metrics.count_action();
     id.ok_or_else(|| {

@@ -71,6 +71,8 @@ pub enum VerwalterEndpoint {
     Images,
     /// `/v1/events`
     Events,
+    /// `/v1/audit`
+    Audit,
     /// `/v1/files`
     Files,
     /// `/v1/backups`
@@ -329,6 +331,12 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
         "Cluster events, oldest first: leader changes, failures, moves, releases and operator actions.",
         "JSON: `[{\"time\": ms, \"text\": …}]`",
         VerwalterEndpoint::Events,
+    ),
+    HttpRoute::get(
+        "/v1/audit.*",
+        "The logins, deployments, commands and actions that this node received, oldest first.",
+        "JSON: a list of objects with `time`, `user`, `source`, `action` and `result`",
+        VerwalterEndpoint::Audit,
     ),
     HttpRoute::get(
         "/v1/files.*",

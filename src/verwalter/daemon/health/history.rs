@@ -181,9 +181,13 @@ impl ClusterEventRecorder {
 }
 
 /// Describes an operator action in one line, such as `an operator requested shop retry version=v2`.
-pub fn describe_action(action: &Value) -> String {
+pub fn describe_action(user: &str, action: &Value) -> String {
+    format!("{user} requested {}", action_words(action))
+}
+
+pub fn action_words(action: &Value) -> String {
     let Some(button) = action.get("button").and_then(Value::as_object) else {
-        return format!("an operator requested {action}");
+        return action.to_string();
     };
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), String::from);
     let first = ["role", "action"]
@@ -196,7 +200,7 @@ pub fn describe_action(action: &Value) -> String {
     let words: Vec<String> = first
         .chain(rest.map(|(key, value)| format!("{key}={}", text(value))))
         .collect();
-    format!("an operator requested {}", words.join(" "))
+    words.join(" ")
 }
 
 #[cfg(test)]
@@ -277,9 +281,9 @@ mod tests {
     fn actions_are_one_line() {
         let button = json!({"button": {"role": "shop", "action": "retry", "version": "v2", "n": 1}});
         assert_eq!(
-            describe_action(&button),
+            describe_action("an operator", &button),
             "an operator requested shop retry n=1 version=v2"
         );
-        assert_eq!(describe_action(&json!("x")), "an operator requested \"x\"");
+        assert_eq!(describe_action("ada", &json!("x")), "ada requested \"x\"");
     }
 }

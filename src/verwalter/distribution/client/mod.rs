@@ -53,6 +53,7 @@ pub use crate::verwalter::applications::client::configuration::check_configurati
 use crate::verwalter::applications::client::plan;
 use crate::verwalter::applications::client::redeploy::RepeatedRelease;
 use crate::verwalter::applications::model::status::ReleasePhase;
+use crate::verwalter::transport::ClusterConnection;
 
 /// Interval between two requests for the rollout status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -77,6 +78,7 @@ pub struct DeployOptions {
     pub application: String,
     /// Addresses of the nodes to try, in order. The first node that responds receives the upload.
     pub addresses: Vec<SocketAddr>,
+    pub connection: ClusterConnection,
     /// The private key file that signs the requests and the manifest.
     pub key: PathBuf,
     /// A separate private key file for signing the image.
@@ -170,7 +172,9 @@ impl DeployOptions {
             };
             match (session.candidates.front(), &session.monitor) {
                 (Some(next), _) if *next == address => {}
-                (Some(next), _) => print_stderr(&format!("{reason}; trying {next}\n")),
+                (Some(next), _) => {
+                    print_stderr(&format!("{reason}; trying {}\n", self.connection.label(*next)))
+                }
                 (None, Some(monitor)) => {
                     print_stderr(&format!(
                         "{reason}\n{} was uploaded, but its rollout status is unknown; run `verwalter roles` to see it\n",
@@ -210,13 +214,22 @@ pub fn print_line(line: &str) {
 }
 
 /// Prints the last output of `job`, which only the node that ran the job has.
-fn print_job_output(address: SocketAddr, key: &Ed25519PrivateKey, application: &str, job: &str, node: &str) {
-    let fetched = report::fetch_report(address, key, application).and_then(|first| {
-        match first.nodes.get(node).and_then(|other| other.address) {
-            Some(address) if first.node != node => report::fetch_report(address, key, application),
-            _ => Ok(first),
-        }
-    });
+fn print_job_output(
+    address: SocketAddr,
+    key: &Ed25519PrivateKey,
+    options: &DeployOptions,
+    job: &str,
+    node: &str,
+) {
+    let application = &options.application;
+    let fetch = |address| report::fetch_report(&options.connection, address, key, application);
+    let fetched =
+        fetch(address).and_then(
+            |first| match first.nodes.get(node).and_then(|other| other.address) {
+                Some(address) if first.node != node => fetch(address),
+                _ => Ok(first),
+            },
+        );
     match fetched.map(|mut report| report.job_output.remove(job).unwrap_or_default()) {
         Ok(lines) if lines.is_empty() => {}
         Ok(lines) => {
@@ -286,8 +299,13 @@ impl DeploySession<'_> {
     /// the data that the other node lacks, and continues to follow the same rollout.
     fn deploy_via(&mut self, address: SocketAddr) -> Result<i32, ReleaseUploadError> {
         let application = &self.deployment.application;
-        let mut uploader = ReleaseUploader::new(address, self.key, self.deployment.rate)
-            .map_err(ReleaseUploadError::Fatal)?;
+        let mut uploader = ReleaseUploader::new(
+            &self.deployment.connection,
+            address,
+            self.key,
+            self.deployment.rate,
+        )
+        .map_err(ReleaseUploadError::Fatal)?;
         let preflight: DeployPreflightResponse = uploader.get(&format!("/v1/terms/{application}"))?;
         self.last_response_at = Some(MonotonicTime::now());
         for other in preflight.other_nodes.values() {
@@ -460,8 +478,7 @@ impl DeploySession<'_> {
                 (progress, _) => progress,
             };
             if let Some((job, node)) = monitor.failed_job.take() {
-                let application = &self.deployment.application;
-                print_job_output(uploader.address, self.key, application, &job, &node);
+                print_job_output(uploader.address, self.key, self.deployment, &job, &node);
             }
             lines.iter().for_each(|line| print_line(line));
             if let Some(code) = code {

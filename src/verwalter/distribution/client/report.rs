@@ -3,23 +3,25 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::cluster::api_client::{parse_json_response, DaemonApiClient, DaemonResponseResult};
+use crate::cluster::api_client::{parse_json_response, DaemonResponseResult};
 use crate::http::{HttpMethod, OutgoingHttpRequest, ReceivedHttpResponse};
 use crate::secrets::Ed25519PrivateKey;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::server::report::ApplicationReport;
 use crate::verwalter::distribution::auth;
+use crate::verwalter::transport::ClusterConnection;
 
 /// Time without data after which a node counts as unreachable.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Fetches the report on `application` from the distribution port at `address`.
 pub fn fetch_report(
+    connection: &ClusterConnection,
     address: SocketAddr,
     key: &Ed25519PrivateKey,
     application: &str,
 ) -> Result<ApplicationReport, String> {
-    let mut client = DaemonApiClient::new(None, REPORT_TIMEOUT)?;
+    let mut client = connection.client(REPORT_TIMEOUT)?;
     decode_report(
         address,
         client.send_and_wait(report_request(address, key, application)),

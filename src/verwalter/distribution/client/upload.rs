@@ -24,6 +24,7 @@ use crate::verwalter::distribution::messages::ImagePartsToUpload;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
 use crate::verwalter::distribution::reader::{self, ImageBlockReader};
 use crate::verwalter::distribution::{auth, block_ranges, index_delta};
+use crate::verwalter::transport::ClusterConnection;
 
 /// Time without data from the node after which a request fails.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,6 +62,8 @@ impl From<String> for ReleaseUploadError {
 /// A client that sends signed, rate-limited deployment requests to one node.
 pub struct ReleaseUploader<'a> {
     pub address: SocketAddr,
+    /// The node's name or address, for messages.
+    label: String,
     key: &'a Ed25519PrivateKey,
     remote: DaemonApiClient,
     rate: Option<u64>,
@@ -78,6 +81,7 @@ pub struct ReleaseUploader<'a> {
 impl<'a> ReleaseUploader<'a> {
     /// Creates a client for the node at `address`. `rate` is the upload limit in bytes per second.
     pub fn new(
+        connection: &ClusterConnection,
         address: SocketAddr,
         key: &'a Ed25519PrivateKey,
         rate: Option<u64>,
@@ -85,7 +89,8 @@ impl<'a> ReleaseUploader<'a> {
         Ok(ReleaseUploader {
             address,
             key,
-            remote: DaemonApiClient::new(None, IDLE_TIMEOUT)?,
+            label: connection.label(address),
+            remote: connection.client(IDLE_TIMEOUT)?,
             rate,
             limiter: TransferRateLimiter::default(),
             batch_size: TransferRateLimiter::batch_size(rate).min(INITIAL_BATCH_BYTES as usize),
@@ -127,7 +132,7 @@ impl<'a> ReleaseUploader<'a> {
             DaemonApiError::ConnectionRefused(_) => ReleaseUploadError::Unreachable(format!(
                 "{}: the deployment port is closed; check that verwalter is running on that node and has \
                  an accept.yaml",
-                self.address
+                self.label
             )),
             other => ReleaseUploadError::Unreachable(other.to_string()),
         })?;
@@ -141,7 +146,7 @@ impl<'a> ReleaseUploader<'a> {
         decoded.map_err(|e| {
             ReleaseUploadError::Fatal(format!(
                 "{}: unexpected response: {e}; check that this is the address of a verwalter node",
-                self.address
+                self.label
             ))
         })
     }
@@ -226,7 +231,7 @@ impl<'a> ReleaseUploader<'a> {
                     (None, ImagePartsToUpload::Description) => {
                         return Err(ReleaseUploadError::RejectedByNode(format!(
                             "{} does not have the image {name}; pass another node with --to",
-                            self.address
+                            self.label
                         )))
                     }
                     (None, _) => continue,
@@ -266,7 +271,7 @@ impl<'a> ReleaseUploader<'a> {
         Err(ReleaseUploadError::RejectedByNode(format!(
             "{} still reports missing image data after several uploads; check `verwalter status` and \
              `journalctl -u verwalter` on that node",
-            self.address
+            self.label
         )))
     }
 
@@ -274,7 +279,7 @@ impl<'a> ReleaseUploader<'a> {
         let ranges = block_ranges::decode(text, layout.block_count()).ok_or_else(|| {
             ReleaseUploadError::Fatal(format!(
                 "{}: invalid response to the upload; check that the node runs a compatible verwalter",
-                self.address
+                self.label
             ))
         })?;
         Ok(ranges.into_iter().flatten().collect())

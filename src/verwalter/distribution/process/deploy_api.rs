@@ -291,7 +291,7 @@ pub(super) fn handle_index_upload(
     Ok(HttpResponse::json(&0))
 }
 
-pub(super) fn handle_manifest_upload(
+pub fn handle_manifest_upload(
     process: &mut ImageDistributionProcess,
     request: &HttpRequest,
     now: ClockReading,

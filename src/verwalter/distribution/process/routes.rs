@@ -28,11 +28,12 @@ use super::{deploy_api, ImageDistributionProcess};
 use crate::cluster::{auth as cluster, ClockReading};
 use crate::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use crate::sys::random;
-use crate::verwalter::applications::server::{console_api, report_api, running_release};
+use crate::verwalter::applications::server::{console_api, deploy_audit, report_api, running_release};
 use crate::verwalter::distribution::auth;
 use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
 use crate::verwalter::secrets_key;
+use crate::verwalter::transport::login::NamedLogin;
 
 /// Maximum number of concurrent block responses to peers in the same zone and in other zones.
 ///
@@ -58,7 +59,15 @@ pub(super) fn handle_request(
         (HttpMethod::Get, ["v1", "history", application]) => {
             deploy_api::handle_release_history(process, application, request, now)
         }
-        (HttpMethod::Post, ["v1", "version"]) => deploy_api::handle_manifest_upload(process, request, now),
+        (HttpMethod::Post, ["v1", "version"]) => {
+            let peer = process
+                .server
+                .socket_addresses(id)
+                .map(|(peer, _)| peer.ip().to_canonical().to_string());
+            let login = NamedLogin::from_request(request, process.keys.all());
+            let source = login.map(|login| login.source).or(peer).unwrap_or_default();
+            deploy_audit::handle_manifest_upload(process, &source, request, now)
+        }
         (HttpMethod::Get, ["v1", "index_chunks", application]) => {
             deploy_api::handle_index_chunks(process, application, request, now)
         }

@@ -1,0 +1,178 @@
+//! The relay, which connects an SSH session of the user `app` to a service of a cluster member.
+//!
+//! The relay only copies bytes. Each service authenticates the client itself, and never treats it as local.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use super::daemon_dirs::VerwalterDaemonDirs;
+use super::enter::read_rules;
+use super::print_text;
+use crate::cluster::api_client::DaemonApiClient;
+use crate::cluster::auth::SESSION_LIFETIME;
+use crate::cluster::ClusterSecretKey;
+use crate::http::RELAY_SOURCE_ADDRESS;
+use crate::sys::time::UnixTime;
+use crate::sys::{connect, interfaces, poll};
+use crate::verwalter::audit::AuditRecord;
+use crate::verwalter::distribution::accept::AuthorizedSigner;
+use crate::verwalter::remote::{parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
+use crate::verwalter::transport::login::NamedLogin;
+use crate::verwalter::transport::protocol::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
+use crate::verwalter::transport::streams::{pipe, KEY_CHECK_INTERVAL};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const DEFAULT_SSH_PORT: u16 = 22;
+
+/// Serves the relay request `text` for the key with `fingerprint`.
+pub fn serve(fingerprint: &str, text: &str) -> Result<i32, String> {
+    let request = RelayRequest::parse(text)
+        .ok_or("invalid relay request; use the same verwalter version as the nodes")?;
+    let dirs = VerwalterDaemonDirs::of_this_node()?;
+    let signer = || {
+        read_rules(&dirs)?
+            .valid_signer(fingerprint, UnixTime::now())
+            .cloned()
+    };
+    match request {
+        RelayRequest::Hello => {
+            greet(&dirs, fingerprint, signer()?)?;
+            let is_closed = || {
+                let ready = poll::wait(&[io::stdin().as_fd()], Some(Instant::now() + KEY_CHECK_INTERVAL));
+                !ready.is_ok_and(|ready| ready == [false])
+            };
+            while !is_closed() && signer().is_ok() && connect_locally(DEFAULT_PORT).is_ok() {}
+            print_text("closing\n")
+        }
+        RelayRequest::Login => {
+            let signer = signer()?;
+            let access = signer.check_console_access();
+            audit(
+                &dirs,
+                &signer.name,
+                "log in to the console",
+                access.as_ref().err(),
+            );
+            access.map(|()| 0)
+        }
+        RelayRequest::Connect { node, service } => {
+            let check_key = || match service {
+                RelayService::Console => signer()?.check_console_access(),
+                RelayService::Deploy | RelayService::Ssh => signer().map(drop),
+            };
+            check_key()?;
+            pipe(RelayTargets::read()?.connect(node, service)?, check_key)
+        }
+    }
+}
+
+fn greet(dirs: &VerwalterDaemonDirs, fingerprint: &str, signer: AuthorizedSigner) -> Result<i32, String> {
+    // Without its daemon, this node cannot serve the client, which then tries the next one.
+    connect_locally(DEFAULT_PORT).map_err(|e| format!("verwalter is not running on this node: {e}"))?;
+    let key = ClusterSecretKey::read(&dirs.cluster_key)?;
+    let login = NamedLogin {
+        key: fingerprint.into(),
+        source: client_address(),
+        expires_at: UnixTime::now() + SESSION_LIFETIME,
+    };
+    let targets = RelayTargets::read()?;
+    let greeting = RelayGreeting {
+        node: targets.own_name,
+        user: signer.name,
+        login: login.to_token(&key),
+        peers: targets.peers,
+        console_domain: None,
+    };
+    print_text(&format!("{}\n", serde_json::json!(greeting)))
+}
+
+/// Adds a request of this SSH session to the audit history.
+pub fn audit(dirs: &VerwalterDaemonDirs, user: &str, action: &str, refusal: Option<&String>) {
+    let result = refusal.map_or("accepted".into(), |reason| format!("failed: {reason}"));
+    AuditRecord::new(user, &client_address(), action, &result).append(&dirs.storage);
+}
+
+/// `SSH_CONNECTION` has the client's address and port, followed by the server's address and port.
+fn ssh_connection_field(index: usize) -> Option<String> {
+    Some(
+        std::env::var("SSH_CONNECTION")
+            .ok()?
+            .split(' ')
+            .nth(index)?
+            .into(),
+    )
+}
+
+fn client_address() -> String {
+    ssh_connection_field(0).unwrap_or_else(|| "unknown".into())
+}
+
+fn connect_locally(port: u16) -> io::Result<TcpStream> {
+    connect::to_loopback(RELAY_SOURCE_ADDRESS, port)
+}
+
+/// The nodes to which the relay may connect.
+struct RelayTargets {
+    own_name: String,
+    peers: BTreeMap<String, RelayPeer>,
+}
+
+impl RelayTargets {
+    fn read() -> Result<RelayTargets, String> {
+        let mut client = DaemonApiClient::new(None, CONNECT_TIMEOUT)?;
+        let mut get = |path| {
+            let response = client.get((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(), path);
+            response.map_err(|e| format!("verwalter on the entry node does not respond: {e}"))
+        };
+        let (status, peers) = (get("/v1/status")?, get("/v1/peers")?);
+        let peers = peers.as_array().into_iter().flatten().filter_map(|peer| {
+            let address = parse_address(peer["primary_addr"].as_str()?)?.ip();
+            Some((
+                peer["hostname"].as_str()?.into(),
+                RelayPeer {
+                    address,
+                    ssh_port: None,
+                    host_keys: Vec::new(),
+                },
+            ))
+        });
+        Ok(RelayTargets {
+            own_name: status["hostname"].as_str().unwrap_or_default().into(),
+            peers: peers.collect(),
+        })
+    }
+
+    fn connect(&self, node: &str, service: RelayService) -> Result<TcpStream, String> {
+        let ip = node.parse::<IpAddr>().ok();
+        let peer = self
+            .peers
+            .get(node)
+            .or_else(|| self.peers.values().find(|peer| Some(peer.address) == ip));
+        let port = match service {
+            RelayService::Deploy => DEFAULT_DEPLOY_PORT,
+            RelayService::Console => DEFAULT_PORT,
+            // Without a member list, all nodes are assumed to have this node's port.
+            RelayService::Ssh => peer
+                .and_then(|peer| peer.ssh_port)
+                .or_else(|| ssh_connection_field(3)?.parse().ok())
+                .unwrap_or(DEFAULT_SSH_PORT),
+        };
+        let is_own =
+            |ip: IpAddr| ip.is_loopback() || interfaces::addresses().is_ok_and(|own| own.contains(&ip));
+        let stream = match peer.map(|peer| peer.address).or(ip) {
+            ip if node == self.own_name || ip.is_some_and(is_own) => connect_locally(port),
+            Some(ip) if peer.is_some() => {
+                TcpStream::connect_timeout(&SocketAddr::new(ip, port), CONNECT_TIMEOUT)
+            }
+            _ => {
+                return Err(format!(
+                    "{node} is not a member of this cluster; `verwalter nodes` lists the nodes"
+                ))
+            }
+        };
+        stream.map_err(|e| format!("{} cannot connect to port {port} of {node}: {e}", self.own_name))
+    }
+}

@@ -1,0 +1,60 @@
+//! Adds deployments to the audit history.
+
+use crate::cluster::ClockReading;
+use crate::http::{HttpRequest, HttpResponse};
+use crate::verwalter::applications::admission::release_rules::{
+    CANCEL_JOB_VARIABLE, CANCEL_VARIABLE, RESTART_VARIABLE, ROLLBACK_VARIABLE, STOPPED_VARIABLE,
+};
+use crate::verwalter::audit::AuditRecord;
+use crate::verwalter::distribution::auth;
+use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::verwalter::distribution::process::routes::DistributionApiRejection;
+use crate::verwalter::distribution::process::{deploy_api, ImageDistributionProcess};
+
+/// Handles the upload of a manifest. A client sends its manifest several times, so only the request that stores or
+/// refuses the release is recorded.
+pub fn handle_manifest_upload(
+    process: &mut ImageDistributionProcess,
+    source: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    let release = SignedReleaseManifest::parse(&String::from_utf8_lossy(&request.body)).ok();
+    let new_release = release.filter(|release| process.store.releases.get(&release.name()).is_none());
+    let response = deploy_api::handle_manifest_upload(process, request, now);
+    let (Some(release), Ok(signer)) = (new_release, auth::authenticate(&process.rules, request, now.wall))
+    else {
+        return response;
+    };
+    let result = match &response {
+        Err((_, reason)) => format!("failed: {reason}"),
+        Ok(_) if process.store.releases.get(&release.name()).is_some() => "accepted".into(),
+        Ok(_) => return response,
+    };
+    AuditRecord::new(&signer.name, source, &describe(&release), &result).append(&process.settings.storage);
+    response
+}
+
+fn describe(release: &SignedReleaseManifest) -> String {
+    let manifest = &release.manifest;
+    let verbs = [
+        (CANCEL_VARIABLE, "cancel"),
+        (CANCEL_JOB_VARIABLE, "cancel"),
+        (ROLLBACK_VARIABLE, "rollback"),
+        (STOPPED_VARIABLE, "stop or start"),
+        (RESTART_VARIABLE, "restart"),
+    ];
+    let verb = verbs
+        .iter()
+        .find(|(variable, _)| manifest.variables.contains_key(*variable));
+    let subject = if release.is_configuration() {
+        "configuration"
+    } else {
+        &manifest.application
+    };
+    format!(
+        "{} {subject} as {}",
+        verb.map_or("deploy", |(_, verb)| verb),
+        manifest.version
+    )
+}

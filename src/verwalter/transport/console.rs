@@ -1,0 +1,69 @@
+//! `verwalter console`, which opens the web UI with a login in the name of the user's key.
+
+use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+
+use super::openssh::{failure_reason, spawn_error};
+use super::protocol::{RelayRequest, RelayService};
+use super::streams::forward_port;
+use super::ClusterConnection;
+use crate::cli::output::{print, stdout_error};
+
+/// Prints a link to the console domain. Without a domain, or with a `port`, serves the web UI on loopback instead.
+pub fn run(connection: &ClusterConnection, port: Option<u16>, opens_browser: bool) -> Result<i32, String> {
+    let ssh = connection
+        .ssh()
+        .ok_or("the console needs an SSH destination; write the nodes as ssh://HOST")?;
+    let login = ssh
+        .entry_command(&RelayRequest::Login.to_string(), false)?
+        .output()
+        .map_err(spawn_error)?;
+    if !login.status.success() {
+        return Err(failure_reason(&login.stderr));
+    }
+    let greeting = &ssh.greeting;
+    let show = |origin: String| {
+        let url = format!("{origin}/#pass={}", greeting.login);
+        if opens_browser {
+            open_browser(&url);
+        }
+        print(&format!(
+            "logged in as {} through {}: {url}\n",
+            greeting.user, greeting.node
+        ))
+        .map_err(stdout_error)
+    };
+    if let (Some(domain), None) = (&greeting.console_domain, port) {
+        return show(format!("https://{domain}")).map(|()| 0);
+    }
+    let port = port.unwrap_or(0);
+    let failure = |e| format!("cannot listen on 127.0.0.1:{port}: {e}; choose another port with --port");
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(failure)?;
+    show(format!("http://{}", listener.local_addr().map_err(failure)?))?;
+    crate::report!("the link works until you press Ctrl-C");
+    forward_port(&listener, || {
+        let request = RelayRequest::Connect {
+            node: &ssh.entry_node()?,
+            service: RelayService::Console,
+        };
+        ssh.entry_command(&request.to_string(), false)
+    })
+}
+
+/// A failure is ignored, because the user can open the printed link.
+fn open_browser(url: &str) {
+    if ["DISPLAY", "WAYLAND_DISPLAY"]
+        .iter()
+        .any(|name| std::env::var_os(name).is_some())
+    {
+        let mut opener = Command::new("xdg-open");
+        opener
+            .arg(url)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        // In its own process group, the browser survives Ctrl-C.
+        let _ = opener.process_group(0).spawn();
+    }
+}

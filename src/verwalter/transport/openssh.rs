@@ -1,0 +1,123 @@
+//! Builds the `ssh` commands that log in to a node as the user `app`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_derive::{Deserialize, Serialize};
+
+/// The host name in the `known_hosts` files that verwalter writes. With one name for all nodes, a file does not
+/// depend on the aliases and ports through which a client reaches them.
+const HOST_KEY_ALIAS: &str = "verwalter-node";
+
+/// The settings that override the user's ssh configuration. Ports, jump hosts and known hosts still apply.
+const SSH_OPTIONS: &[&str] = &[
+    "User=app",
+    "BatchMode=yes",
+    "IdentitiesOnly=yes",
+    "PreferredAuthentications=publickey",
+    "StrictHostKeyChecking=accept-new",
+    // The user's own shared connection may have logged in with another key.
+    "ControlPath=none",
+    "ControlPersist=no",
+    "ClearAllForwardings=yes",
+    "ForwardAgent=no",
+    "ForwardX11=no",
+    "RemoteCommand=none",
+    "LogLevel=ERROR",
+    "ConnectTimeout=5",
+    "ServerAliveInterval=3",
+    "ServerAliveCountMax=4",
+];
+const PINNING_OPTIONS: [&str; 5] = [
+    "StrictHostKeyChecking=yes",
+    "GlobalKnownHostsFile=/dev/null",
+    "UpdateHostKeys=no",
+    "VerifyHostKeyDNS=no",
+    "CheckHostIP=no",
+];
+
+/// The client's key, and the host keys that it accepts.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SshCredentials {
+    pub key_file: PathBuf,
+    /// The file with the only accepted host keys. Without it, ssh trusts a host's key on first use.
+    pub known_hosts: Option<PathBuf>,
+    has_host_key_alias: bool,
+}
+
+impl SshCredentials {
+    pub fn new(key_file: &Path, known_hosts: Option<&Path>) -> Result<SshCredentials, String> {
+        let read = |path: &Path| {
+            std::fs::read_to_string(path).map_err(|e| {
+                format!(
+                    "cannot read the host keys in {}: {e}; use the file known_hosts from the cluster directory",
+                    path.display()
+                )
+            })
+        };
+        let text = known_hosts.map(read).transpose()?.unwrap_or_default();
+        Ok(SshCredentials {
+            key_file: key_file.into(),
+            known_hosts: known_hosts.map(PathBuf::from),
+            has_host_key_alias: text
+                .lines()
+                .any(|line| line.split(' ').next() == Some(HOST_KEY_ALIAS)),
+        })
+    }
+
+    /// Returns `ssh` without a destination. `overrides` take precedence, because ssh uses an option's first value.
+    pub fn command(&self, overrides: &[&str]) -> Command {
+        let mut options = Vec::from_iter(overrides.iter().map(|option| option.to_string()));
+        if let Some(path) = &self.known_hosts {
+            let path = path.display().to_string().replace('%', "%%").replace('"', "\\\"");
+            options.push(format!("UserKnownHostsFile=\"{path}\""));
+            options.extend(PINNING_OPTIONS.map(String::from));
+            options.extend(
+                self.has_host_key_alias
+                    .then(|| format!("HostKeyAlias={HOST_KEY_ALIAS}")),
+            );
+        }
+        let options = options
+            .iter()
+            .map(String::as_str)
+            .chain(SSH_OPTIONS.iter().copied());
+        let mut ssh = Command::new("ssh");
+        ssh.args(options.flat_map(|option| ["-o", option]));
+        ssh.arg("-i").arg(&self.key_file);
+        ssh
+    }
+}
+
+/// Formats a `known_hosts` file from pairs of a node's name and one of its public host keys.
+pub fn known_hosts_text<'a>(keys: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let line = |(node, key): (&str, &str)| {
+        let key = Vec::from_iter(key.split_whitespace().take(2)).join(" ");
+        format!("{HOST_KEY_ALIAS} {key} {node}\n")
+    };
+    keys.into_iter().map(line).collect()
+}
+
+pub fn terminal_flag(has_terminal: bool) -> &'static str {
+    if has_terminal {
+        "-tt"
+    } else {
+        "-T"
+    }
+}
+
+pub fn spawn_error(error: io::Error) -> String {
+    format!("cannot run ssh: {error}; install the package openssh-client")
+}
+
+/// Joins the error output of ssh and of the remote command into one line.
+pub fn failure_reason(stderr: &[u8]) -> String {
+    let text = String::from_utf8_lossy(stderr).replace("Fatal error: ", "");
+    let lines = text
+        .lines()
+        .filter(|line| !line.starts_with('@') && !line.is_empty());
+    match Vec::from_iter(lines).join(" ").trim_end_matches('.') {
+        "" => "the connection was lost".into(),
+        reason => reason.into(),
+    }
+}

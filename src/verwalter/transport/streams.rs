@@ -1,0 +1,165 @@
+//! Carries a TCP connection over the standard input and output of an SSH session.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::process::{Child, Command};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use super::openssh::{failure_reason, spawn_error};
+use crate::sys::{poll, process};
+
+/// Interval at which a node checks that the key of an open session is still authorized.
+pub const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const COPY_BUFFER_BYTES: usize = 64 << 10;
+
+/// An `ssh` process as a non-blocking stream, whose errors have the message that ssh or the relay printed.
+#[derive(Debug)]
+pub(super) struct SshProcess {
+    child: Child,
+    pub stream: UnixStream,
+    stderr: UnixStream,
+}
+
+impl SshProcess {
+    pub fn spawn(mut ssh: Command) -> Result<SshProcess, String> {
+        let mut spawn = || {
+            let ((stream, remote), (stderr, remote_stderr)) = (UnixStream::pair()?, UnixStream::pair()?);
+            stream.set_nonblocking(true)?;
+            stderr.set_nonblocking(true)?;
+            let child = spawn_on_socket(ssh.stderr(OwnedFd::from(remote_stderr)), remote.into())?;
+            Ok(SshProcess {
+                child,
+                stream,
+                stderr,
+            })
+        };
+        spawn().map_err(spawn_error)
+    }
+
+    pub fn is_running(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
+    }
+
+    fn with_reason(&mut self, result: io::Result<usize>) -> io::Result<usize> {
+        let has_ended = result
+            .as_ref()
+            .map_or_else(|e| e.kind() != io::ErrorKind::WouldBlock, |count| *count == 0);
+        if !has_ended {
+            return result;
+        }
+        let mut stderr = Vec::new();
+        // The read ends with `WouldBlock` if another process still has the socket open.
+        let _ = self.stderr.read_to_end(&mut stderr);
+        Err(io::Error::other(failure_reason(&stderr)))
+    }
+}
+
+impl Read for SshProcess {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let result = self.stream.read(buffer);
+        self.with_reason(result)
+    }
+}
+
+impl Write for SshProcess {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let flags = nix::sys::socket::MsgFlags::MSG_NOSIGNAL;
+        let result = nix::sys::socket::send(self.stream.as_raw_fd(), bytes, flags);
+        self.with_reason(result.map_err(io::Error::from))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl AsFd for SshProcess {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.as_fd()
+    }
+}
+
+impl Drop for SshProcess {
+    fn drop(&mut self) {
+        if !self.is_running() {
+            return;
+        }
+        // A `ProxyJump` process would keep waiting for an unreachable node for minutes.
+        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.child.id()));
+        for pid in children.unwrap_or_default().split(' ').flat_map(str::parse) {
+            let _ = process::kill(pid, libc::SIGTERM);
+        }
+        let _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+fn spawn_on_socket(command: &mut Command, socket: OwnedFd) -> io::Result<Child> {
+    command.stdin(socket.try_clone()?).stdout(socket).spawn()
+}
+
+/// On the workstation, starts one `session` for each client of `listener`, until a signal ends the command.
+/// Returns the exit code.
+pub fn forward_port(
+    listener: &TcpListener,
+    mut session: impl FnMut() -> Result<Command, String>,
+) -> Result<i32, String> {
+    let failure = |e: io::Error| format!("cannot accept a local connection: {e}");
+    let signals = poll::SignalReceiver::with_hangup(&[libc::SIGINT, libc::SIGTERM]).map_err(failure)?;
+    let mut children = Vec::<Child>::new();
+    loop {
+        poll::wait(&[listener.as_fd(), signals.fd()], None).map_err(failure)?;
+        if let Some(signal) = signals.drain().map_err(failure)?.first() {
+            return Ok(128 + signal);
+        }
+        let (client, _) = listener.accept().map_err(failure)?;
+        let _ = client.set_nodelay(true);
+        children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+        match session().and_then(|mut ssh| spawn_on_socket(&mut ssh, client.into()).map_err(spawn_error)) {
+            Ok(child) => children.push(child),
+            Err(reason) => crate::report!("{reason}"),
+        }
+    }
+}
+
+/// On a node, connects standard input and output to `service`, until either side closes or `check_key` fails.
+/// The process must exit afterwards.
+pub fn pipe(service: TcpStream, check_key: impl Fn() -> Result<(), String>) -> Result<i32, String> {
+    let (finished, has_finished) = mpsc::channel();
+    // Each direction has a thread, so that a slow reader blocks neither the other direction nor the key check.
+    let start = || {
+        service.set_nodelay(true)?;
+        let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        let sender = service.try_clone()?;
+        thread::Builder::new().spawn(move || {
+            copy(&input, &sender);
+            sender.shutdown(Shutdown::Write)
+        })?;
+        thread::Builder::new().spawn(move || {
+            copy(&service, &output);
+            finished.send(())
+        })
+    };
+    start().map_err(|e| format!("cannot relay the connection: {e}"))?;
+    while has_finished.recv_timeout(KEY_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout)
+        && !poll::has_hung_up(io::stdout().as_fd())
+    {
+        check_key()?;
+    }
+    Ok(0)
+}
+
+/// Unlike `io::copy`, this avoids splice(2), which locks sshd's pipe while it waits for the socket.
+fn copy(mut from: impl Read, mut to: impl Write) {
+    let mut buffer = vec![0; COPY_BUFFER_BYTES];
+    while let Ok(count @ 1..) = from.read(&mut buffer) {
+        if to.write_all(&buffer[..count]).is_err() {
+            return;
+        }
+    }
+}
