@@ -21,7 +21,7 @@ setup() {
 allow_root() { for node in $NODES; do cp "$CLUSTER/home/.ssh/id_ed25519.pub" "$CLUSTER/$node/root/.ssh/authorized_keys"; done; }
 admin() { workstation timeout 300 verwalter "$@"; }
 new_key() { ssh-keygen -q -t ed25519 -N '' -f "$1"; }
-ps_with_key() { admin app ps --to alpha --key "$1" shop; }
+ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
 
 @test "a domain is added, listed and removed without a restart" {
     before=$(instances web)
@@ -83,4 +83,83 @@ ps_with_key() { admin app ps --to alpha --key "$1" shop; }
     prints '^editor +active +- ' admin keys
     ls -d "$CLUSTER"/*/lib/lithos-data/blog
     serves one
+}
+
+@test "status, drain and alerts need only the owner key" {
+    within 60 admin status
+    prints '^beta +up' admin nodes
+    prints '"hostname": "beta"' admin --node beta status --json
+    prints '^alpha is empty' admin drain alpha
+    [[ $(instances '[a-z]+') != *alpha* ]]
+    admin drain --undo alpha
+    admin balance
+    prints shop admin events
+    admin logs shop
+    admin check-ports
+    [ "$(admin read-token)" = "$(on alpha cantal read-token)" ]
+
+    prints 'alerts, 2 nodes' admin alerts
+    id=$(admin alerts silence 2h node=beta --comment "Ada's disk" | sed -E 's/^silence ([^:]+):.*/\1/')
+    prints "^silence $id: node=beta .*Ada's disk" on beta cantal alerts
+    admin alerts unsilence "$id"
+    [[ $(admin alerts) != *"$id"* ]]
+}
+
+@test "a local port reaches the database on another node" {
+    prints 'has no service "localhost"' admin port-forward shop localhost 0:5432
+    prints 'cannot connect to port 1 ' admin port-forward shop db 0:1
+    run -2 admin port-forward shop db 70000
+    background verwalter port-forward shop db 15432:5432
+    within 30 grep -q '^forwarding 127.0.0.1:15432 ' "$CLUSTER/output"
+    for row in first second; do workstation curl -fsS --data "$row" 'http://127.0.0.1:15432/cgi-bin/table?forwarded'; done
+    [ "$(rows forwarded | xargs)" = 'first second' ]
+    prints 'Address already in use' admin port-forward shop db 15432:5432
+}
+
+@test "a colleague needs no cluster directory, and has only the rights of the key" {
+    new_key carol
+    admin keys add carol.pub --console read
+    printf '%s\n' 'deploy-to: ["ssh://alpha"]' 'deploy-key: ~/carol' >.vagga.yaml
+    carol() { workstation env HOME="$PWD" timeout 60 verwalter "$@"; }
+    prints '^Leader' carol status
+    prints 'alerts, 2 nodes' carol alerts
+    prints 'not an owner key' carol read-token
+    run -1 carol drain alpha
+    run -1 carol port-forward shop db 0:5432
+    contains "$output" carol
+}
+
+@test "an interrupted key rotation can be repeated, and restarts no container" {
+    key() { cat "$CLUSTER/$1/etc/orchestration.key"; }
+    prints 'Nothing was changed' admin rotate-key
+    allow_root
+    cp -r "$DIRECTORY" outdated
+    sed -i '/name: "beta"/,$d' outdated/nodes.yaml
+    prints 'reports 2 nodes, whereas nodes.yaml lists 1' admin rotate-key --cluster outdated
+
+    old=$(key alpha)
+    background verwalter rotate-key
+    within 60 test -e "$CLUSTER/alpha/etc/orchestration.key.old"
+    background_stop
+    before=$(instances '[a-z]+')
+    admin rotate-key
+    [[ $(key alpha) != "$old" && $(key alpha) == "$(key beta)" ]]
+    run ! compgen -G "$CLUSTER/*/etc/orchestration.key.*"
+    [ "$(instances '[a-z]+')" = "$before" ]
+    admin status
+    release one
+}
+
+@test "a second cluster leaves the default unchanged until it is selected, and gets another node" {
+    server_create gamma delta
+    admin setup --yes --cluster "$CLUSTER/home/lab" root@gamma
+    prints '^beta ' admin nodes
+    prints '^gamma ' admin nodes --cluster lab
+    admin clusters use lab
+    run -1 shop _ps
+    admin nodes add --yes root@delta
+    prints '^delta ' admin nodes
+    admin clusters use production
+    shop _ps
+    machine_kill gamma delta
 }

@@ -34,7 +34,7 @@ at_the_desk() {
     servers_empty "$VAGGA_SOURCE" alpha beta gamma delta
     servers_boot alpha beta gamma delta
     run at_the_desk "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/advanced/manual-cluster.md \
-        "$VAGGA_DOCS"/{advanced/custom-releases,operations/cluster-key,advanced/custom-scaling}.md
+        "$VAGGA_DOCS"/{advanced/custom-releases,advanced/manual-key-rotation,advanced/custom-scaling}.md
     echo "$output"
     [ "$status" -eq 0 ]
 }

@@ -45,6 +45,8 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_setup", tables(&provision::setup::TOOL)),
         ("verwalter_new", tables(&provision::new::TOOL)),
         ("verwalter_prepare", tables(&provision::prepare::TOOL)),
+        ("verwalter_alerts", tables(&workstation::node_programs::ALERTS)),
+        ("verwalter_console", tables(&workstation::console::TOOL)),
         ("verwalter_apply", tables(&workstation::apply::TOOL)),
         ("verwalter_apps", tables(&workstation::apps::TOOL)),
         ("verwalter_clusters", tables(&workstation::clusters::TOOL)),

@@ -28,6 +28,30 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         main: provision::new::main,
     },
     MulticallSubcommand {
+        name: "alerts",
+        about: "List, silence or test alerts",
+        tool: || workstation::node_programs::ALERTS.untyped(),
+        main: workstation::node_programs::alerts,
+    },
+    MulticallSubcommand {
+        name: "read-token",
+        about: "Print the token with which Prometheus reads the metrics",
+        tool: || workstation::node_programs::READ_TOKEN.untyped(),
+        main: workstation::node_programs::read_token,
+    },
+    MulticallSubcommand {
+        name: "console",
+        about: "Open the web UI",
+        tool: || workstation::console::TOOL.untyped(),
+        main: workstation::console::main,
+    },
+    MulticallSubcommand {
+        name: "port-forward",
+        about: "Connect a local port to a service, such as the database",
+        tool: || workstation::port_forward::TOOL.untyped(),
+        main: workstation::port_forward::main,
+    },
+    MulticallSubcommand {
         name: "apps",
         about: "List or remove applications",
         tool: || workstation::apps::TOOL.untyped(),
@@ -110,7 +134,7 @@ pub fn main() -> i32 {
         .and_then(|name| name.to_str())
     {
         Some("verwalter_render") => render::main(),
-        Some("verwalter_ctl") => ctl::main(),
+        Some("verwalter_ctl") => workstation::remote_ctl::main(),
         Some("verwalter_plan") => plan::main(),
         Some("verwalter_simulate") => simulate::main(),
         _ => dispatch(args.collect()),
@@ -192,7 +216,7 @@ fn first_word_index(overview: &CliProgramSpec<()>, args: &[OsString]) -> Option<
 
 /// Runs the subcommand that is the first of `args`.
 fn run_command(overview: &CliProgramSpec<()>, args: &[OsString]) -> i32 {
-    let run_ctl = || run_as(ctl::flags::TOOL.name, NAME, args, ctl::main);
+    let run_ctl = || run_as(ctl::flags::TOOL.name, NAME, args, workstation::remote_ctl::main);
     let Some((name, rest)) = args.split_first() else {
         return run_ctl();
     };

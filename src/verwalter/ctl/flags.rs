@@ -15,6 +15,7 @@ pub enum VerwalterCtlOption {
     Node,
     /// `--json`
     Json,
+    Cluster,
     /// `--cluster-key`
     ClusterKey,
     /// `--follow`
@@ -81,6 +82,12 @@ const NODE: CliOption<VerwalterCtlOption> = CliOption::new(
 .takes("NODE");
 const JSON: CliOption<VerwalterCtlOption> =
     CliOption::new(VerwalterCtlOption::Json, &["--json"], "Print JSON");
+const CLUSTER: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Cluster,
+    &["--cluster"],
+    "Name or directory of the cluster to reach through SSH (default on a workstation: ./cluster, or else the default in `verwalter clusters`)",
+)
+.takes("DIR");
 const CLUSTER_KEY: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::ClusterKey,
     &["-k", "--cluster-key"],
@@ -278,25 +285,25 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "status",
             about: "Show the leader, the status of the schedule, and errors",
-            flags: &[NODE, JSON, CLUSTER_KEY],
+            flags: &[NODE, JSON, CLUSTER, CLUSTER_KEY],
             positionals: &[],
         },
         CliSubcommandSpec {
             name: "roles",
             about: "List roles with their versions, nodes and problems",
-            flags: &[NODE, JSON, CLUSTER_KEY],
+            flags: &[NODE, JSON, CLUSTER, CLUSTER_KEY],
             positionals: &[OPTIONAL_ROLE],
         },
         CliSubcommandSpec {
             name: "nodes",
             about: "List nodes with their status and roles",
-            flags: &[NODE, JSON, CLUSTER_KEY],
+            flags: &[NODE, JSON, CLUSTER, CLUSTER_KEY],
             positionals: &[],
         },
         CliSubcommandSpec {
             name: "images",
             about: "List deployed images, the nodes that have them, and why they are retained",
-            flags: &[NODE, JSON, CLUSTER_KEY],
+            flags: &[NODE, JSON, CLUSTER, CLUSTER_KEY],
             positionals: &[PositionalArg { name: "APPLICATION", help: "List only the images of this application", ..OPTIONAL_ROLE }],
         },
         CliSubcommandSpec {
@@ -325,13 +332,13 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "check-ports",
             about: "Check the ports between this node and all others in both directions, and print the missing firewall rules",
-            flags: &[JSON, CLUSTER_KEY],
+            flags: &[JSON, CLUSTER, CLUSTER_KEY],
             positionals: &[],
         },
         CliSubcommandSpec {
             name: "events",
             about: "Print the cluster history: leader changes, failures, moves, releases and operator actions",
-            flags: &[AUDIT, NODE, JSON, CLUSTER_KEY],
+            flags: &[AUDIT, NODE, JSON, CLUSTER, CLUSTER_KEY],
             positionals: &[PositionalArg {
                 name: "WORD",
                 help: "Print only events that contain this word, such as a role or node name",
@@ -341,19 +348,19 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "files",
             about: "List nodes whose scheduler, templates or runtime metadata differ from the leader's",
-            flags: &[NODE, JSON, CLUSTER_KEY],
+            flags: &[NODE, JSON, CLUSTER, CLUSTER_KEY],
             positionals: &[],
         },
         CliSubcommandSpec {
             name: "logs",
             about: "Print the deployment log of a role on one node, or the scheduler's change log if no role is given",
-            flags: &[NODE, FOLLOW, CLUSTER_KEY],
+            flags: &[NODE, FOLLOW, CLUSTER, CLUSTER_KEY],
             positionals: &[OPTIONAL_ROLE],
         },
         CliSubcommandSpec {
             name: "action",
             about: "Send an action to the scheduler and print its response",
-            flags: &[NODE, DRY_RUN, CLUSTER_KEY],
+            flags: &[NODE, DRY_RUN, CLUSTER, CLUSTER_KEY],
             positionals: &[
                 ROLE,
                 rest("ACTION", "Action name followed by KEY=VALUE parameters. Alternatively, pass the whole action as \
@@ -363,7 +370,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "drain",
             about: "Move all instances off a node and stop scheduling new ones on it",
-            flags: &[NODE, UNDO, NO_WAIT, DRY_RUN, CLUSTER_KEY],
+            flags: &[NODE, UNDO, NO_WAIT, DRY_RUN, CLUSTER, CLUSTER_KEY],
             positionals: &[PositionalArg {
                 name: "HOST",
                 help: "Node name, as printed by `verwalter nodes`",
@@ -373,25 +380,25 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "balance",
             about: "Spread the instances of one role, or of all roles, evenly across the nodes",
-            flags: &[NODE, DRY_RUN, CLUSTER_KEY],
+            flags: &[NODE, DRY_RUN, CLUSTER, CLUSTER_KEY],
             positionals: &[OPTIONAL_ROLE],
         },
         CliSubcommandSpec {
             name: "retry",
             about: "Retry the version of a role that was rolled back",
-            flags: &[NODE, CLUSTER_KEY],
+            flags: &[NODE, CLUSTER, CLUSTER_KEY],
             positionals: &[ROLE],
         },
         CliSubcommandSpec {
             name: "diff",
             about: "Compare an earlier schedule with the current one, or two earlier schedules",
-            flags: &[NODE, JSON, CLUSTER_KEY],
+            flags: &[NODE, JSON, CLUSTER, CLUSTER_KEY],
             positionals: &[rest("BACKUP", "Backup names from `verwalter diff list` (default: the latest backup that differs)")],
         },
         CliSubcommandSpec {
             name: "rollback",
             about: "Restore an earlier schedule of the whole cluster; the scheduler continues from it",
-            flags: &[NODE, CLUSTER_KEY],
+            flags: &[NODE, CLUSTER, CLUSTER_KEY],
             positionals: &[PositionalArg {
                 name: "BACKUP",
                 help: "Backup name, as printed by `verwalter diff list` on the leader",
@@ -401,13 +408,13 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "render",
             about: "Render a role again from the current schedule",
-            flags: &[NODE, ALL, CLUSTER_KEY],
+            flags: &[NODE, ALL, CLUSTER, CLUSTER_KEY],
             positionals: &[ROLE],
         },
         CliSubcommandSpec {
             name: "restore",
             about: "Restore the previous rendered state of a role until the schedule changes it",
-            flags: &[NODE, ALL, CLUSTER_KEY],
+            flags: &[NODE, ALL, CLUSTER, CLUSTER_KEY],
             positionals: &[ROLE],
         },
         CliSubcommandSpec {
@@ -418,9 +425,9 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         },
         CliSubcommandSpec {
             name: "rotate-key",
-            about: "Generate a new cluster key and print the commands that distribute it",
-            flags: &[NODE, CLUSTER_KEY],
-            positionals: &[rest("LOST", "Lost or compromised nodes that must not receive the new key")],
+            about: "Replace the cluster key. On a node, print the commands that do so",
+            flags: &[NODE, CLUSTER, CLUSTER_KEY],
+            positionals: &[rest("LOST", "On a node, lost or compromised nodes that must not receive the new key")],
         },
     ],
     value_completions: &[("FILE", ShellCompletionKind::Files)],

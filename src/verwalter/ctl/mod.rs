@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 
 use serde_json::{json, Map, Value};
 
-use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND, TOOL};
+use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND};
 use self::show::NodeStatusResponses;
 use super::remote::{self, explain_error};
 use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange};
@@ -36,12 +36,8 @@ struct VerwalterClient {
     address: SocketAddr,
 }
 
-/// Runs `verwalter_ctl` and returns its exit code.
-pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed))
-}
-
-fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
+/// Runs a command against the local daemon, or the one that `--node` names.
+pub fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
     let words: Vec<&str> = parsed.positionals.iter().map(String::as_str).collect();
     match words[..] {
         ["deploy", ref path @ ..] => return deploy::deploy(parsed, path.first().copied()),
@@ -55,7 +51,19 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         }
         _ => {}
     }
-    let mut client = VerwalterClient::from_args(parsed)?;
+    run_with_client(
+        parsed,
+        DaemonApiClient::new(load_cluster_key(parsed)?, remote::REQUEST_TIMEOUT)?,
+    )
+}
+
+/// Runs a command that needs only the HTTP API.
+pub fn run_with_client(
+    parsed: &ParsedArgs<VerwalterCtlOption>,
+    remote: DaemonApiClient,
+) -> Result<i32, String> {
+    let words: Vec<&str> = parsed.positionals.iter().map(String::as_str).collect();
+    let mut client = VerwalterClient::from_args(parsed, remote)?;
     let is_json = parsed.has(VerwalterCtlOption::Json);
     match words[..] {
         ["status"] => status(&mut client, is_json),
@@ -125,8 +133,10 @@ fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
 impl VerwalterClient {
     /// Creates a client for the node that `--node` names, or for the local node. Fails if the node is
     /// unknown.
-    fn from_args(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<VerwalterClient, String> {
-        let mut remote = DaemonApiClient::new(load_cluster_key(parsed)?, remote::REQUEST_TIMEOUT)?;
+    fn from_args(
+        parsed: &ParsedArgs<VerwalterCtlOption>,
+        mut remote: DaemonApiClient,
+    ) -> Result<VerwalterClient, String> {
         let local = SocketAddr::from(([127, 0, 0, 1], remote::DEFAULT_PORT));
         let address = match parsed.last(VerwalterCtlOption::Node) {
             None => local,

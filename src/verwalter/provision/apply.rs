@@ -1,6 +1,7 @@
 //! Changes files in the cluster directory and deploys it. Every command that edits the configuration takes these
 //! steps: check the directory against the cluster, print the plan, write the files, and deploy.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
@@ -17,13 +18,13 @@ use crate::lithos_config::application::SandboxApplicationConfig;
 use crate::verwalter::applications::admission::sandbox_rules::{
     startup_fingerprints, validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
 };
-use crate::verwalter::ctl::resolve_addresses;
 use crate::verwalter::distribution::client::checkout::{ConfigCheckout, ProtectedChanges};
 use crate::verwalter::distribution::client::{check_configuration, DeployOptions};
 use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::CONFIGURATION;
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
 use crate::verwalter::distribution::revisions::ConfigListings;
+use crate::verwalter::transport::ClusterConnection;
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
@@ -33,6 +34,7 @@ pub struct OwnedCluster {
     pub inventory: ClusterInventory,
     /// The nodes to connect to, as in `deploy-to`.
     pub destinations: Vec<String>,
+    connection: OnceCell<ClusterConnection>,
 }
 
 impl OwnedCluster {
@@ -42,14 +44,43 @@ impl OwnedCluster {
         let inventory = ClusterInventory::read(&directory)?;
         Ok(OwnedCluster {
             destinations: inventory.addresses(),
+            connection: OnceCell::new(),
             directory,
             inventory,
         })
     }
 
+    pub fn require_nodes(&self) -> Result<(), String> {
+        if self.inventory.nodes.is_empty() {
+            return Err(format!(
+                "the directory \"{}\" lists no nodes; run `verwalter setup USER@HOST`",
+                self.directory.display()
+            ));
+        }
+        Ok(())
+    }
+
+    pub fn known_hosts(&self) -> Option<PathBuf> {
+        Some(self.directory.join("known_hosts")).filter(|path| path.exists())
+    }
+
+    /// Returns the connection that all steps of the command share.
+    pub fn connection(&self) -> Result<&ClusterConnection, String> {
+        if let Some(connection) = self.connection.get() {
+            return Ok(connection);
+        }
+        let opened = ClusterConnection::open(
+            &self.destinations,
+            &self.inventory.owner_key_path()?,
+            self.known_hosts().as_deref(),
+        )?;
+        Ok(self.connection.get_or_init(|| opened))
+    }
+
     /// Requests the configuration that is active on the nodes.
     pub fn fetch(&self) -> Result<DeployPreflightResponse, String> {
-        fetch_configuration(&self.destinations, &self.inventory.load_owner_key()?)
+        let key = self.inventory.load_owner_key()?;
+        fetch_configuration(self.connection()?, &key)
     }
 
     pub fn local_applications(&self) -> Result<ApplicationSettingsByName, String> {
@@ -209,12 +240,8 @@ impl ConfigurationChange {
         Ok(DeployOptions {
             path: cluster.directory.clone(),
             application: CONFIGURATION.into(),
-            addresses: cluster
-                .destinations
-                .iter()
-                .flat_map(|name| resolve_addresses(name))
-                .flatten()
-                .collect(),
+            addresses: cluster.connection()?.addresses(),
+            connection: cluster.connection()?.clone(),
             key: cluster.inventory.owner_key_path()?,
             wait: APPLY_TIMEOUT,
             // git removes `keys/` together with its last file, and that key must be revoked too.

@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::{write_file, yaml_list, yaml_string};
-use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
+use crate::cluster::api_client::parse_json_response;
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::http::{HttpMethod, OutgoingHttpRequest};
 use crate::secrets::{file, Ed25519PrivateKey};
 use crate::sys::time::UnixTime;
-use crate::verwalter::ctl::resolve_addresses;
 use crate::verwalter::distribution::auth;
 use crate::verwalter::distribution::manifest::CONFIGURATION;
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
+use crate::verwalter::transport::ClusterConnection;
 
 pub const DEFAULT_DIRECTORY: &str = "cluster";
 const NODES_FILE: &str = "nodes.yaml";
@@ -127,30 +127,29 @@ pub fn home() -> Result<PathBuf, String> {
         .ok_or_else(|| "the environment variable HOME is not set; set it to your home directory".into())
 }
 
-/// Requests the active configuration from the first of `addresses` that accepts the owner's `key`.
+/// Requests the active configuration from the first node that accepts the owner's `key`.
 pub fn fetch_configuration(
-    addresses: &[String],
+    connection: &ClusterConnection,
     key: &Ed25519PrivateKey,
 ) -> Result<DeployPreflightResponse, String> {
-    let mut client = DaemonApiClient::new(None, PREFLIGHT_TIMEOUT)?;
+    let mut client = connection.client(PREFLIGHT_TIMEOUT)?;
     let path = format!("/v1/terms/{CONFIGURATION}");
     let mut request = |address| {
         let authorization = auth::sign_request(key, "GET", &path, &[], UnixTime::now());
         let call = OutgoingHttpRequest::new(HttpMethod::Get, address, &path)
             .header("Authorization", &authorization.unwrap_or_default())
             .idle_timeout(PREFLIGHT_TIMEOUT);
-        let response = client.send_and_wait(call).map_err(|e| {
-            format!("{e}; check that the node is up and that its TCP port 8380 is open to this host")
+        let response = client.send_and_wait(call).map_err(|e| match connection.ssh() {
+            Some(_) => e.to_string(),
+            None => format!("{e}; check that the node is up and that its TCP port 8380 is open to this host"),
         })?;
         serde_json::from_value(parse_json_response(response)?).map_err(|e| format!("{address}: {e}"))
     };
     let mut error = "no node is known; run `verwalter setup USER@HOST`, or pass --to ADDRESS".to_string();
-    for name in addresses {
-        for address in resolve_addresses(name).map_err(|e| error = e).unwrap_or_default() {
-            match request(address) {
-                Ok(preflight) => return Ok(preflight),
-                Err(e) => error = e,
-            }
+    for address in connection.addresses() {
+        match request(address) {
+            Ok(preflight) => return Ok(preflight),
+            Err(e) => error = e,
         }
     }
     Err(error)

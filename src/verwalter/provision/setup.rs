@@ -23,6 +23,7 @@ use crate::secrets::openssh;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::ctl::setup::OPTIONS_FILE;
 use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
+use crate::verwalter::transport::ClusterConnection;
 
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -463,7 +464,8 @@ impl ClusterSetup {
             }
         };
         let addresses: Vec<String> = self.servers.iter().map(|server| server.ssh.host()).collect();
-        fetch_configuration(&addresses, &self.inventory.load_owner_key()?)
+        ClusterConnection::open(&addresses, &self.inventory.owner_key_path()?, None)
+            .and_then(|connection| fetch_configuration(&connection, &self.inventory.load_owner_key()?))
             .map_err(|e| format!("the nodes are set up, but this host cannot deploy to them: {e}"))?;
         Ok(leader)
     }

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::cluster_dir::{home, ClusterInventory};
 use super::{read_optional, with_yaml_key, write_file, yaml_list, yaml_string};
 use crate::config::keys::HasConfigSchema;
 use crate::config::YamlDocument;
+use crate::verwalter::transport::destination::ssh_destination;
 
 /// vagga's settings files in the home directory, with the highest precedence first.
 const FILES: [&str; 3] = [
@@ -15,17 +16,26 @@ const FILES: [&str; 3] = [
     ".vagga/settings.yaml",
     ".config/vagga/settings.yaml",
 ];
-const KEYS: [&str; 2] = ["deploy-to", "deploy-key"];
+const KEYS: [&str; 3] = ["deploy-to", "deploy-key", "deploy-known-hosts"];
 
 /// Updates the settings, and returns the file's path if it has changed. `previous` has the addresses that the
 /// cluster had before. Fails without a change if the settings belong to another cluster.
 pub fn update(inventory: &ClusterInventory, previous: &[String]) -> Result<Option<PathBuf>, String> {
-    write(inventory, Some(previous))
+    write(inventory, previous, None)
 }
 
 /// Replaces the settings of any other cluster.
-pub fn switch_to(inventory: &ClusterInventory) -> Result<Option<PathBuf>, String> {
-    write(inventory, None)
+pub fn switch_to(inventory: &ClusterInventory, directory: &Path) -> Result<Option<PathBuf>, String> {
+    write(inventory, &current_destinations(), Some(directory))
+}
+
+/// Returns the value of a setting that names a file. `name` is written with underscores.
+pub fn path_setting(name: &str) -> Option<PathBuf> {
+    let (value, _) = YamlDocument::parse("settings", &select_file().ok()?.1).scalar(name)?;
+    match value.strip_prefix("~/") {
+        Some(relative) => Some(home().ok()?.join(relative)),
+        None => Some(value.into()),
+    }
 }
 
 pub fn current_destinations() -> Vec<String> {
@@ -36,15 +46,19 @@ pub fn current_destinations() -> Vec<String> {
 
 /// Returns whether `deploy-to` names a node of this cluster.
 pub fn deploys_to(inventory: &ClusterInventory) -> bool {
-    let mut own = inventory.addresses();
+    let mut own = Vec::from_iter(inventory.nodes.iter().map(|node| ssh_destination(&node.ssh)));
     own.extend(inventory.nodes.iter().map(|node| node.address.clone()));
     current_destinations()
         .iter()
         .any(|destination| own.contains(destination))
 }
 
-fn write(inventory: &ClusterInventory, previous: Option<&[String]>) -> Result<Option<PathBuf>, String> {
-    let is_switch = previous.is_none();
+fn write(
+    inventory: &ClusterInventory,
+    previous: &[String],
+    switch_to: Option<&Path>,
+) -> Result<Option<PathBuf>, String> {
+    let is_switch = switch_to.is_some();
     let (path, text) = select_file()?;
     let addresses = inventory.addresses();
     let values = [yaml_list(&addresses), yaml_string(&inventory.owner_key)];
@@ -60,8 +74,7 @@ fn write(inventory: &ClusterInventory, previous: Option<&[String]>) -> Result<Op
     };
     let before = YamlDocument::parse("settings", &text);
     let current = deploy_to(&before);
-    let is_known =
-        |address: &String| addresses.contains(address) || previous.is_none_or(|old| old.contains(address));
+    let is_known = |address: &String| addresses.contains(address) || previous.contains(address);
     if !current.is_empty() && !current.iter().any(is_known) {
         return Err(refuse("its deploy-to names another cluster"));
     }
@@ -75,6 +88,10 @@ fn write(inventory: &ClusterInventory, previous: Option<&[String]>) -> Result<Op
     }
     if key.is_none() || is_switch {
         updated = with_yaml_key(&updated, KEYS[1], &format!(" {}", values[1]));
+    }
+    if let Some(directory) = switch_to.filter(|_| before.scalar("deploy_known_hosts").is_some()) {
+        let file = yaml_string(&directory.join("known_hosts").to_string_lossy());
+        updated = with_yaml_key(&updated, KEYS[2], &format!(" {file}"));
     }
     if updated == text {
         return Ok(None);

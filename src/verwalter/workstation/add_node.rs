@@ -25,12 +25,7 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
         let cluster = select_cluster(&parsed)?;
-        if cluster.inventory.nodes.is_empty() {
-            return Err(format!(
-                "{} has no nodes; create a cluster with `verwalter setup USER@HOST`",
-                cluster.directory.display()
-            ));
-        }
+        cluster.require_nodes()?;
         let mut setup = Command::new(executable::current_path()?);
         setup.args(["setup", "--directory"]).arg(&cluster.directory);
         setup.args(parsed.has(WorkstationOption::Yes).then_some("--yes"));

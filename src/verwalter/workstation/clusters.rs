@@ -86,7 +86,7 @@ fn make_default(name: &str) -> Result<(), String> {
             current.join(", ")
         ));
     }
-    if let Some(path) = vagga_settings::switch_to(&inventory)? {
+    if let Some(path) = vagga_settings::switch_to(&inventory, &directory)? {
         print_line(&format!("wrote deploy-to and deploy-key to {}", path.display()));
     }
     Ok(())

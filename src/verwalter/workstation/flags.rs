@@ -15,6 +15,13 @@ pub enum WorkstationOption {
     Yes,
     Name,
     Until,
+    Console,
+    Message,
+    Port,
+    To,
+    Key,
+    KnownHosts,
+    NoBrowser,
 }
 
 pub type WorkstationArgs = ParsedArgs<WorkstationOption>;

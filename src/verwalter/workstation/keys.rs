@@ -39,6 +39,12 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
                     "Date or time at which the key expires, such as 2031-04-05",
                 )
                 .takes("DATE"),
+                CliOption::new(
+                    WorkstationOption::Console,
+                    &["--console"],
+                    "Access to the web UI and the status: none, read or operate",
+                )
+                .takes("ACCESS"),
                 CLUSTER,
                 DRY_RUN,
                 FORCE,
@@ -102,19 +108,27 @@ fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
             .map(|key| openssh::fingerprint(&key));
         Some(json!({
             "name": name, "state": state, "applications": key.applications, "until": key.until,
-            "fingerprint": fingerprint,
+            "console": key.console, "fingerprint": fingerprint,
         }))
     };
     let rows = BTreeSet::from_iter(local.keys().chain(active.keys()))
         .into_iter()
         .filter_map(row);
-    print_list(parsed, ["name", "state", "applications", "until"], rows.collect())
+    print_list(
+        parsed,
+        ["name", "state", "applications", "console", "until"],
+        rows.collect(),
+    )
 }
 
 fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
     let (applications, until) = (parsed.positionals_from(2), parsed.last(WorkstationOption::Until));
-    if applications.is_empty() {
-        return Ok(TOOL.usage_error("name the applications that the key may deploy"));
+    let console = parsed.last(WorkstationOption::Console);
+    if !matches!(console, None | Some("none" | "read" | "operate")) {
+        return Ok(TOOL.usage_error("--console: expected none, read or operate"));
+    }
+    if applications.is_empty() && console.is_none() {
+        return Ok(TOOL.usage_error("name the applications that the key may deploy, or pass --console"));
     }
     if let Some(text) = until.filter(|text| has_passed(text) != Some(false)) {
         return Ok(TOOL.usage_error(&format!(
@@ -136,6 +150,11 @@ fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
         parsed.last(WorkstationOption::Name),
         applications,
     )?;
+    match console {
+        Some("none") => file.unset(&["console"])?,
+        Some(access) => file.set(&["console"], access)?,
+        None => {}
+    }
     if let Some(until) = until {
         file.set(&["until"], until)?;
     }

@@ -6,9 +6,15 @@ pub mod add_node;
 pub mod apply;
 pub mod apps;
 pub mod clusters;
+pub mod console;
 pub mod domains;
 mod flags;
 pub mod keys;
+pub mod node_programs;
+pub mod port_forward;
+pub mod remote_ctl;
+mod rotate_key;
+mod session;
 
 use serde_json::Value;
 

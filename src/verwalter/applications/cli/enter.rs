@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::daemon_dirs::VerwalterDaemonDirs;
-use super::{exit_code, print_text, relay};
+use super::{exit_code, owner_commands, print_text, relay, service_port};
 use crate::config::document::read_limited;
 use crate::config::YamlDocument;
 use crate::daemon::executable;
@@ -27,6 +27,7 @@ use crate::verwalter::applications::node::protocol::{
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::events::ClusterEventLog;
 use crate::verwalter::transport::protocol::REQUEST_PREFIX as RELAY_PREFIX;
+use crate::verwalter::transport::streams::pipe;
 
 /// Interval at which a log is read and the connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -116,6 +117,9 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
     if command.starts_with(RELAY_PREFIX) {
         return relay::serve(fingerprint, &command);
     }
+    if command.starts_with(owner_commands::REQUEST_PREFIX) {
+        return owner_commands::serve(fingerprint, &command);
+    }
     let request = ApplicationSshRequest::decode(&command)?;
     let sandboxes = LithosDirectories::of_this_host();
     let dirs = VerwalterDaemonDirs::of_this_node()?;
@@ -151,6 +155,17 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
                 &format!("key {key} ran the command {command} of {application}"),
             );
             run_lithos(&["cmd", application, command], arguments)
+        }
+        ApplicationSshAction::Forward {
+            service,
+            port,
+            is_check,
+        } => {
+            let stream = service_port::connect(&sandboxes, application, service, *port)?;
+            if *is_check {
+                return Ok(0);
+            }
+            pipe(stream, || check().map(drop))
         }
         ApplicationSshAction::Exec { service, arguments } => {
             record(

@@ -10,8 +10,10 @@ mod encrypt;
 mod enter;
 mod flags;
 mod logs;
+pub mod owner_commands;
 mod relay;
 mod run;
+mod service_port;
 mod since;
 mod ssh;
 mod stop;
@@ -168,6 +170,6 @@ fn print_text(text: &str) -> Result<i32, String> {
 }
 
 /// Converts `status` to an exit code. As in a shell, a fatal signal maps to 128 plus the signal number.
-fn exit_code(status: ExitStatus) -> i32 {
+pub fn exit_code(status: ExitStatus) -> i32 {
     status.code().unwrap_or(128 + status.signal().unwrap_or_default())
 }

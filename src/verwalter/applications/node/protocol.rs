@@ -30,6 +30,13 @@ pub enum ApplicationSshAction {
         command: String,
         arguments: Vec<String>,
     },
+    /// Connects the session's streams to a TCP port of a service.
+    Forward {
+        service: String,
+        port: u16,
+        /// Whether to close the connection at once.
+        is_check: bool,
+    },
     Exec {
         service: String,
         arguments: Vec<String>,
@@ -105,6 +112,9 @@ impl ApplicationSshRequest {
                 format!("logs {application}")
             }
             ApplicationSshAction::Run { command, .. } => format!("run {application} {command}"),
+            ApplicationSshAction::Forward { service, port, .. } => {
+                format!("port-forward {application} {service} {port}")
+            }
             ApplicationSshAction::Exec { service, .. } => format!("exec {application} {service}"),
         }
     }
@@ -130,7 +140,9 @@ impl ApplicationSshRequest {
             ApplicationSshAction::Run { command, .. } if !is_process_name(command) => {
                 Err(format!("invalid command name {command:?}"))
             }
-            ApplicationSshAction::Exec { service, .. } if !is_process_name(service) => {
+            ApplicationSshAction::Exec { service, .. } | ApplicationSshAction::Forward { service, .. }
+                if !is_process_name(service) =>
+            {
                 Err(format!("invalid service name {service:?}"))
             }
             _ => Ok(request),

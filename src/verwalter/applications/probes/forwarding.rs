@@ -77,10 +77,10 @@ impl ForwardingCheck {
         self.last_drop_at.map(|_| CheckFailure {
             kind: ClusterProblemKind::Network,
             subject: "forwarding".into(),
-            text: "drops the connections between containers in its firewall; allow forwarding from and to the \
-                   interfaces app-*, for example with `ufw route allow in on app-+` and `ufw route allow out on \
-                   app-+`"
-                .into(),
+            text:
+                "drops the connections between containers in its firewall; run `verwalter setup` to add the \
+                   rules for ufw or firewalld, or allow forwarding from and to the interfaces app-*"
+                    .into(),
         })
     }
 }

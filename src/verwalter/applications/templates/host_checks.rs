@@ -32,7 +32,8 @@ pub(super) fn forwarding_warning(nft: &Path) -> Option<String> {
         .any(|line| line.contains("hook forward") && line.contains("policy drop"));
     (drops && !rules.contains("\"app-")).then(|| {
         "iptables drops forwarded packets, as Docker and ufw configure it, so applications cannot reach their \
-         services or the internet; run `iptables -I FORWARD -i app-+ -j ACCEPT` and `iptables -I FORWARD -o app-+ \
+         services or the internet; with ufw, run `verwalter setup`. Otherwise run \
+         `iptables -I FORWARD -i app-+ -j ACCEPT` and `iptables -I FORWARD -o app-+ \
          -j ACCEPT`, and make both rules permanent"
             .into()
     })

@@ -1,0 +1,35 @@
+//! The node's side of `verwalter port-forward`.
+
+use std::net::{Ipv4Addr, TcpStream};
+use std::time::Duration;
+
+use crate::config::YamlDocument;
+use crate::lithos_config::master::LithosDirectories;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Connects to the address at which the application's own containers reach `service`.
+pub fn connect(
+    lithos: &LithosDirectories,
+    application: &str,
+    service: &str,
+    port: u16,
+) -> Result<TcpStream, String> {
+    let sandbox = YamlDocument::read(&lithos.sandbox_file(application));
+    let hosts = sandbox
+        .scalar("hosts_file")
+        .and_then(|(path, _)| std::fs::read_to_string(path).ok());
+    let address = hosts.iter().flat_map(|text| text.lines()).find_map(|line| {
+        let (address, _) = line.split_once(' ').filter(|(_, name)| *name == service)?;
+        // The file also lists `localhost`, which here would be the node itself.
+        address
+            .parse::<Ipv4Addr>()
+            .ok()
+            .filter(|address| !address.is_loopback())
+    });
+    let hint = format!("see `vagga --on {application} _ps`");
+    let address = address.ok_or_else(|| format!("{application} has no service {service:?}; {hint}"))?;
+    TcpStream::connect_timeout(&(address, port).into(), CONNECT_TIMEOUT).map_err(|e| {
+        format!("cannot connect to port {port} of {application}/{service}: {e}; check the port, and {hint}")
+    })
+}

@@ -1,0 +1,55 @@
+//! `verwalter rotate-key` on a workstation. Like `setup`, it logs in to every node as root.
+
+use crate::verwalter::provision::apply::OwnedCluster;
+use crate::verwalter::provision::server::SetupServer;
+use crate::verwalter::provision::{print_line, rotate_key};
+
+pub fn run(selected: Option<&str>, lost: &[String]) -> Result<i32, String> {
+    if let Some(name) = lost.first() {
+        return Err(format!(
+            "to exclude {name}, run `verwalter nodes remove {name}`, which also rotates the key"
+        ));
+    }
+    let cluster = OwnedCluster::select(selected)?;
+    cluster.require_nodes()?;
+    let mut servers = Vec::new();
+    for node in &cluster.inventory.nodes {
+        servers.push(SetupServer::probe(&node.ssh).map_err(|reason| {
+            format!(
+                "{0}: {reason}\nNothing was changed, because every node must receive the key. If {0} is lost, run \
+                 `verwalter nodes remove {0}`",
+                node.name
+            )
+        })?);
+    }
+    check_members(&servers).map_err(|reason| format!("nothing was changed: {reason}"))?;
+    rotate_key::rotate(&Vec::from_iter(servers.iter().map(|server| &server.ssh)))?;
+    check_members(&servers).map_err(|reason| format!("the key was replaced, but {reason}"))?;
+    print_line("the cluster key is replaced, and all logins have ended; Prometheus needs the new `verwalter read-token`");
+    Ok(0)
+}
+
+/// Checks that `servers` are exactly the cluster's nodes. An outdated `nodes.yaml` would lock out a new node, or give
+/// the key to a removed one.
+fn check_members(servers: &[SetupServer]) -> Result<(), String> {
+    let mut leaders = Vec::new();
+    for server in servers {
+        let status = server.status()?;
+        if !status["leader"].is_object() {
+            return Err(format!("{} has no leader; see `verwalter status`", server.name));
+        }
+        let count = status["peers"].as_u64().unwrap_or_default() + 1;
+        if count != servers.len() as u64 {
+            return Err(format!(
+                "{} reports {count} nodes, whereas nodes.yaml lists {}; update it with `git pull` or `verwalter nodes add`",
+                server.name,
+                servers.len()
+            ));
+        }
+        leaders.push(status["leader"]["hostname"].clone());
+    }
+    if leaders.windows(2).any(|pair| pair[0] != pair[1]) {
+        return Err("the nodes report different leaders; see `verwalter nodes`".into());
+    }
+    Ok(())
+}
