@@ -31,9 +31,16 @@ configure() {
 response() { https alpha "https://$1" --no-fail --output /dev/null --write-out '%{http_code} %{redirect_url}\n' "${@:2}"; }
 
 @test "one request crashes at most two instances" {
+    # This server closes each connection, so only `keep-alive: false` repeats the request.
     run ! https alpha https://shop.example.com/cgi-bin/crash
     within 30 serves one
-    prints '^2$' grep -c 'crashing on a request' "$CLUSTER/alpha/log/lithos/stderr/shop.log"
+    prints '^1$' grep -c 'crashing on a request' "$CLUSTER/alpha/log/lithos/stderr/shop.log"
+    configure <<<'sites: {shop.example.com: {keep-alive: false}}'
+    within 30 prints '^web .* 3 of 3 ready' shop _ps
+    run ! https alpha https://shop.example.com/cgi-bin/crash
+    within 30 serves one
+    prints '^3$' grep -c 'crashing on a request' "$CLUSTER/alpha/log/lithos/stderr/shop.log"
+    configure </dev/null
 }
 
 @test "a POST whose connection is refused keeps its body, or fails if the body is large" {
@@ -81,6 +88,10 @@ YAML
     run -11 configure <<<'sites: {shop.example.com: {caddy: no_such_directive}}'
     contains "$output" no_such_directive
     on alpha systemctl restart caddy
+    within 30 serves one
+    # Caddy accepts the syntax, but cannot start with it.
+    on alpha systemctl stop caddy
+    run -11 configure <<<'sites: {shop.example.com: {caddy: tls /missing.pem /missing.key}}'
     within 30 serves one
     configure </dev/null
 }

@@ -14,6 +14,10 @@ keys! {
     pub struct SandboxApplicationConfig {
         /// Maps each domain, or `DOMAIN/PATH`, to the service that receives its requests. An empty name selects the release's only web service.
         domains: BTreeMap<String, String>,
+        /// Maps each public `PORT` or `PORT/udp` of the nodes to `SERVICE` or `SERVICE:PORT`.
+        ports: BTreeMap<String, String>,
+        /// If set, all domains show a maintenance page with this text.
+        maintenance: Option<String>,
         /// Node that stores the application's volumes and runs the services that use them.
         data: Option<String>,
         /// Maximum number of instances of all services together.

@@ -26,6 +26,15 @@ keys! {
         /// Passes gRPC requests to the service over HTTP/2 without TLS.
         #[serde(default)]
         grpc: bool,
+        /// Whether all requests, or none, reuse connections to the service. By default, only GET and HEAD do.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        keep_alive: Option<bool>,
+        /// Your own certificate chain in PEM format, as `verwalter domains add --certificate` writes it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        certificate: Option<String>,
+        /// The encrypted private key of `certificate`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        private_key: Option<String>,
         /// Further Caddyfile directives for the site.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         caddy: Option<String>,

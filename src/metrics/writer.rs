@@ -69,6 +69,7 @@ impl PublishedMetricSpec {
         let kind = match self.kind {
             MetricFieldKind::Counter => "counter 8",
             MetricFieldKind::State => "state 64",
+            MetricFieldKind::Float => "level 8 float",
             _ => "level 8 signed",
         };
         format!("{kind}: {}\n", self.description.to_json())
@@ -123,6 +124,12 @@ impl MetricsWriter {
     pub fn add(&self, index: usize, count: u64) {
         self.words
             .store(index, self.words.load(index).wrapping_add(count));
+    }
+
+    /// Adds `amount` to the floating-point sum at `index`. Like a counter, a sum survives the replacement of the files.
+    pub fn add_float(&self, index: usize, amount: f64) {
+        self.words
+            .store(index, (f64::from_bits(self.words.load(index)) + amount).to_bits());
     }
 
     /// Sets a state metric to `text`, which is truncated if it does not fit.
@@ -203,13 +210,13 @@ impl PreviousMetricFiles {
         })
     }
 
-    /// Returns the value of each counter, keyed by the text of the line that describes it in the `.meta`
+    /// Returns the value of each counter and sum, keyed by the text of the line that describes it in the `.meta`
     /// file.
     fn counters(&self) -> BTreeMap<&str, u64> {
         self.text
             .lines()
             .enumerate()
-            .filter(|(_, line)| line.starts_with("counter "))
+            .filter(|(_, line)| line.starts_with("counter ") || line.starts_with("level 8 float"))
             .map(|(index, line)| (line, self.words.load(index)))
             .collect()
     }

@@ -30,6 +30,13 @@ fn read() -> Option<Zeroizing<String>> {
     fs::read_to_string(PRIVATE_KEY_FILE).ok().map(Zeroizing::new)
 }
 
+pub fn private_keys() -> Result<Vec<Ed25519PrivateKey>, String> {
+    let text = read().ok_or(format!(
+        "cannot read {PRIVATE_KEY_FILE}; run `verwalter setup` to install it"
+    ))?;
+    openssh::parse_private_keys(&text).map_err(|e| format!("{PRIVATE_KEY_FILE}: {e}"))
+}
+
 /// Returns whether this node already has a key other than `private_key`.
 pub fn differs_from(private_key: &str) -> bool {
     read().is_some_and(|existing| public_line(&existing) != public_line(private_key))

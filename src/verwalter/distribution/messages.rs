@@ -146,6 +146,8 @@ pub struct DeployPreflightResponse {
     pub has_newest_failed: bool,
     /// The nodes that are older than 0.12.0. `None` if the responding node is one of them.
     pub nodes_before_0_12: Option<BTreeSet<String>>,
+    /// The nodes that are older than 0.13.0. `None` if the responding node is one of them.
+    pub nodes_before_0_13: Option<BTreeSet<String>>,
     /// Whether the sandbox has the key `application`.
     pub is_application: bool,
     /// The stopped services of the running release.
@@ -154,11 +156,16 @@ pub struct DeployPreflightResponse {
 
 /// Fails with the upgrade step unless `nodes`, which are older than 0.12.0, is empty.
 pub fn require_upgrade(nodes: impl IntoIterator<Item = String>) -> Result<(), String> {
+    require_version("0.12.0", nodes)
+}
+
+/// Fails with the upgrade step unless `nodes`, which are older than `version`, is empty.
+pub fn require_version(version: &str, nodes: impl IntoIterator<Item = String>) -> Result<(), String> {
     let nodes = Vec::from_iter(nodes);
     if nodes.is_empty() {
         return Ok(());
     }
-    Err(format!("this command needs verwalter 0.12.0 or later on every node; upgrade {} first, with `verwalter setup`", nodes.join(", ")))
+    Err(format!("this command needs verwalter {version} or later on every node; upgrade {} first, with `verwalter setup`", nodes.join(", ")))
 }
 
 /// The state against which a client checks and plans a configuration deployment.

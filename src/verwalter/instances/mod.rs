@@ -106,6 +106,8 @@ pub enum ClusterProblemKind {
     Renewal,
     /// The node's tunnel or packet forwarding fails.
     Network,
+    /// The visitors of one application keep getting server errors from the node.
+    Responses,
     /// Any other problem, including kinds that only a later version of verwalter defines.
     #[default]
     #[serde(other)]
@@ -115,7 +117,10 @@ pub enum ClusterProblemKind {
 impl ClusterProblemKind {
     /// Returns whether a node finds this kind of problem by checking its own request path.
     pub fn is_on_request_path(self) -> bool {
-        matches!(self, Self::Proxy | Self::Domain | Self::Renewal | Self::Network)
+        matches!(
+            self,
+            Self::Proxy | Self::Domain | Self::Renewal | Self::Network | Self::Responses
+        )
     }
 }
 

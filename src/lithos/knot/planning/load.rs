@@ -166,6 +166,7 @@ impl LoadedContainerConfig {
         named
             .chain(routes.filter(|(_, service)| service.is_empty() && is_web_service))
             .filter_map(|(route, _)| route.split('/').next())
+            .filter(|domain| !domain.starts_with('*'))
             .find(|domain| {
                 self.sandbox
                     .sites

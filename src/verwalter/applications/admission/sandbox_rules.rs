@@ -14,8 +14,8 @@ use crate::lithos_config::sandbox::{SandboxConfig, FINGERPRINT_EXCLUDED_KEYS};
 use crate::lithos_config::sandboxes;
 use crate::verwalter::applications::model::input::ApplicationSettings;
 use crate::verwalter::applications::model::network_settings::{validate_bridge, ApplicationSubnet};
-use crate::verwalter::applications::model::sites;
 use crate::verwalter::applications::model::variables::NETWORK_ROLE;
+use crate::verwalter::applications::model::{published_ports, sites};
 use crate::verwalter::distribution::manifest::is_application_name;
 
 /// The name of the configuration directory that holds the sandbox files.
@@ -148,6 +148,9 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
         bridge,
         domains: config.domains,
         sites: decode(document)?.sites,
+        ports: published_ports::parse(&config.ports)
+            .map_err(|problem| format!("{}: {problem}", path.display()))?,
+        maintenance: config.maintenance,
         data: config.data,
         max_instances: config.max_instances,
     };
@@ -182,7 +185,14 @@ fn conflict(name: &str, settings: &ApplicationSettings, all: &ApplicationSetting
             Some(domain) => format!("domain {domain}"),
             None if settings.network == other.network => format!("network {}", other.network),
             None if settings.bridge == other.bridge => format!("bridge {}", other.bridge),
-            None => return None,
+            None => format!(
+                "port {}",
+                settings
+                    .ports
+                    .iter()
+                    .find(|port| port.conflicts_with(&other.ports))?
+                    .name()
+            ),
         };
         Some(format!(
             "sandbox {name} cannot use the {shared}, because sandbox {other_name} uses it; change one of \

@@ -189,7 +189,7 @@ fn send_log(
     query: &ApplicationLogQuery,
     check_key: impl Fn() -> Result<String, String>,
 ) -> Result<i32, String> {
-    let path = output_log::path(application);
+    let path = output_log::path_for_process(application, query.process.as_deref());
     let mut reader = ApplicationLogReader::new(path.clone(), application, query.clone());
     let mut heartbeat_at = MonotonicTime::ZERO;
     loop {

@@ -12,6 +12,7 @@ use crate::cli::output::{print_colored, stdout_error};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::poll;
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::request_log;
 use crate::verwalter::applications::node::protocol::{
     ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery,
 };
@@ -55,6 +56,7 @@ pub fn print(
     if let Some(unknown) = query
         .process
         .as_ref()
+        .filter(|name| *name != request_log::PROCESS_NAME)
         .filter(|name| !processes.is_empty() && !processes.contains_key(*name))
     {
         let names = Vec::from_iter(processes.keys().map(String::as_str)).join(", ");

@@ -5,7 +5,7 @@ use crate::verwalter::applications::admission::sandbox_rules::{
     parse_directory, validate_directory, SANDBOXES_DIR,
 };
 use crate::verwalter::distribution::client::DeployOptions;
-use crate::verwalter::distribution::messages::{require_upgrade, DeployPreflightResponse};
+use crate::verwalter::distribution::messages::{require_upgrade, require_version, DeployPreflightResponse};
 
 /// Fails if an application is invalid, needs newer nodes, or would be removed without `--remove`.
 pub fn check_configuration(
@@ -13,7 +13,16 @@ pub fn check_configuration(
     preflight: &DeployPreflightResponse,
 ) -> Result<(), String> {
     let dir = options.path.join(SANDBOXES_DIR);
-    if let Some(setting) = parse_directory(&dir)?.iter().find_map(setting_since_0_12) {
+    let sandboxes = parse_directory(&dir)?;
+    if let Some(setting) = sandboxes.iter().find_map(setting_since_0_13) {
+        let nodes = preflight
+            .nodes_before_0_13
+            .clone()
+            .unwrap_or([preflight.node.clone()].into());
+        require_version("0.13.0", nodes)
+            .map_err(|reason| format!("{}: {setting}: {reason}", dir.display()))?;
+    }
+    if let Some(setting) = sandboxes.iter().find_map(setting_since_0_12) {
         require_0_12(preflight).map_err(|reason| format!("{}: {setting}: {reason}", dir.display()))?;
     }
     let applications = validate_directory(&dir)?;
@@ -67,6 +76,31 @@ fn setting_since_0_12(sandbox: &SandboxConfig) -> Option<&'static str> {
     }
 }
 
+/// Returns a setting for which a node with 0.12 would reject the whole sandbox.
+fn setting_since_0_13(sandbox: &SandboxConfig) -> Option<&'static str> {
+    let application = sandbox.application.as_ref()?;
+    let settings = [
+        ("ports", !application.ports.is_empty()),
+        ("maintenance", application.maintenance.is_some()),
+        (
+            "a wildcard domain",
+            application.domains.keys().any(|domain| domain.starts_with('*')),
+        ),
+        (
+            "certificate",
+            sandbox.sites.values().any(|site| site.certificate.is_some()),
+        ),
+        (
+            "keep-alive",
+            sandbox.sites.values().any(|site| site.keep_alive.is_some()),
+        ),
+    ];
+    settings
+        .into_iter()
+        .find(|(_, is_used)| *is_used)
+        .map(|(name, _)| name)
+}
+
 pub fn require_0_12(preflight: &DeployPreflightResponse) -> Result<(), String> {
     require_upgrade(
         preflight
@@ -102,6 +136,33 @@ mod tests {
 
     use super::*;
     use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn a_setting_needs_nodes_that_can_read_it() {
+        let dir = TestTempDir::new();
+        fs::create_dir(dir.0.join(SANDBOXES_DIR)).unwrap();
+        let options = DeployOptions {
+            path: dir.0.clone(),
+            ..DeployOptions::default()
+        };
+        let preflight = DeployPreflightResponse {
+            nodes_before_0_12: Some(["alpha".into()].into()),
+            nodes_before_0_13: Some(["alpha".into(), "beta".into()].into()),
+            ..DeployPreflightResponse::default()
+        };
+        for (sandbox, expected) in [
+            ("sites: {a.org: {compress: true}}", "upgrade alpha first"),
+            (
+                "application: {ports: {1883: broker}}",
+                "upgrade alpha, beta first",
+            ),
+            ("application: {maintenance: Soon}", "upgrade alpha, beta first"),
+        ] {
+            fs::write(dir.0.join("sandboxes/shop.yaml"), sandbox).unwrap();
+            let error = check_configuration(&options, &preflight).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 
     #[test]
     fn removal_is_explicit_and_old_nodes_are_named() {

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::output::NodeRole;
 use super::process::ScheduledRelease;
+use super::state::Phase;
 use super::{period_start, ReleaseMachine};
 use crate::application::process::ReleaseProcessKind;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::model::variables::{
-    ApplicationNetwork, NetworkService, ScheduledProcessKind, ServiceInstancesOnNode,
+    ApplicationNetwork, NetworkService, ScheduledProcessKind, ServiceInstancesOnNode, ServiceRollout,
 };
 
 /// A node keeps forwarding a service's address for this long after its last instance there was unscheduled.
@@ -60,11 +61,13 @@ impl ReleaseMachine<'_> {
                     port: None,
                     stops_first: false,
                     nodes: BTreeMap::new(),
+                    rollout: None,
                 });
                 service.port = process.spec.port;
                 service.stops_first |= process.spec.stops_first;
             }
         }
+        let domains = self.route_domains();
         let draining = std::mem::take(&mut self.records.draining);
         for (name, service) in &mut services {
             service.address = self.service_address(name)?;
@@ -73,14 +76,64 @@ impl ReleaseMachine<'_> {
                 .filter_map(|role| role.entries.get(name))
                 .any(|entry| entry.stops_first);
             service.nodes = self.service_nodes(name, roles, &draining)?;
+            if !service.stops_first && domains.values().any(|public| public == name) {
+                service.rollout = self.service_rollout(name, service);
+            }
         }
+        self.report_closed_entrances(&services);
         Ok(ApplicationNetwork {
             network: self.settings.network.clone(),
             bridge: self.settings.bridge.clone(),
             services,
-            domains: self.route_domains(),
+            domains,
+            ports: self.settings.ports.clone(),
+            maintenance: self.settings.maintenance.clone(),
             sites: self.settings.sites.clone(),
         })
+    }
+
+    /// The result outlasts the rollout until the last old instance has stopped.
+    fn service_rollout(&self, name: &str, service: &NetworkService) -> Option<ServiceRollout> {
+        let network = self.input.previous.network.as_ref()?;
+        let previous = network.services.get(name)?.rollout.clone();
+        if let Some(rollout) = self
+            .state
+            .rollout
+            .as_ref()
+            .filter(|_| !self.state.running.is_empty())
+        {
+            let new = ServiceRollout {
+                version: rollout.to.clone(),
+                started_at: self.now,
+            };
+            return previous
+                .filter(|previous| previous.version == new.version)
+                .or(Some(new));
+        }
+        let mut counts = service
+            .nodes
+            .keys()
+            .filter_map(|host| self.input.instance_counts(host, name));
+        let is_mixed =
+            matches!(self.state.phase, Phase::Stabilizing { .. }) || counts.any(|counts| counts.stopping > 0);
+        previous.filter(|_| is_mixed)
+    }
+
+    /// Reports the settings that keep visitors from a running release.
+    fn report_closed_entrances(&mut self, services: &BTreeMap<String, NetworkService>) {
+        if self.settings.maintenance.is_some() {
+            let name = &self.input.name;
+            self.effects.warn(
+                None,
+                format!("visitors get the maintenance page; end it with `verwalter maintenance {name} off`"),
+            );
+        }
+        for port in &self.settings.ports {
+            if !self.state.running.is_empty() && !services.contains_key(&port.service) {
+                let (name, service) = (port.name(), &port.service);
+                self.effects.error(None, format!("cannot publish port {name}: the release has no service {service}; correct `ports` in the sandbox"));
+            }
+        }
     }
 
     fn service_nodes(

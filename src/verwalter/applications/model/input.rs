@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::published_ports::PublishedPort;
 use crate::lithos_config::sites::SiteConfig;
 use crate::metrics::job::JobState;
 use crate::sys::time::UnixTime;
@@ -21,6 +22,11 @@ pub struct ApplicationSettings {
     pub domains: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sites: BTreeMap<String, SiteConfig>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<PublishedPort>,
+    /// The text of the maintenance page, while the domains show it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<String>,
     /// The node that stores the volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,

@@ -3,6 +3,9 @@
 pub mod input;
 pub mod network_settings;
 pub mod output_log;
+pub mod own_certificate;
+pub mod published_ports;
+pub mod request_log;
 pub mod sites;
 pub mod status;
 pub mod variable_sets;

@@ -75,7 +75,6 @@ pub fn validate_domain(domain: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "invalid domain {domain:?}; use a lowercase host name such as shop.example.com, without a scheme, \
-         port or wildcard"
+        "invalid domain {domain:?}; use a lowercase host name such as shop.example.com, without a scheme or port"
     ))
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::request_log::{self, LoggedRequest};
 use crate::application::process::scheduled_run_name;
 use crate::lithos_config::log_markers::{START_FAILURE_MARKER, START_MARKER};
 use crate::lithos_config::master::LithosDirectories;
@@ -34,9 +35,17 @@ impl ApplicationLogLine {
                 is_marker: line.is_marker,
                 text: line.text.into(),
             },
-            None => ApplicationLogLine {
-                text: line.into(),
-                ..ApplicationLogLine::default()
+            None => match LoggedRequest::parse(line) {
+                Some(request) => ApplicationLogLine {
+                    time: request.time(),
+                    instance: request_log::PROCESS_NAME.into(),
+                    is_marker: false,
+                    text: request.text(),
+                },
+                None => ApplicationLogLine {
+                    text: line.into(),
+                    ..ApplicationLogLine::default()
+                },
             },
         }
     }
@@ -58,7 +67,7 @@ impl ApplicationLogLine {
 
     /// Returns the name of the service, job or command that the line belongs to.
     fn process(&self) -> &str {
-        let (entry, _number) = self.instance.rsplit_once('.').unwrap_or_default();
+        let (entry, _number) = self.instance.rsplit_once('.').unwrap_or((&self.instance, ""));
         entry.strip_prefix("cmd.").unwrap_or(entry)
     }
 }
@@ -68,6 +77,12 @@ pub fn path(application: &str) -> PathBuf {
     LithosDirectories::of_this_host()
         .stdio_logs
         .join(format!("{application}.log"))
+}
+
+/// Returns the path of the log that has the lines of `process`.
+pub fn path_for_process(application: &str, process: Option<&str>) -> PathBuf {
+    let requests = request_log::path(application).filter(|_| process == Some(request_log::PROCESS_NAME));
+    requests.unwrap_or_else(|| path(application))
 }
 
 /// Returns the last `max_lines` lines that the latest run of `process` wrote to `log`.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::network_settings::validate_domain;
+use super::own_certificate;
 use crate::lithos_config::sites::SiteConfig;
 
 const BCRYPT_HASH_BYTES: usize = 60;
@@ -20,9 +21,14 @@ pub fn whole_domains(routes: &BTreeMap<String, String>) -> impl Iterator<Item = 
     routes.keys().filter(|route| !route.contains('/'))
 }
 
+/// Returns a host name that `domain` matches, even if it is a wildcard.
+pub fn example_host(domain: &str) -> String {
+    domain.replacen('*', "verwalter-check", 1)
+}
+
 pub fn validate_route(route: &str) -> Result<(), String> {
     let (domain, path) = split_route(route);
-    validate_domain(domain)?;
+    validate_domain(domain.strip_prefix("*.").unwrap_or(domain))?;
     let is_segment = |segment: &str| is_word(segment, "-._~") && !matches!(segment, "." | "..");
     if path.split('/').skip(1).all(is_segment) {
         return Ok(());
@@ -44,6 +50,13 @@ pub fn validate(
                 "the route {route} needs its domain; add {domain} to `application.domains`"
             ));
         }
+        // The owner's directives can configure a DNS challenge or on-demand certificates.
+        let has_certificate = |site: &SiteConfig| site.certificate.is_some() || site.caddy.is_some();
+        if domain.starts_with('*') && !sites.get(domain).is_some_and(has_certificate) {
+            return Err(format!(
+                "the wildcard domain {domain} needs your own certificate; add it with `verwalter domains add --certificate`"
+            ));
+        }
     }
     for (domain, site) in sites {
         if !whole_domains(routes).any(|known| known == domain) {
@@ -62,6 +75,11 @@ fn validate_site(domain: &str, site: &SiteConfig) -> Result<(), String> {
         if target == domain {
             return Err("the domain redirects to itself; name another domain under `redirect`".into());
         }
+    }
+    match (&site.certificate, &site.private_key) {
+        (None, None) => {}
+        (Some(chain), Some(key)) if key.starts_with("v2:") => drop(own_certificate::parse_chain(domain, chain)?),
+        _ => return Err("`certificate` needs an encrypted `private-key`; add both with `verwalter domains add --certificate`".into()),
     }
     for (user, hash) in &site.passwords {
         if !is_word(user, "-._@+") {
@@ -129,10 +147,13 @@ mod tests {
         ] {
             assert!(check(route, json!({})).contains("invalid path"), "{route}");
         }
+        assert!(check("*.a.org", json!({})).contains("own certificate"));
         assert!(check("b.org/api", json!({})).contains("add b.org"));
         assert!(check("a.org/api", json!({"a.org/api": {}})).contains("not a domain"));
         for (site, expected) in [
             (json!({"redirect": "https://b.org"}), "invalid domain"),
+            (json!({"certificate": "x", "private_key": "hunter2"}), "encrypted"),
+            (json!({"certificate": "x", "private_key": "v2:x"}), "PEM format"),
             (json!({"redirect": "a.org"}), "to itself"),
             (json!({"passwords": {"a b": hash}}), "invalid user"),
             (json!({"passwords": {"ada": "hunter2"}}), "not a bcrypt hash"),

@@ -107,6 +107,9 @@ pub struct ApplicationProblem {
     /// A domain that does not work on some node. The release itself is not at fault, so the severity is a warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broken_domain: Option<String>,
+    /// Whether visitors get server errors. The severity is a warning, so that the release with the fix succeeds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_server_errors: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -217,6 +220,7 @@ impl ApplicationStatus {
     pub fn add_error(&mut self, message: String) {
         self.problems.push(ApplicationProblem {
             broken_domain: None,
+            has_server_errors: false,
             severity: ApplicationProblemSeverity::Error,
             message,
         });

@@ -16,8 +16,10 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::published_ports::PublishedPort;
 use super::variable_sets::VariableSet;
 use crate::lithos_config::sites::SiteConfig;
+use crate::sys::time::UnixTime;
 
 /// The `template` of an application's role, which has the application's name.
 pub const APPLICATION_TEMPLATE: &str = "builtin/application";
@@ -111,6 +113,11 @@ pub struct ApplicationNetwork {
     pub domains: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub sites: BTreeMap<String, SiteConfig>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<PublishedPort>,
+    /// The text of the maintenance page, while the domains show it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -125,6 +132,16 @@ pub struct NetworkService {
     /// The instances by node.
     #[serde(default)]
     pub nodes: BTreeMap<String, ServiceInstancesOnNode>,
+    /// Set while a public service may have instances of two releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<ServiceRollout>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServiceRollout {
+    pub version: String,
+    /// The instances that have started since this time belong to `version`.
+    pub started_at: UnixTime,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

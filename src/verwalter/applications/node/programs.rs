@@ -22,6 +22,8 @@ pub const WG: PackagedProgram = PackagedProgram::new("wg", "wireguard-tools");
 pub const WIREGUARD_GO: PackagedProgram = PackagedProgram::new("wireguard-go", "wireguard-go");
 /// Needed if an application has a domain.
 pub const CADDY: PackagedProgram = PackagedProgram::new("caddy", "caddy");
+/// Needed if an application publishes a UDP port.
+pub const CONNTRACK: PackagedProgram = PackagedProgram::new("conntrack", "conntrack");
 pub const SSHD: PackagedProgram = PackagedProgram::new("sshd", "openssh-server");
 pub const SUDO: PackagedProgram = PackagedProgram::new("sudo", "sudo");
 

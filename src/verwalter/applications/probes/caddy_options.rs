@@ -1,15 +1,12 @@
 //! Detects the operator's global options that move Caddy away from the address of the HTTPS check.
 
-use std::fs;
-
-const OPTIONS_DIR: &str = "/etc/caddy/global.d";
+use super::read_caddy_files;
+use crate::verwalter::applications::templates::CADDY_OPTIONS_DIR;
 
 pub fn listens_on_default_address() -> bool {
-    let entries = fs::read_dir(OPTIONS_DIR).into_iter().flatten().flatten();
-    !entries
-        .map(|entry| entry.path())
-        .filter(|path| path.is_file() && path.extension() == Some("caddy".as_ref()))
-        .any(|path| changes_address(&String::from_utf8_lossy(&fs::read(path).unwrap_or_default())))
+    !read_caddy_files(CADDY_OPTIONS_DIR)
+        .values()
+        .any(|options| changes_address(options))
 }
 
 fn changes_address(options: &str) -> bool {

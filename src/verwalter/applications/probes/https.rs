@@ -13,6 +13,7 @@ use super::CheckFailure;
 use crate::cluster::ClockReading;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::verwalter::applications::model::sites::example_host;
 use crate::verwalter::instances::ClusterProblemKind;
 
 /// The minimum time between a handshake and the next one for a working domain.
@@ -60,7 +61,11 @@ impl HttpsChecks {
             self.record(&domain, result, now.monotonic);
         }
         if let Some(domain) = self.due_domain(now) {
-            match TlsHandshake::begin((Ipv4Addr::LOCALHOST, 443).into(), &domain, now.monotonic) {
+            match TlsHandshake::begin(
+                (Ipv4Addr::LOCALHOST, 443).into(),
+                &example_host(&domain),
+                now.monotonic,
+            ) {
                 Ok(handshake) => self.running = Some((handshake, domain, now.monotonic)),
                 Err(error) => self.record(&domain, Err(error), now.monotonic),
             }
@@ -160,7 +165,7 @@ fn certificate_failure(
         subject: domain.into(),
         text: format!(
             "{problem}; check that the domain points at a node whose ports 80 and 443 are open, and see \
-             `journalctl -u caddy` there"
+             `journalctl -u caddy` there; replace your own certificate with `verwalter domains add`"
         ),
     })
 }

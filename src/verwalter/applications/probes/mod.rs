@@ -1,5 +1,5 @@
-//! Checks the path that requests take through this node: Caddy, its certificates, packet forwarding and the
-//! tunnel to each other node.
+//! Checks the path that requests take through this node: Caddy, its certificates, packet forwarding, the
+//! tunnel to each other node, and the responses that visitors get.
 //!
 //! The checks need no leader and never block. The load balancer avoids the nodes that fail them, and a problem
 //! that lasts appears in this node's health report.
@@ -8,17 +8,21 @@ mod caddy_options;
 mod certificate;
 mod forwarding;
 mod https;
+pub mod responses;
 mod site_conflicts;
 mod tls_handshake;
 mod tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
 
 use self::forwarding::ForwardingCheck;
 use self::https::HttpsChecks;
+use self::responses::{ResponseCounts, ResponseMonitor};
 use self::tunnel::TunnelProbes;
 use super::model::input::ApplicationSettings;
 use super::model::status::{ApplicationProblem, ApplicationProblemSeverity, ApplicationStatus};
@@ -55,6 +59,8 @@ pub struct RequestPathMonitor {
     tunnels: TunnelProbes,
     forwarding: ForwardingCheck,
     https: HttpsChecks,
+    responses: ResponseMonitor,
+    response_counts: Option<BTreeMap<String, ResponseCounts>>,
     site_conflicts: Vec<CheckFailure>,
     /// `None` on a node without applications.
     next_round_at: Option<MonotonicTime>,
@@ -80,6 +86,7 @@ impl RequestPathMonitor {
             self.next_round_at = Some(now.monotonic + ROUND_INTERVAL);
             self.tunnels.run_round(topology.tunnel_targets());
             self.needs_repair |= self.forwarding.run_round(now.monotonic).is_err();
+            self.response_counts = Some(self.responses.run_round(topology, now.monotonic));
             let domains = topology.domains();
             self.site_conflicts = site_conflicts::find(&domains);
             let is_checkable = caddy_options::listens_on_default_address();
@@ -98,6 +105,7 @@ impl RequestPathMonitor {
         let mut failures = self.https.failures(now.wall);
         failures.extend(self.tunnels.failure());
         failures.extend(self.forwarding.failure());
+        failures.extend(self.responses.failures());
         let previous = std::mem::take(&mut self.failing_since);
         let mut problems = Vec::new();
         for failure in failures.iter().chain(&self.site_conflicts) {
@@ -108,6 +116,7 @@ impl RequestPathMonitor {
                 .is_some();
             let delay = match failure.kind {
                 ClusterProblemKind::Domain => DOMAIN_REPORT_DELAY,
+                ClusterProblemKind::Responses => Duration::ZERO,
                 _ => REPORT_DELAY,
             };
             if !is_duplicate && now.monotonic >= since + delay {
@@ -127,6 +136,11 @@ impl RequestPathMonitor {
         &self.report
     }
 
+    /// Returns the responses that the last turn has counted, if it ran a round.
+    pub fn take_response_counts(&mut self) -> Option<BTreeMap<String, ResponseCounts>> {
+        self.response_counts.take()
+    }
+
     /// Returns the nodes that this node cannot reach through the tunnel.
     pub fn unreachable_nodes(&self) -> &BTreeSet<String> {
         self.tunnels.unreachable_nodes()
@@ -143,6 +157,24 @@ impl RequestPathMonitor {
     }
 }
 
+/// Returns the text of each file that the Caddyfile imports from `dir`.
+fn read_caddy_files(dir: &str) -> BTreeMap<PathBuf, String> {
+    let paths = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    paths
+        .filter(|path| path.is_file() && path.extension() == Some("caddy".as_ref()))
+        .filter_map(|path| {
+            Some((
+                path.clone(),
+                String::from_utf8_lossy(&fs::read(path).ok()?).into(),
+            ))
+        })
+        .collect()
+}
+
 /// Returns the status of each application in `schedule`, with the `problems` of the request path that affect it.
 pub fn application_statuses(
     schedule: &Map<String, Value>,
@@ -152,7 +184,9 @@ pub fn application_statuses(
     let mut statuses = ApplicationStatus::all(schedule);
     for (name, status) in &mut statuses {
         if let Some(settings) = settings.get(name) {
-            let affecting = problems.iter().filter_map(|problem| effect(problem, settings));
+            let affecting = problems
+                .iter()
+                .filter_map(|problem| effect(problem, name, settings));
             status.problems.extend(affecting);
         }
     }
@@ -160,18 +194,24 @@ pub fn application_statuses(
 }
 
 /// A domain's problem is only a warning, because people deploy before they change their DNS records.
-fn effect(problem: &ClusterProblem, settings: &ApplicationSettings) -> Option<ApplicationProblem> {
+fn effect(
+    problem: &ClusterProblem,
+    application: &str,
+    settings: &ApplicationSettings,
+) -> Option<ApplicationProblem> {
     use ApplicationProblemSeverity::{Error, Warning};
     let is_own_domain = settings.domains.contains_key(&problem.daemon);
     let severity = match problem.kind {
         ClusterProblemKind::Network => Error,
         ClusterProblemKind::Proxy if !settings.domains.is_empty() => Error,
         ClusterProblemKind::Domain | ClusterProblemKind::Renewal if is_own_domain => Warning,
+        ClusterProblemKind::Responses if problem.daemon == responses::subject(application) => Warning,
         _ => return None,
     };
     Some(ApplicationProblem {
         severity,
         message: format!("{} {}", problem.node, problem.text),
+        has_server_errors: problem.kind == ClusterProblemKind::Responses,
         broken_domain: (problem.kind == ClusterProblemKind::Domain).then(|| problem.daemon.clone()),
     })
 }
@@ -191,10 +231,12 @@ mod tests {
             ("proxy", "proxy", Some(Error), None),
             ("domain", "shop.example.com", Some(Warning), None),
             ("domain", "blog.example.com", None, None),
+            ("responses", "requests to shop", Some(Warning), Some(Warning)),
+            ("responses", "requests to blog", None, None),
             ("silent", "", None, None),
         ] {
             let problem = from_value(json!({"node": "beta", "kind": kind, "daemon": subject})).unwrap();
-            let severity = |settings| effect(&problem, settings).map(|problem| problem.severity);
+            let severity = |settings| effect(&problem, "shop", settings).map(|problem| problem.severity);
             let private = ApplicationSettings::default();
             assert_eq!(
                 (severity(&public), severity(&private)),

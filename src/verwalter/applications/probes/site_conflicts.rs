@@ -3,21 +3,15 @@
 //! Caddy accepts such a site, but the generated one receives all requests. A password in it would have no effect.
 
 use std::collections::BTreeSet;
-use std::fs;
 
-use super::CheckFailure;
+use super::{read_caddy_files, CheckFailure};
 use crate::verwalter::applications::templates::CADDY_SITES_DIR;
 use crate::verwalter::instances::ClusterProblemKind;
 
 pub fn find(domains: &BTreeSet<&str>) -> Vec<CheckFailure> {
-    let entries = fs::read_dir(CADDY_SITES_DIR).into_iter().flatten().flatten();
-    let files = entries.map(|entry| entry.path());
-    let mut files =
-        Vec::from_iter(files.filter(|path| path.is_file() && path.extension() == Some("caddy".as_ref())));
-    files.sort();
     let mut failures = Vec::new();
-    for path in files {
-        let text = String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()).to_lowercase();
+    for (path, text) in read_caddy_files(CADDY_SITES_DIR) {
+        let text = text.to_lowercase();
         for (line, domain) in site_hosts(&text)
             .into_iter()
             .filter(|(_, host)| domains.contains(host))

@@ -16,12 +16,13 @@ use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use super::topology::NetworkTopology;
-use super::{caddy_reload, caddy_site, BuiltinRenderSteps};
+use super::{caddy_files, caddy_reload, caddy_site, rollout_assets, BuiltinRenderSteps};
 use crate::verwalter::applications::model::sites::whole_domains;
 use crate::verwalter::applications::model::variables::NetworkMember;
 use crate::verwalter::applications::node::programs::CADDY;
 
 const CADDYFILE: &str = "/etc/caddy/Caddyfile";
+pub const OPTIONS_DIR: &str = "/etc/caddy/global.d";
 pub const SITES_DIR: &str = "/etc/caddy/sites.d";
 const ADMIN_SOCKET: &str = "/var/lib/caddy/admin.sock";
 /// The words of the Caddyfile in Debian's package, without its comments.
@@ -58,6 +59,18 @@ pub(super) fn apply(
              delete {CADDYFILE}"
         ));
     }
+    rollout_assets::update_markers(steps, topology)?;
+    caddy_files::install(steps, topology)?;
+    replace_caddyfile(steps, topology, &existing)?;
+    caddy_files::remove_unused_certificates(steps, topology);
+    Ok(())
+}
+
+fn replace_caddyfile(
+    steps: &mut BuiltinRenderSteps<'_, '_>,
+    topology: &NetworkTopology,
+    existing: &str,
+) -> Result<(), String> {
     let text = caddyfile(topology);
     if text == existing && !steps.session.input.previous_unfinished {
         return Ok(());
@@ -69,21 +82,21 @@ pub(super) fn apply(
     {
         // A failed reload would delay visitors at each retry of this role.
         caddy_reload::run_caddy(steps, "adapt", &draft).map_err(|e| {
-            format!("Caddy keeps its configuration: {e}; correct `caddy` under `sites` in the sandbox")
+            format!("Caddy keeps its configuration: {e}; correct `caddy` under `sites` in the sandbox, or install a newer Caddy if the directive needs one")
         })?;
     }
     steps.write_unlogged(CADDYFILE.as_ref(), &text, 0o644)?;
     if connect_to_admin_socket().is_ok() {
         caddy_reload::reload(steps, CADDYFILE).inspect_err(|_| {
             // Caddy still runs the previous file, and must be able to start from it again.
-            let _ = steps.write_unlogged(CADDYFILE.as_ref(), &existing, 0o644);
+            let _ = steps.write_unlogged(CADDYFILE.as_ref(), existing, 0o644);
         })
     } else {
         // Caddy is stopped, or still runs the package's default, which has another admin address.
         restart(steps).inspect_err(|_| {
             // The domains that worked before must not stay down because of a new setting.
-            if origin == CaddyfileOrigin::Generated && text != existing {
-                let _ = steps.write_unlogged(CADDYFILE.as_ref(), &existing, 0o644);
+            if origin(existing) == CaddyfileOrigin::Generated && text != existing {
+                let _ = steps.write_unlogged(CADDYFILE.as_ref(), existing, 0o644);
                 let _ = restart(steps);
             }
         })
@@ -152,12 +165,12 @@ pub(super) fn origin(text: &str) -> CaddyfileOrigin {
 }
 
 pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
-    let mut body = format!("{{\n\tadmin unix/{ADMIN_SOCKET}\n\timport /etc/caddy/global.d/*.caddy\n}}\n");
+    let mut body = format!("{{\n\tadmin unix/{ADMIN_SOCKET}\n\timport {OPTIONS_DIR}/*.caddy\n}}\n");
     let mut plain_sites = Vec::new();
     let reload_directives = caddy_reload::site_directives();
-    for (_, _, network) in topology.networks() {
+    for (application, _, network) in topology.networks() {
         for domain in whole_domains(&network.domains) {
-            let directives = caddy_site::indent(&caddy_site::directives(network, domain));
+            let directives = caddy_site::indent(&caddy_site::directives(application, network, domain));
             body += &format!("\nhttps://{domain} {{\n{directives}{reload_directives}}}\n");
             plain_sites.push(format!("http://{domain}"));
         }

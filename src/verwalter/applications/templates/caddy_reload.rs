@@ -12,6 +12,7 @@
 use std::thread;
 use std::time::Duration;
 
+use super::caddy_site::{block, file_exists, indent};
 use super::BuiltinRenderSteps;
 use crate::verwalter::applications::node::programs::{CADDY, NFT};
 
@@ -34,18 +35,8 @@ const DELAY_CONNECTIONS: &str = "table inet verwalter-reload {
 /// Returns the directives that each site needs for a graceful reload. A WebSocket handshake must keep its own
 /// `Connection` header.
 pub(super) fn site_directives() -> String {
-    format!(
-        "\t@reloading {{
-\t\tprotocol http/1.1
-\t\theader !Upgrade
-\t\tfile {{
-\t\t\troot /
-\t\t\ttry_files {MARKER}
-\t\t}}
-\t}}
-\theader @reloading Connection close
-"
-    )
+    let conditions = format!("protocol http/1.1\nheader !Upgrade\n{}", file_exists(MARKER));
+    indent(&(block("@reloading", &conditions) + "header @reloading Connection close\n"))
 }
 
 pub(super) fn reload(steps: &mut BuiltinRenderSteps<'_, '_>, caddyfile: &str) -> Result<(), String> {

@@ -8,29 +8,38 @@
 //! | `interfaces` | bridges, routes and WireGuard |
 //! | `ruleset` | the nftables table, which isolates applications and balances connections |
 //! | `caddy` | the Caddyfile |
-//! | `caddy_site` | the directives of one domain: its settings, routes and retries |
+//! | `caddy_site` | the directives of one domain: its settings and routes |
+//! | `caddy_proxy` | the proxying of one route: connection reuse and retries |
+//! | `caddy_files` | the owner's certificates and the log directory |
+//! | `rollout_assets` | finds a page's assets while two releases run |
+//! | `port_forwarding` | the published TCP and UDP ports |
 //! | `caddy_reload` | reloads Caddy without failing requests |
 //! | `host_checks` | finds host settings that break the containers' network |
 
 mod application;
 mod caddy;
+mod caddy_files;
+mod caddy_proxy;
 mod caddy_reload;
 mod caddy_site;
 mod host_checks;
 mod interfaces;
 mod network;
+mod port_forwarding;
+mod rollout_assets;
 pub mod ruleset;
 pub mod service_backends;
 #[cfg(test)]
 mod tests;
 pub mod topology;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-pub use self::caddy::{served_domains, SITES_DIR as CADDY_SITES_DIR};
+pub use self::caddy::{served_domains, OPTIONS_DIR as CADDY_OPTIONS_DIR, SITES_DIR as CADDY_SITES_DIR};
 pub use self::interfaces::has_all_interfaces;
 pub use self::network::{restore as restore_network, FORWARDING_SYSCTL};
 use super::model::variables::{APPLICATION_TEMPLATE, NETWORK_TEMPLATE};
@@ -128,6 +137,15 @@ impl BuiltinRenderSteps<'_, '_> {
         self.session
             .log_line(&format!("+++ {} +++\n{}", path.display(), text.trim_end()));
         self.write_unlogged(path, text, mode)
+    }
+
+    /// Removes the files of `dir` that are not in `kept`. The next render repeats a removal that fails.
+    fn remove_other_files(&self, dir: &str, kept: &BTreeSet<PathBuf>) {
+        for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
+            if !self.is_dry_run() && !kept.contains(&entry.path()) {
+                let _ = std::fs::remove_file(entry.path());
+            }
+        }
     }
 
     /// Writes the input file of a program, and returns its path.

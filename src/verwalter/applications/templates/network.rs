@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::ruleset::{self, HostFirewallFacts};
 use super::topology::{NetworkTopology, SavedNetworkState};
-use super::{caddy, failed, host_checks, interfaces, refused, BuiltinRenderSteps};
+use super::{caddy, failed, host_checks, interfaces, port_forwarding, refused, BuiltinRenderSteps};
 use crate::cluster::WallAndMonotonicClock;
 use crate::sys::fs::lock_waiting;
 use crate::verwalter::applications::node::programs::{CADDY, IP, NFT, WG};
@@ -28,13 +28,14 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         .variables
         .get("node")
         .and_then(|node| node.as_str());
-    let topology =
+    let mut topology =
         NetworkTopology::new(node.unwrap_or_default().into(), steps.variables()?).map_err(refused)?;
     if caddy::has_domains(&topology) {
         CADDY.find().map_err(refused)?;
     }
+    let published = port_forwarding::withhold_unavailable(&mut topology);
     configure(steps, &topology)?;
-    caddy::apply(steps, &topology).map_err(failed)
+    caddy::apply(steps, &topology).and(published).map_err(failed)
 }
 
 /// Applies the saved variables after a boot. Caddy starts from its own file.
@@ -143,6 +144,9 @@ fn load_table(
     let states = instance_states(&input.lithos_metrics);
     let file = steps.write_input("ruleset.nft", &ruleset::table(topology, &host, &states))?;
     steps.run(nft, &["-f", &file])?;
+    if !steps.is_dry_run() {
+        shorten_conntrack_time_wait();
+    }
     let saved = SavedNetworkState {
         topology: topology.clone(),
         warnings,
@@ -160,4 +164,14 @@ fn instance_states(metrics: &Path) -> InstancesByRole {
     reader.poll(|_| true, clock.read());
     thread::sleep(METRICS_RETRY_INTERVAL);
     reader.poll(|_| true, clock.read())
+}
+
+/// By default, each closed connection occupies the conntrack table for two minutes, so 70 connections per second
+/// fill the table of a small server. A value that the operator has chosen stays.
+fn shorten_conntrack_time_wait() {
+    const SYSCTL: &str = "/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_time_wait";
+    if std::fs::read_to_string(SYSCTL).is_ok_and(|seconds| seconds.trim() == "120") {
+        // The network also works with the default.
+        let _ = std::fs::write(SYSCTL, "3");
+    }
 }

@@ -8,9 +8,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::interfaces::WIREGUARD_INTERFACE;
+use super::port_forwarding::UdpDestinations;
+use super::rollout_assets;
 use super::topology::NetworkTopology;
 use crate::metrics::instance::ServiceInstancePhase;
 use crate::verwalter::applications::model::network_settings::ApplicationSubnet;
+use crate::verwalter::applications::model::published_ports::{PortProtocol, PublishedPort};
 use crate::verwalter::applications::model::variables::{
     ApplicationNetwork, NetworkService, ServiceInstancesOnNode,
 };
@@ -36,12 +39,14 @@ const REFUSE_RULES: [&str; 3] = [
     "meta l4proto tcp reject with tcp reset",
     "reject",
 ];
+/// The tunnel has a smaller MTU than the other interfaces.
+const CLAMP_SEGMENT_SIZE: &str = "tcp flags syn / syn,rst tcp option maxseg size set rt mtu";
 /// The rules for traffic within one application. An invalid packet is not translated, so its receiver would reset
 /// a healthy connection.
 const INTERNAL_RULES: [&str; 5] = [
     "ct state invalid drop",
     "jump routable",
-    "tcp flags syn / syn,rst tcp option maxseg size set rt mtu",
+    CLAMP_SEGMENT_SIZE,
     "ct state new counter name admitted",
     "accept",
 ];
@@ -102,6 +107,13 @@ pub(super) fn table(
     }
     script += &chain("refuse", None, &REFUSE_RULES.map(String::from));
     let mut rules = FirewallChainRules::default();
+    // These rules come first, because the containers of other applications may use a published port too.
+    for (_, subnet, network) in topology.networks() {
+        for port in &network.ports {
+            script.extend(port_chains(port).map(|name| chain(&name, None, &[])));
+            rules.publish(topology, subnet, port);
+        }
+    }
     for (_, subnet, network) in topology.networks() {
         rules.isolate(topology, subnet, network);
         for service in network.services.values() {
@@ -155,10 +167,34 @@ pub(super) fn table(
     ] {
         script += &chain(name, hook, rules);
     }
-    script + &backends(topology, states, &BTreeSet::new())
+    script + &backends(topology, states, &BTreeSet::new()).script
 }
 
 impl FirewallChainRules {
+    fn publish(&mut self, topology: &NetworkTopology, subnet: ApplicationSubnet, published: &PublishedPort) {
+        let (protocol, port, [chain, _]) = (published.protocol, published.port, port_chains(published));
+        self.balance.push(format!(
+            "{protocol} dport {port} ip daddr != 127.0.0.0/8 fib daddr type local goto {chain}"
+        ));
+        let is_published = format!(
+            "meta l4proto {protocol} ct status dnat ct original proto-dst {port} ct original ip daddr != {subnet} \
+             ct reply ip saddr {subnet}"
+        );
+        if protocol == PortProtocol::Tcp {
+            self.forward.push(format!("{is_published} {CLAMP_SEGMENT_SIZE}"));
+        }
+        self.forward
+            .extend(["jump routable", "accept"].map(|action| format!("{is_published} {action}")));
+        // A local instance sees the client's address. The replies of a remote one must return through this node.
+        let (local, own_address) = (
+            subnet.of_node(topology.own_number()),
+            subnet.address(topology.own_number(), 1),
+        );
+        self.masquerade.push(format!(
+            "{is_published} ip daddr != {local} snat ip to {own_address}"
+        ));
+    }
+
     fn isolate(
         &mut self,
         topology: &NetworkTopology,
@@ -284,24 +320,23 @@ fn selected_nodes<'a>(
         .collect()
 }
 
+/// Returns the weighted actions of the first level. A connection is translated only once on each node, so
+/// `local_chain` selects the instance within the same hook.
 fn node_choices(
     topology: &NetworkTopology,
-    service: &NetworkService,
-    avoided_nodes: &BTreeSet<String>,
+    nodes: &[(&String, &ServiceInstancesOnNode)],
+    local_chain: &str,
+    translate: impl Fn(Ipv4Addr) -> String,
 ) -> Vec<(u64, String)> {
-    let choice = |(name, node): (&String, &ServiceInstancesOnNode)| {
-        // A connection is translated only once on each node, so both levels share a hook for local instances.
-        let action = if name == topology.node() {
-            format!("goto {}", instances_chain(node))
+    let choice = |(name, node): &(&String, &ServiceInstancesOnNode)| {
+        let action = if *name == topology.node() {
+            format!("goto {local_chain}")
         } else {
-            format!("dnat ip to {}", node.address)
+            translate(node.address)
         };
         (u64::from(node.weight.clamp(1, 1000)), action)
     };
-    selected_nodes(topology, service, avoided_nodes)
-        .into_iter()
-        .map(choice)
-        .collect()
+    nodes.iter().map(choice).collect()
 }
 
 /// Returns rules that take turns among weighted actions. Each rule counts only the connections that reach it.
@@ -322,49 +357,84 @@ fn service_chain(service: &NetworkService) -> String {
     format!("service-{}", service.address)
 }
 
-fn replace_choices(chain: &str, choices: &[(u64, String)]) -> String {
-    format!("flush chain {TABLE} {chain}\n") + &add_rules(chain, &round_robin(choices))
+/// Returns the names of both levels for a published port.
+fn port_chains(port: &PublishedPort) -> [String; 2] {
+    ["port", "instances"].map(|level| format!("{level}-{}-{}", port.protocol, port.port))
+}
+
+fn replace_rules(chain: &str, rules: &[String]) -> String {
+    format!("flush chain {TABLE} {chain}\n") + &add_rules(chain, rules)
 }
 
 fn instances_chain(node: &ServiceInstancesOnNode) -> String {
     format!("instances-{}", node.address)
 }
 
-/// Returns an `nft` script that replaces the rules of both levels in one transaction. The `avoided_nodes` get
-/// only the connections that no other node can take.
-pub fn backends(
+/// The rules of both levels.
+pub(super) struct BackendRules {
+    /// An `nft` script that replaces the rules in one transaction.
+    pub script: String,
+    pub udp_destinations: UdpDestinations,
+}
+
+/// The `avoided_nodes` get only the connections that no other node can take.
+pub(super) fn backends(
     topology: &NetworkTopology,
     states: &InstancesByRole,
     avoided_nodes: &BTreeSet<String>,
-) -> String {
+) -> BackendRules {
     // This command makes the script fail without the table, even on a node that has no instances.
     let mut script = format!("add chain {TABLE} balance\n");
+    let mut udp_destinations = UdpDestinations::new();
     for (application, _, network) in topology.networks() {
         for (name, service) in &network.services {
-            script += &replace_choices(
-                &service_chain(service),
-                &node_choices(topology, service, avoided_nodes),
-            );
-            let Some(local) = service.nodes.get(topology.node()) else {
-                continue;
-            };
+            let nodes = selected_nodes(topology, service, avoided_nodes);
+            let local = service.nodes.get(topology.node());
             let states = states.get(application).and_then(|services| services.get(name));
             let states = states.map_or(&[][..], Vec::as_slice);
-            let mut addresses = select_backends(&local.instances, states);
+            let mut addresses = local.map_or(Vec::new(), |local| select_backends(&local.instances, states));
             // Caddy retries a connection that fails, but not a POST request that an exiting instance resets.
             let stopping = ReportedInstancePhase::Reported(ServiceInstancePhase::Stopping);
             let is_draining = !states.is_empty() && states.iter().all(|status| status.state == stopping);
             if is_draining && service.stops_first && network.domains.values().any(|public| public == name) {
                 addresses.clear();
             }
-            let choices: Vec<_> = addresses
-                .iter()
-                .map(|address| (1, format!("dnat ip to {address}")))
-                .collect();
-            script += &replace_choices(&instances_chain(local), &choices);
+            let both_levels = |local_chain: &str, translate: &dyn Fn(Ipv4Addr) -> String| {
+                let instances = Vec::from_iter(addresses.iter().map(|address| (1, translate(*address))));
+                [node_choices(topology, &nodes, local_chain, translate), instances]
+                    .map(|choices| round_robin(&choices))
+            };
+
+            let local_chain = local.map(instances_chain).unwrap_or_default();
+            let [first, second] = both_levels(&local_chain, &|address| format!("dnat ip to {address}"));
+            script += &replace_rules(&service_chain(service), &first);
+            if let Some(local) = local {
+                let by_release = rollout_assets::rules(service, &local.instances, states);
+                script += &replace_rules(&local_chain, &[by_release, second].concat());
+            }
+            for port in network.ports.iter().filter(|port| port.service == *name) {
+                let (chains, protocol, service_port) = (port_chains(port), port.protocol, port.service_port);
+                let translate =
+                    |address| format!("meta l4proto {protocol} dnat ip to {address}:{service_port}");
+                for (chain, rules) in chains.iter().zip(both_levels(&chains[1], &translate)) {
+                    script += &replace_rules(chain, &rules);
+                }
+                if protocol == PortProtocol::Udp {
+                    let all = nodes
+                        .iter()
+                        .map(|(_, node)| node.address)
+                        .chain(addresses.clone());
+                    udp_destinations.insert(format!("--dport {}", port.port), all.collect());
+                    udp_destinations
+                        .extend(local.map(|local| (format!("--dst {}", local.address), addresses.clone())));
+                }
+            }
         }
     }
-    script
+    BackendRules {
+        script,
+        udp_destinations,
+    }
 }
 
 /// Returns the addresses of the ready instances. If there are none, falls back to the draining instances, then to

@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use super::port_forwarding::UdpFlowResetter;
+use super::ruleset::BackendRules;
 use super::topology::{NetworkTopology, SavedNetworkState};
 use super::{has_all_interfaces, ruleset};
 use crate::cluster::ClockReading;
@@ -36,6 +38,7 @@ pub struct ServiceBackendUpdater {
     /// The script of the last update. `None` if the rules in the kernel are unknown.
     applied: Option<String>,
     avoided_nodes: BTreeSet<String>,
+    udp_flows: UdpFlowResetter,
     running: Option<(Child, FileLock)>,
     next_poll_at: MonotonicTime,
     next_verify_at: MonotonicTime,
@@ -52,6 +55,7 @@ impl ServiceBackendUpdater {
             saved_version: None,
             applied: None,
             avoided_nodes: BTreeSet::new(),
+            udp_flows: UdpFlowResetter::default(),
             running: None,
             next_poll_at: MonotonicTime::ZERO,
             next_verify_at: MonotonicTime::ZERO,
@@ -144,6 +148,7 @@ impl ServiceBackendUpdater {
             if !result.is_ok_and(|status| status.success()) {
                 return Err("nft cannot update the load balancer".into());
             }
+            self.udp_flows.reset_changed_flows();
         }
         self.reload();
         let Some(saved) = &self.saved else { return Ok(()) };
@@ -156,7 +161,10 @@ impl ServiceBackendUpdater {
             // Repeating the update fails if the table is gone.
             self.applied = None;
         }
-        let script = ruleset::backends(
+        let BackendRules {
+            script,
+            udp_destinations,
+        } = ruleset::backends(
             &saved.topology,
             &self.lithos.poll(|_| true, now),
             &self.avoided_nodes,
@@ -175,6 +183,7 @@ impl ServiceBackendUpdater {
         });
         // A failed update is not repeated at every poll. The render that follows the error resets this field.
         self.applied = Some(script);
+        self.udp_flows.pending = udp_destinations;
         started.map_err(|e| format!("cannot update the load balancer: {e}"))
     }
 }

@@ -8,9 +8,10 @@ use serde_json::{from_value, json, Value};
 use super::caddy::{self, CaddyfileOrigin};
 use super::ruleset::{self, HostFirewallFacts};
 use super::topology::{NetworkTopology, SavedNetworkState};
-use super::{application, interfaces, BuiltinTemplate};
+use super::{application, caddy_site, interfaces, BuiltinTemplate};
 use crate::config::keys::HasConfigSchema;
 use crate::config::YamlDocument;
+use crate::verwalter::applications::model::request_log;
 use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
 
 const HOSTILE_TEXTS: [&str; 10] = [
@@ -90,10 +91,14 @@ fn names_of_nodes_applications_and_services_are_not_written_to_the_network_confi
         let topology = topology(node, variables).unwrap();
         [
             table(node, variables),
-            caddy::caddyfile(&topology),
+            // The first line has a checksum.
+            caddy::caddyfile(&topology).split_once('\n').unwrap().1.into(),
             interfaces::tunnel_peers(&topology),
         ]
     };
+    // A valid name appears in the path of the request log. An application with any other name has no log.
+    let log = caddy_site::indent(&request_log::directive(&request_log::path("shop").unwrap()));
+    let expected = generate("alpha", &variables()).map(|file| file.replace(&log, ""));
     for text in HOSTILE_TEXTS {
         let mut renamed = variables().to_string();
         for name in ["alpha", "shop", "web"] {
@@ -103,10 +108,7 @@ fn names_of_nodes_applications_and_services_are_not_written_to_the_network_confi
             );
         }
         let renamed = serde_json::from_str(&renamed).unwrap();
-        assert_eq!(
-            generate(&format!("alpha{text}"), &renamed),
-            generate("alpha", &variables())
-        );
+        assert_eq!(generate(&format!("alpha{text}"), &renamed), expected);
     }
 }
 
@@ -235,7 +237,7 @@ fn a_node_with_a_broken_tunnel_gets_only_the_connections_that_no_other_node_can_
     let topology = topology("alpha", &variables()).unwrap();
     let addresses = Vec::from_iter(topology.tunnel_targets().values().map(Ipv4Addr::to_string));
     assert_eq!(addresses, ["10.201.2.1", "10.201.3.1"]);
-    let script = ruleset::backends(&topology, &InstancesByRole::new(), &["gamma".into()].into());
+    let script = ruleset::backends(&topology, &InstancesByRole::new(), &["gamma".into()].into()).script;
     assert_eq!(
         rules(&script, "service-10.201.0.2"),
         [

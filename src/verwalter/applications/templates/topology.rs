@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use serde_derive::{Deserialize, Serialize};
 
 use crate::verwalter::applications::model::network_settings::{validate_bridge, ApplicationSubnet};
+use crate::verwalter::applications::model::published_ports::PublishedPort;
 use crate::verwalter::applications::model::sites;
 use crate::verwalter::applications::model::variables::{
     ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode,
@@ -100,7 +101,7 @@ impl NetworkTopology {
     }
 
     /// Returns the name, subnet and settings of each application.
-    pub(super) fn networks(&self) -> impl Iterator<Item = (&str, ApplicationSubnet, &ApplicationNetwork)> {
+    pub fn networks(&self) -> impl Iterator<Item = (&str, ApplicationSubnet, &ApplicationNetwork)> {
         self.variables.networks.iter().filter_map(|(name, network)| {
             Some((
                 name.as_str(),
@@ -108,6 +109,12 @@ impl NetworkTopology {
                 network,
             ))
         })
+    }
+
+    pub(super) fn retain_ports(&mut self, mut keep: impl FnMut(&PublishedPort) -> bool) {
+        for network in self.variables.networks.values_mut() {
+            network.ports.retain(&mut keep);
+        }
     }
 
     pub fn domains(&self) -> BTreeSet<&str> {

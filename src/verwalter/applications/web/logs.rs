@@ -42,11 +42,12 @@ pub fn read(application: &str, request: &HttpRequest) -> Result<HttpResponse, Ht
         let message = format!("invalid `{name}`; pass the `{field}` of the previous response");
         LogPosition::parse(text).ok_or_else(|| HttpResponse::error(400, &message))
     };
-    let path = output_log::path(application);
+    let process = query_parameter(request, "process");
+    let path = output_log::path_for_process(application, process);
     let pager = LogPager {
         path: &path,
         application,
-        process: query_parameter(request, "process"),
+        process,
     };
     let page = match (
         query_parameter(request, "after"),

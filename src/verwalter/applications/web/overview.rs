@@ -42,6 +42,7 @@ pub fn describe_all(
         let settings = applications.get(&name);
         let description = json!({
             "processes": describe_processes(daemon, &name, versions.into_iter().flatten(), &reports),
+            "is_in_maintenance": settings.is_some_and(|settings| settings.maintenance.is_some()),
             "domains": Vec::from_iter(settings.into_iter().flat_map(|settings| settings.domains.keys())),
             "nodes": selected.map(|_| describe_nodes(schedule, &name, &reports)),
             "rollout": rollout,

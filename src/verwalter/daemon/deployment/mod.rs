@@ -30,6 +30,9 @@ impl VerwalterDaemon {
     /// Advances the checks of the request path, and acts on their results. Returns whether the report has changed.
     pub fn check_request_path(&mut self, now: ClockReading) -> bool {
         let has_changed = self.request_path.turn(self.backends.topology(), now);
+        if let Some(counts) = self.request_path.take_response_counts() {
+            self.own_metrics.count_responses(&counts);
+        }
         self.backends.avoid_nodes(self.request_path.unreachable_nodes());
         // Without the role, this node has nothing to repair the network from.
         if self.request_path.take_repair_request() && self.active_schedule.is_applied(NETWORK_ROLE) {

@@ -1,11 +1,14 @@
 //! Publishes this daemon's own metrics for the monitoring agent cantal. The metrics are written to files at
 //! the path in the environment variable `CANTAL_PATH`, if that variable is set.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::request_metrics::{self, METRICS_PER_APPLICATION};
 use crate::daemon::metric_files::CANTAL_PATH;
 use crate::metrics::{schedule, MetricsWriter, PublishedMetricSpec};
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::probes::responses::ResponseCounts;
 
 /// Index of the counter of operator actions in the daemon's metric files.
 const ACTIONS_INDEX: usize = 0;
@@ -14,8 +17,8 @@ const TOTAL_FAILURES_INDEX: usize = 2;
 const CURRENT_ERRORS_INDEX: usize = 3;
 const CURRENT_FAILURES_INDEX: usize = 4;
 const PEERS_INDEX: usize = 5;
-/// Number of numeric metrics in the daemon's metric files. The text-valued (state) metrics are stored after
-/// the numeric ones.
+/// Number of the daemon's own numeric metrics. The metrics of the applications follow, and then the text-valued
+/// (state) metrics.
 const NUMERIC_METRIC_COUNT: usize = 6;
 const STATES: [&str; 2] = [schedule::STATE_METRIC, schedule::MISSING_INSTANCES];
 
@@ -24,12 +27,17 @@ const STATES: [&str; 2] = [schedule::STATE_METRIC, schedule::MISSING_INSTANCES];
 pub struct VerwalterDaemonMetrics {
     writer: Option<MetricsWriter>,
     /// The last published value of each text-valued (state) metric, in the order of [`STATES`].
-    states: [Option<String>; STATES.len()],
+    states: [Option<(String, UnixTime)>; STATES.len()],
+    applications: Vec<String>,
 }
 
 impl VerwalterDaemonMetrics {
     /// Opens the metric files. A failure is only logged, because scheduling works without metrics.
     pub fn open() -> VerwalterDaemonMetrics {
+        VerwalterDaemonMetrics::with_applications(Vec::new())
+    }
+
+    fn with_applications(applications: Vec<String>) -> VerwalterDaemonMetrics {
         let mut metrics = vec![
             PublishedMetricSpec::counter("global", "actions_executed"),
             // The misspelled name is kept for compatibility with older releases.
@@ -39,6 +47,7 @@ impl VerwalterDaemonMetrics {
             PublishedMetricSpec::level("global", "current_failing"),
             PublishedMetricSpec::level("peers", "known"),
         ];
+        metrics.extend(applications.iter().flat_map(|name| request_metrics::specs(name)));
         metrics.extend(STATES.map(PublishedMetricSpec::state));
         let path = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute());
         let writer = path.map(|path| MetricsWriter::open(path.as_ref(), &metrics));
@@ -54,6 +63,32 @@ impl VerwalterDaemonMetrics {
         VerwalterDaemonMetrics {
             writer,
             states: Default::default(),
+            applications,
+        }
+    }
+
+    /// Adds the responses of one round. A change in the set of applications replaces the metric files.
+    pub fn count_responses(&mut self, counts: &BTreeMap<String, ResponseCounts>) {
+        if !counts.keys().eq(&self.applications) {
+            let previous = std::mem::replace(
+                self,
+                VerwalterDaemonMetrics::with_applications(counts.keys().cloned().collect()),
+            );
+            if let (Some(old), Some(new)) = (previous.writer, &self.writer) {
+                (0..NUMERIC_METRIC_COUNT).for_each(|index| new.set(index, old.get(index) as i64));
+            }
+            for (name, state) in STATES.into_iter().zip(previous.states) {
+                let (text, since) = state.unwrap_or_default();
+                self.set_state(name, text, since);
+            }
+        }
+        let Some(writer) = &self.writer else { return };
+        for (position, counts) in counts.values().enumerate() {
+            request_metrics::add(
+                writer,
+                NUMERIC_METRIC_COUNT + position * METRICS_PER_APPLICATION,
+                counts,
+            );
         }
     }
 
@@ -82,14 +117,17 @@ impl VerwalterDaemonMetrics {
         let (Some(writer), Some(index)) = (&self.writer, index) else {
             return;
         };
-        if self.states[index].as_ref() != Some(&text) {
+        if self.states[index]
+            .as_ref()
+            .is_none_or(|(published, _)| *published != text)
+        {
             writer.set_state(
-                NUMERIC_METRIC_COUNT,
+                NUMERIC_METRIC_COUNT + self.applications.len() * METRICS_PER_APPLICATION,
                 index,
                 if text.is_empty() { UnixTime::ZERO } else { now },
                 &text,
             );
-            self.states[index] = Some(text);
+            self.states[index] = Some((text, now));
         }
     }
 

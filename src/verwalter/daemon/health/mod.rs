@@ -6,3 +6,4 @@ pub mod instance_events;
 pub mod instances;
 mod local_node;
 mod missing_instances;
+mod request_metrics;

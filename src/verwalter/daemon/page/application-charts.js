@@ -1,7 +1,8 @@
-// The CPU and memory charts of an application, with one curve for each service and a mark for each release.
+// The request, CPU and memory charts of an application, with a mark for each release.
 import { align } from "./charts.js";
 import { el, live, post, show } from "./live.js";
 import { plot } from "./plot.js";
+import { requestPlots, requestRules } from "./request-charts.js";
 import { sectionHeading } from "./widgets.js";
 
 const SECOND = 1000, MINUTE = 60 * SECOND, HOUR = 60 * MINUTE;
@@ -16,7 +17,7 @@ const CHARTS = [
   { label: "CPU (100 % is one core)", unit: "%", metric: "cgroup.cpu.usage", scale: 1e-4, functions: [["NonNegativeDerivative"]] },
   { label: "Memory", unit: "B", metric: "cgroup.memory.working_set", scale: 1, functions: [] },
 ];
-const NO_DATA_HINT = "The charts need running instances with cgroups. Check that `cgroup-name` is not null in /etc/lithos/master.yaml.";
+const NO_DATA_HINT = "The CPU and memory charts need running instances with cgroups. Check that `cgroup-name` is not null in /etc/lithos/master.yaml.";
 
 const escapeRegex = text => text.replace(/[^\w-]/g, "\\$&");
 
@@ -53,6 +54,7 @@ export class ApplicationCharts {
   #marks = [];
   /** The data of each chart, or null before the first response. */
   #curves = null;
+  #requestPlots = [];
   #error = null;
   #fetchedAt = 0;
   #refresh = null;
@@ -76,7 +78,9 @@ export class ApplicationCharts {
     if (!services.length || Date.now() - this.#fetchedAt < range.step) return;
     this.#fetchedAt = Date.now();
     try {
-      const { machines } = await post("/v1/cantal/v2/cluster/query", { rules: queryRules(this.#application, services, range) });
+      const rules = { ...queryRules(this.#application, services, range), ...requestRules(this.#application, range) };
+      const { machines } = await post("/v1/cantal/v2/cluster/query", { rules });
+      this.#requestPlots = requestPlots(machines, range.step);
       const missing = Object.values(machines).filter(machine => machine.error).map(machine => machine.name);
       this.#curves = CHARTS.map(chart => sumOverNodes(machines, services, chart, range.step));
       this.#error = missing.length ? `The charts lack the data of ${missing.join(", ")}.` : null;
@@ -95,8 +99,8 @@ export class ApplicationCharts {
       },
     }, name);
     const to = Date.now(), from = to - RANGES[this.#range].span;
-    const plots = CHARTS.map(({ label, unit }, index) =>
-      plot({ label, unit, from, to, marks: this.#marks, times: [], series: [], ...this.#curves?.[index] }));
+    const resourcePlots = CHARTS.map(({ label, unit }, index) => ({ label, unit, times: [], series: [], ...this.#curves?.[index] }));
+    const plots = [...this.#requestPlots, ...resourcePlots].map(model => plot({ ...model, from, to, marks: this.#marks }));
     show(this.#container, sectionHeading("Metrics", el("div", { class: "ranges" }, Object.keys(RANGES).map(rangeButton))),
       el("div", { class: "plots" }, plots), this.#error ? el("p", { class: "quiet" }, this.#error) : null);
   }

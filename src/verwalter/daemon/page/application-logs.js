@@ -44,7 +44,7 @@ export class ApplicationLogView {
   }
 
   /** Updates the choices of the filter, and the nodes to poll. */
-  update({ nodes, processes, status }, unreachableNodes) {
+  update({ domains, nodes, processes, status }, unreachableNodes) {
     const isIdle = node => !Object.keys(nodes[node].scheduled).length;
     this.#nodes = Object.keys(nodes).filter(node => !unreachableNodes.includes(node)).sort((a, b) => isIdle(a) - isIdle(b));
     const setChoices = (select, title, names) => {
@@ -52,7 +52,7 @@ export class ApplicationLogView {
       show(select, el("option", { value: "" }, title), all.map(name => el("option", { value: name }, name)));
       if (select.value !== chosen) select.value = chosen;
     };
-    setChoices(this.#process, "All services", Object.keys({ ...processes, ...status.jobs }));
+    setChoices(this.#process, "All services", [...Object.keys({ ...processes, ...status.jobs }), domains.length ? "@requests" : ""]);
     setChoices(this.#node, "All nodes", Object.keys(nodes));
     if (!this.#readers.size) this.#poll();
   }

@@ -16,12 +16,13 @@ export const servicesOf = application => Object.entries(application.processes).f
 /** Returns the release whose jobs or rollout are in progress, or null. */
 export const incomingVersion = ({ status, rollout }) => status.preparing ?? (rollout.to !== rollout.from ? rollout.to : null);
 
-export const isOutage = problem => problem.severity === "error" || Boolean(problem.broken_domain);
+export const isOutage = problem => problem.severity === "error" || Boolean(problem.broken_domain || problem.has_server_errors);
 
 export function healthOf(application, isComplete) {
   const services = servicesOf(application).map(([, service]) => service);
   const hasErrors = application.status.problems.some(isOutage);
   if (hasErrors || services.some(service => service.failing)) return { mark: "bad", text: "Failing" };
+  if (application.is_in_maintenance) return { mark: "warn", text: "Maintenance" };
   if (!isComplete) return { mark: "quiet", text: "Unknown" };
   if (incomingVersion(application)) return { mark: "busy", text: "Deploying" };
   if (services.some(service => service.ready < service.instances)) return { mark: "warn", text: "Degraded" };

@@ -76,6 +76,12 @@ test("a release looks failed after an automatic or manual rollback", async () =>
     ["busy rolling out", "good current", "bad rolled back", "bad rolled back", "bad job failed", "quiet replaced"]);
 });
 
+test("a percentile is interpolated within its bucket", async () => {
+  const { percentile } = await import("/request-charts.js");
+  const rates = [["+Inf", 1], ["10", 0], ["2", 4], ["1", 3]];
+  assert.deepEqual([percentile(rates, 0.5), percentile(rates, 0.99), percentile([["1", 0]], 0.5)], [1.25, 10, null]);
+});
+
 test("a service's curve is the sum over its nodes", async () => {
   const { sumOverNodes } = await import("/application-charts.js");
   const node = (times, values) => ({ values: { "m web": { times, series: [{ values }] }, "m db": { times: [], series: [] } } });

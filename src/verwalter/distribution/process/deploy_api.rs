@@ -156,6 +156,7 @@ pub(super) fn handle_preflight(
         newest: newest.map(|release| release.manifest.clone()),
         has_newest_failed: newest.is_some_and(|newest| failed == Some(&newest.manifest.version))
             || status.as_ref().is_some_and(|status| status.needs_jobs),
+        nodes_before_0_13: Some(reports::nodes_before_0_13(process)),
         nodes_before_0_12: Some(reports::nodes_before_0_12(process)),
         is_application: status.is_some(),
         stopped_services: active

@@ -314,9 +314,19 @@ fn add_release(
 }
 
 pub fn nodes_before_0_12(process: &ImageDistributionProcess) -> BTreeSet<String> {
+    nodes_with_version(process, str::is_empty)
+}
+
+pub fn nodes_before_0_13(process: &ImageDistributionProcess) -> BTreeSet<String> {
+    nodes_with_version(process, |version| {
+        version.is_empty() || version.starts_with("0.12.")
+    })
+}
+
+fn nodes_with_version(process: &ImageDistributionProcess, matches: fn(&str) -> bool) -> BTreeSet<String> {
     let unreachable = process.exchange.unreachable_peers().map(|(_, last)| last);
     let nodes = process.exchange.announcements().chain(unreachable);
-    let old = nodes.filter(|node| !node.node.is_empty() && node.verwalter_version.is_empty());
+    let old = nodes.filter(|node| !node.node.is_empty() && matches(&node.verwalter_version));
     old.map(|node| node.node.clone()).collect()
 }
 

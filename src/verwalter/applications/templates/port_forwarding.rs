@@ -1,0 +1,72 @@
+//! Forwards the published ports of a node to the instances of their services.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::process::{Command, Stdio};
+
+use super::topology::NetworkTopology;
+use crate::verwalter::applications::model::published_ports::{PortProtocol, PublishedPort};
+use crate::verwalter::applications::node::programs::CONNTRACK;
+
+/// Removes the ports that this node cannot publish, and returns an error for the first one. Forwarding a port
+/// that the host uses could lock the owner out of SSH.
+pub(super) fn withhold_unavailable(topology: &mut NetworkTopology) -> Result<(), String> {
+    let mut errors = Vec::new();
+    topology.retain_ports(|port| {
+        let checked = check_available(port)
+            .map_err(|problem| format!("cannot publish port {}: {problem}", port.name()));
+        checked.map_err(|error| errors.push(error)).is_ok()
+    });
+    errors.into_iter().next().map_or(Ok(()), Err)
+}
+
+fn check_available(port: &PublishedPort) -> Result<(), String> {
+    let address = (Ipv4Addr::UNSPECIFIED, port.port);
+    let bound = match port.protocol {
+        PortProtocol::Tcp => TcpListener::bind(address).map(drop),
+        PortProtocol::Udp => CONNTRACK.find().map(|_| UdpSocket::bind(address).map(drop))?,
+    };
+    match bound {
+        Err(e) if e.kind() == ErrorKind::AddrInUse => Err(
+            "a program of the node uses it; stop that program, or change `application.ports` in the sandbox"
+                .into(),
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// The destinations of a group of UDP flows, by the `conntrack` options that select those flows.
+pub(super) type UdpDestinations = BTreeMap<String, Vec<Ipv4Addr>>;
+
+/// A UDP flow keeps its destination as long as its client sends, even if that instance no longer exists.
+#[derive(Default)]
+pub(super) struct UdpFlowResetter {
+    applied: UdpDestinations,
+    pub pending: UdpDestinations,
+}
+
+impl UdpFlowResetter {
+    /// Deletes the flows whose destinations have changed. The rules for `pending` must be active.
+    pub(super) fn reset_changed_flows(&mut self) {
+        let removed = self
+            .applied
+            .keys()
+            .filter(|flows| !self.pending.contains_key(*flows));
+        let changed = self
+            .pending
+            .keys()
+            .filter(|flows| self.applied.get(*flows) != self.pending.get(*flows));
+        for flows in removed.chain(changed) {
+            let Ok(program) = CONNTRACK.find() else { break };
+            // conntrack exits with 1 if no flow matches.
+            let _ = Command::new(program)
+                .args(["--delete", "--proto", "udp"])
+                .args(flows.split(' '))
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .status();
+        }
+        self.applied.clone_from(&self.pending);
+    }
+}
