@@ -64,7 +64,7 @@ pub fn upload(
     let status = release.write(&processes, &dir).and_then(|release_file| {
         let mut argv = Vec::from(["verwalter", "deploy", "--application", application].map(OsString::from));
         argv.extend(["--release".into(), release_file]);
-        argv.extend(verwalter.options.iter().cloned().chain(options));
+        argv.extend(verwalter.options()?.into_iter().chain(options));
         run_with_image_ids(&verwalter.program, &argv, &ids)
     });
     hold_termination_signals();

@@ -44,5 +44,6 @@ mod rules;
 pub mod secret;
 mod secret_input;
 mod servers;
+mod shared_connection;
 mod variables;
 pub mod verwalter;

@@ -106,7 +106,7 @@ pub(super) fn encrypt(
     if plaintexts.is_empty() {
         return Ok(ValuesByName::new());
     }
-    let mut command = verwalter.app("encrypt");
+    let mut command = verwalter.app("encrypt")?;
     command
         .args(["--json", &file.application])
         .stdin(Stdio::piped())

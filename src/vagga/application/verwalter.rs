@@ -1,5 +1,6 @@
 //! Runs the `verwalter` program, which handles all communication with the cluster.
 
+use std::cell::OnceCell;
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd;
@@ -7,6 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use super::shared_connection::SharedSshConnection;
 use crate::application::process::DeployedApplication;
 use crate::daemon::executable;
 use crate::sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
@@ -18,8 +20,10 @@ use crate::vagga::sandbox;
 /// The `verwalter` program, and the options with which it reaches the cluster.
 pub struct VerwalterInvocation {
     pub program: PathBuf,
-    /// The options `--to` and `--key`.
-    pub options: Vec<OsString>,
+    destinations: Vec<String>,
+    /// The options `--key` and `--known-hosts`.
+    credentials: Vec<OsString>,
+    connection: OnceCell<SharedSshConnection>,
 }
 
 impl VerwalterInvocation {
@@ -33,13 +37,25 @@ impl VerwalterInvocation {
                 ))
         };
         if settings.deploy_to.is_empty() {
-            return Err(missing("deploy-to", "[NODE]"));
+            return Err(missing("deploy-to", "[ssh://NODE]"));
         }
         let key = settings.deploy_key.as_ref();
         let key = key.ok_or_else(|| missing("deploy-key", "~/.ssh/id_ed25519"))?;
         std::fs::File::open(key).map_err(|e| {
             VaggaError::io("read the deploy key", key, &e).with_hint("check deploy-key in ~/.vagga.yaml")
         })?;
+        VerwalterInvocation::with_destinations(
+            &settings.deploy_to,
+            key,
+            settings.deploy_known_hosts.as_deref(),
+        )
+    }
+
+    pub fn with_destinations(
+        destinations: &[String],
+        key: &Path,
+        known_hosts: Option<&Path>,
+    ) -> Result<VerwalterInvocation, VaggaError> {
         let program = executable::sibling("verwalter")
             .ok()
             .or_else(|| crate::vagga::host_program::find("verwalter"))
@@ -49,22 +65,49 @@ impl VerwalterInvocation {
                 )
                 .with_hint("install verwalter from the same release as vagga")
             })?;
-        let addresses = settings.deploy_to.iter();
-        let mut options: Vec<OsString> = addresses.flat_map(|to| ["--to".into(), to.into()]).collect();
-        options.extend(["--key".into(), key.into()]);
-        Ok(VerwalterInvocation { program, options })
+        let mut credentials = vec!["--key".into(), key.into()];
+        credentials.extend(
+            known_hosts
+                .iter()
+                .flat_map(|file| ["--known-hosts".into(), file.into()]),
+        );
+        Ok(VerwalterInvocation {
+            program,
+            destinations: destinations.into(),
+            credentials,
+            connection: OnceCell::new(),
+        })
+    }
+
+    /// Returns the options with which a child process reaches the cluster while this value exists.
+    pub fn options(&self) -> Result<Vec<OsString>, VaggaError> {
+        let direct = self.options_for(&self.destinations);
+        let connection = match self.connection.get() {
+            Some(connection) => connection,
+            None if self.destinations.iter().any(|to| to.starts_with("ssh://")) => {
+                let started = SharedSshConnection::start(&self.program, &direct)?;
+                self.connection.get_or_init(|| started)
+            }
+            None => return Ok(direct),
+        };
+        Ok(self.options_for(std::slice::from_ref(&connection.destination)))
+    }
+
+    fn options_for(&self, destinations: &[String]) -> Vec<OsString> {
+        let to = destinations.iter().flat_map(|to| ["--to".into(), to.into()]);
+        to.chain(self.credentials.iter().cloned()).collect()
     }
 
     /// Returns the command `verwalter app SUBCOMMAND`, to which the caller adds the remaining arguments.
-    pub fn app(&self, subcommand: &str) -> Command {
+    pub fn app(&self, subcommand: &str) -> Result<Command, VaggaError> {
         let mut command = Command::new(&self.program);
-        command.args(["app", subcommand]).args(&self.options);
-        command
+        command.args(["app", subcommand]).args(self.options()?);
+        Ok(command)
     }
 
     /// Returns the release that `application` runs. verwalter prints the reason for a failure.
     pub fn describe(&self, application: &str) -> Result<DeployedApplication, VaggaError> {
-        let mut command = self.app("describe");
+        let mut command = self.app("describe")?;
         let output = command.arg(application).stderr(Stdio::inherit()).output();
         let output = output.with_path("run", &self.program)?;
         if !output.status.success() {
@@ -80,7 +123,11 @@ impl VerwalterInvocation {
 
     /// Replaces vagga with `verwalter app SUBCOMMAND`, which then has the terminal and receives all signals.
     pub fn exec_app(&self, subcommand: &str, arguments: &[String]) -> VaggaError {
-        VaggaError::io("run", &self.program, &self.app(subcommand).args(arguments).exec())
+        let mut command = Command::new(&self.program);
+        command
+            .args(["app", subcommand])
+            .args(self.options_for(&self.destinations));
+        VaggaError::io("run", &self.program, &command.args(arguments).exec())
     }
 }
 

@@ -101,10 +101,12 @@ keys! {
         hard_link_between_projects: bool,
         /// Shell script that `_push_image` runs to upload an image.
         push_image_script: Option<String>,
-        /// Addresses of cluster nodes for `_deploy`, which uses the first reachable one.
+        /// Cluster nodes for `--on` and `_deploy`, such as `ssh://alpha`. The first reachable one is used.
         deploy_to: Vec<String>,
         /// Private key that `_deploy` uses to sign releases.
         deploy_key: Option<PathBuf>,
+        /// File with the only SSH host keys to accept from the nodes, such as `cluster/known_hosts`.
+        deploy_known_hosts: Option<PathBuf>,
         /// Keyring used to verify the signed manifests of prebuilt images.
         image_cache_keyring: Option<PathBuf>,
         /// Allowed sources of prebuilt images that have no signature or digest.

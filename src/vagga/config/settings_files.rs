@@ -157,7 +157,13 @@ fn merge(merged: &mut MergedRawSettings, value: ValidatedConfigValue) {
 
 fn decode(mut merged: MergedRawSettings, home: Option<&Path>) -> Result<VaggaSettings, VaggaError> {
     let shared = merged.get("shared_cache").cloned();
-    for key in ["storage_dir", "cache_dir", "image_cache_keyring", "deploy_key"] {
+    for key in [
+        "storage_dir",
+        "cache_dir",
+        "image_cache_keyring",
+        "deploy_key",
+        "deploy_known_hosts",
+    ] {
         let text = merged.get(key).and_then(ValidatedConfigValue::as_str);
         if let Some(path) = text.map(|text| expand_home(text, home)) {
             merged.insert(key.into(), ValidatedConfigValue::Text(path?));

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::daemon::executable;
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::application::verwalter::run_with_image_ids;
+use crate::vagga::application::verwalter::{run_with_image_ids, VerwalterInvocation};
 use crate::vagga::clean::remove_trees;
 use crate::vagga::storage::lock::lock_path;
 use crate::vagga::to_lithos::{self, LithosExportResult};
@@ -93,11 +93,13 @@ fn run(
     names::check_container(&project.config, name)?;
     let program = executable::sibling("verwalter_ctl").map_err(VaggaError::new)?;
     let mut argv: Vec<OsString> = vec!["verwalter_ctl".into(), "deploy".into()];
-    argv.extend(default_arguments(project, parsed)?);
+    let cluster = select_cluster(project, parsed)?;
+    argv.push(format!("--application={name}").into());
+    argv.extend(cluster.options()?);
     // Pass the Git commit ID before the user's flags. Later values override earlier ones, so the user can
     // override the commit ID.
     argv.extend(head_commit(&project.root).map(|commit| format!("--set=commit={commit}").into()));
-    for flag in FLAGS {
+    for flag in FLAGS.iter().filter(|flag| flag.key != TO.key) {
         let values = parsed.values(flag.key).into_iter();
         argv.extend(values.map(|value| format!("{}={value}", flag.names.concat()).into()));
     }
@@ -139,19 +141,24 @@ pub(super) fn exit_code(status: ChildWaitStatus) -> Result<u8, VaggaError> {
     }
 }
 
-/// Returns the default arguments for `verwalter_ctl deploy`, taken from the settings.
+/// Takes the nodes and the key from the command line, or else from the settings.
 ///
 /// Fails if neither the command line nor the settings provide a cluster address and a readable deploy key.
 /// This is checked before the build starts.
-fn default_arguments(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> Result<Vec<OsString>, VaggaError> {
+fn select_cluster(
+    project: &VaggaProject,
+    parsed: &ParsedVaggaArgs,
+) -> Result<VerwalterInvocation, VaggaError> {
     let settings = &project.settings;
-    let mut args = vec![format!("--application={}", parsed.positional(0)).into()];
-    if !parsed.has(TO.key) {
-        if settings.deploy_to.is_empty() {
-            return Err(COMMAND
-                .usage_failure("no cluster address; pass --to ADDRESS or set deploy-to in ~/.vagga.yaml"));
-        }
-        args.extend(settings.deploy_to.iter().map(|to| format!("--to={to}").into()));
+    let destinations = if parsed.has(TO.key) {
+        parsed.values(TO.key)
+    } else {
+        settings.deploy_to.clone()
+    };
+    if destinations.is_empty() {
+        return Err(
+            COMMAND.usage_failure("no cluster address; pass --to ADDRESS or set deploy-to in ~/.vagga.yaml")
+        );
     }
     let key = parsed
         .last(KEY.key)
@@ -161,8 +168,7 @@ fn default_arguments(project: &VaggaProject, parsed: &ParsedVaggaArgs) -> Result
         COMMAND.usage_failure("no deploy key; pass --key FILE or set deploy-key in ~/.vagga.yaml")
     })?;
     std::fs::File::open(key).map_err(|e| VaggaError::io("read", key, &e))?;
-    args.extend(["--key".into(), key.into()]);
-    Ok(args)
+    VerwalterInvocation::with_destinations(&destinations, key, settings.deploy_known_hosts.as_deref())
 }
 
 /// Warns that the one-shot `jobs` are not started on the cluster and must be run manually from the image. The
