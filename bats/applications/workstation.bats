@@ -36,11 +36,42 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     admin domains add shop live.example.com
     admin --cluster production domains add shop live.example.com/api=web
     within 60 serves one live
-    prints '^live.example.com/api +shop +web$' admin domains
+    prints '^live.example.com/api +shop +web +automatic$' admin domains
     admin domains remove LIVE.example.com
     within 30 not serves one live
     cmp original "$DIRECTORY/sandboxes/shop.yaml"
     [ "$(instances web)" = "$before" ]
+}
+
+@test "the maintenance page is shown and removed by the time that the command exits" {
+    run -2 admin maintenance shop yes
+    admin maintenance shop on --message 'Back at 10:30, für sure'
+    for node in $NODES; do prints 'Back at 10:30' https "$node" https://shop.example.com/version --no-fail; done
+    admin maintenance shop on
+    prints 'error: 503' https alpha https://shop.example.com/version
+    prints '^shop +beta +yes ' admin apps
+    admin maintenance shop off
+    serves one
+}
+
+@test "a wildcard domain uses the owner's certificate, whose key is stored encrypted" {
+    issue() { self_signed_certificate own -addext 'subjectAltName=DNS:*.example.org,DNS:shop.example.com'; }
+    issue
+    own=(--certificate "$CLUSTER/ca/own.pem" --private-key "$CLUSTER/ca/own.key")
+    prints 'not issued for' admin domains add shop live.example.com "${own[@]}"
+    prints 'another certificate' admin domains add shop '*.example.org' "${own[@]:0:3}" "$CLUSTER/ca/root.key"
+    for _ in first renewed; do
+        issue
+        admin domains add shop '*.example.org' "${own[@]}"
+        for node in $NODES; do https "$node" https://any.example.org/version --cacert "$CLUSTER/ca/own.pem"; done
+    done
+    run -1 grep -rF "$(sed -n 2p "$CLUSTER/ca/own.key")" "$DIRECTORY"
+    admin domains remove '*.example.org'
+
+    admin domains add shop shop.example.com "${own[@]}"
+    https alpha https://shop.example.com/version --cacert "$CLUSTER/ca/own.pem"
+    admin domains add shop shop.example.com --automatic-certificate
+    within 30 serves one
 }
 
 @test "a revoked key is refused, and an old checkout cannot restore it" {

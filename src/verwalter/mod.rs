@@ -47,6 +47,7 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_prepare", tables(&provision::prepare::TOOL)),
         ("verwalter_alerts", tables(&workstation::node_programs::ALERTS)),
         ("verwalter_console", tables(&workstation::console::TOOL)),
+        ("verwalter_maintenance", tables(&workstation::maintenance::TOOL)),
         ("verwalter_apply", tables(&workstation::apply::TOOL)),
         ("verwalter_apps", tables(&workstation::apps::TOOL)),
         ("verwalter_clusters", tables(&workstation::clusters::TOOL)),

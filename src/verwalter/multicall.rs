@@ -52,6 +52,12 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         main: workstation::port_forward::main,
     },
     MulticallSubcommand {
+        name: "maintenance",
+        about: "Switch an application's maintenance page on or off",
+        tool: || workstation::maintenance::TOOL.untyped(),
+        main: workstation::maintenance::main,
+    },
+    MulticallSubcommand {
         name: "apps",
         about: "List or remove applications",
         tool: || workstation::apps::TOOL.untyped(),

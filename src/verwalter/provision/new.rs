@@ -89,6 +89,11 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
             Ok(domains) => domains,
             Err(reason) => return Ok(TOOL.usage_error(&reason)),
         };
+    if let Some(domain) = domains.keys().find(|domain| domain.starts_with('*')) {
+        return Ok(TOOL.usage_error(&format!(
+            "invalid domain {domain:?}; add a wildcard afterwards, with `verwalter domains add --certificate`"
+        )));
+    }
     let applies = !parsed.has(NewApplicationOption::NoApply);
     if !applies && (parsed.has(NewApplicationOption::DryRun) || parsed.has(NewApplicationOption::Json)) {
         return Ok(

@@ -10,7 +10,7 @@ use crate::cli::output::print_stderr;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::applications::node::programs::{
-    PackagedProgram, CADDY, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
+    PackagedProgram, CADDY, CONNTRACK, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
 
 pub(super) const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
@@ -242,6 +242,11 @@ impl NodePreparation {
                 format!("install -y --no-install-recommends -oDPkg::Options::=--force-confold {packages}");
             run_apt_get(&install, deadline)
                 .map_err(|e| updated.err().map_or(e.clone(), |first| format!("{first}\n{e}")))?;
+            // Only published UDP ports need this program, so a node without it is still prepared.
+            let _ = run_apt_get(
+                &format!("install -y --no-install-recommends {}", CONNTRACK.package),
+                deadline,
+            );
             missing.iter().try_for_each(|program| program.find().map(drop))
         })
     }

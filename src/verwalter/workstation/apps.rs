@@ -41,9 +41,9 @@ pub fn main() -> i32 {
 fn list(parsed: &WorkstationArgs, cluster: &OwnedCluster) -> Result<i32, String> {
     let rows = active_applications(cluster)?.into_iter().map(|(name, settings)| {
         let domains = Vec::from_iter(whole_domains(&settings.domains));
-        json!({"name": name, "data": settings.data, "domains": domains})
+        json!({"name": name, "data": settings.data, "maintenance": settings.maintenance.is_some(), "domains": domains})
     });
-    print_list(parsed, ["name", "data", "domains"], rows.collect())
+    print_list(parsed, ["name", "data", "maintenance", "domains"], rows.collect())
 }
 
 fn remove(parsed: &WorkstationArgs, cluster: &OwnedCluster, application: &str) -> Result<i32, String> {

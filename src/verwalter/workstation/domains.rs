@@ -1,15 +1,20 @@
 //! `verwalter domains`, which lists, adds and removes the domains of applications.
 
 use serde_json::json;
+use zeroize::Zeroizing;
 
 use super::apply::apply_files;
 use super::flags::{
-    configuring_program, list_command, required, WorkstationArgs, WorkstationProgram, APP, CLUSTER, DRY_RUN,
-    FORCE,
+    configuring_program, list_command, required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP,
+    CLUSTER, DRY_RUN, FORCE,
 };
 use super::{active_applications, print_list, select_cluster};
-use crate::cli::CliSubcommandSpec;
+use crate::cli::{CliOption, CliSubcommandSpec};
+use crate::verwalter::applications::cli::cluster::ApplicationTarget;
+use crate::verwalter::applications::cli::encrypt::fetch_secrets_key;
+use crate::verwalter::applications::model::own_certificate;
 use crate::verwalter::applications::model::sites::split_route;
+use crate::verwalter::provision::apply::OwnedCluster;
 use crate::verwalter::provision::new::{add_domains, parse_domains, warn_about_dns};
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
@@ -18,7 +23,28 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
         CliSubcommandSpec {
             name: "add",
             about: "Serve a domain over HTTPS, or change an existing one",
-            flags: &[CLUSTER, DRY_RUN, FORCE],
+            flags: &[
+                CliOption::new(
+                    WorkstationOption::Certificate,
+                    &["--certificate"],
+                    "Use your own certificate chain, in PEM format",
+                )
+                .takes("FILE"),
+                CliOption::new(
+                    WorkstationOption::PrivateKey,
+                    &["--private-key"],
+                    "The certificate's private key, which is stored encrypted",
+                )
+                .takes("FILE"),
+                CliOption::new(
+                    WorkstationOption::AutomaticCertificate,
+                    &["--automatic-certificate"],
+                    "Stop using your own certificate",
+                ),
+                CLUSTER,
+                DRY_RUN,
+                FORCE,
+            ],
             positionals: &[
                 APP,
                 required(
@@ -53,10 +79,16 @@ fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
     for (application, settings) in active_applications(&select_cluster(parsed)?)? {
         for (domain, service) in &settings.domains {
             let service = (!service.is_empty()).then_some(service);
-            rows.push(json!({"domain": domain, "application": application, "service": service}));
+            let site = settings.sites.get(split_route(domain).0);
+            let certificate = if site.is_some_and(|site| site.certificate.is_some()) {
+                "own"
+            } else {
+                "automatic"
+            };
+            rows.push(json!({"domain": domain, "application": application, "service": service, "certificate": certificate}));
         }
     }
-    print_list(parsed, ["domain", "application", "service"], rows)
+    print_list(parsed, ["domain", "application", "service", "certificate"], rows)
 }
 
 fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
@@ -64,13 +96,60 @@ fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
         Ok(domains) => domains,
         Err(reason) => return Ok(TOOL.usage_error(&reason)),
     };
+    let is_automatic = parsed.has(WorkstationOption::AutomaticCertificate);
+    let own_files = match (
+        parsed.last(WorkstationOption::Certificate),
+        parsed.last(WorkstationOption::PrivateKey),
+    ) {
+        (None, None) => None,
+        (Some(chain), Some(key)) if !is_automatic => Some((chain, key)),
+        _ => {
+            return Ok(TOOL
+                .usage_error("pass either both --certificate and --private-key, or --automatic-certificate"))
+        }
+    };
     let (cluster, application) = (select_cluster(parsed)?, parsed.positional(1));
     let mut sandbox = cluster.sandbox(application)?;
     add_domains(&cluster.directory, application, &mut sandbox, &domains)?;
     for domain in domains.keys() {
+        let (host, _) = split_route(domain);
+        if let Some((chain_file, key_file)) = own_files {
+            let chain = read_pem(chain_file)?;
+            let key = encrypt_key(&cluster, application, host, &chain, key_file)?;
+            sandbox.set(&["sites", host, "certificate"], chain.as_str())?;
+            sandbox.set(&["sites", host, "private-key"], key)?;
+            continue;
+        }
+        if is_automatic {
+            sandbox.unset(&["sites", host, "certificate"])?;
+            sandbox.unset(&["sites", host, "private-key"])?;
+        }
         warn_about_dns(domain, &cluster.inventory);
     }
     apply_files(parsed, &cluster, vec![sandbox])
+}
+
+fn read_pem(path: &str) -> Result<Zeroizing<String>, String> {
+    std::fs::read_to_string(path)
+        .map(Zeroizing::new)
+        .map_err(|e| format!("cannot read {path}: {e}; pass a file in PEM format"))
+}
+
+fn encrypt_key(
+    cluster: &OwnedCluster,
+    application: &str,
+    domain: &str,
+    chain: &str,
+    key_file: &str,
+) -> Result<String, String> {
+    let key = read_pem(key_file)?;
+    let target = ApplicationTarget {
+        application: application.into(),
+        connection: cluster.connection()?.clone(),
+        known_hosts: cluster.known_hosts(),
+        key_file: cluster.inventory.owner_key_path()?,
+    };
+    own_certificate::encrypt_key(&fetch_secrets_key(&target)?, domain, chain, &key)
 }
 
 fn remove(parsed: &WorkstationArgs) -> Result<i32, String> {

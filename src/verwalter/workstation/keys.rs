@@ -16,6 +16,7 @@ use crate::secrets::openssh;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::listing;
+use crate::verwalter::distribution::messages::require_version;
 use crate::verwalter::distribution::revisions::part_digests;
 use crate::verwalter::provision::apply::PendingClusterFile;
 use crate::verwalter::provision::key_files::{self, KEYS_DIR};
@@ -152,7 +153,12 @@ fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
     )?;
     match console {
         Some("none") => file.unset(&["console"])?,
-        Some(access) => file.set(&["console"], access)?,
+        Some(access) => {
+            // An older node would ignore the whole file, and so revoke the key.
+            let active = cluster.fetch()?;
+            require_version("0.13.0", active.nodes_before_0_13.unwrap_or([active.node].into()))?;
+            file.set(&["console"], access)?
+        }
         None => {}
     }
     if let Some(until) = until {

@@ -10,6 +10,7 @@ pub mod console;
 pub mod domains;
 mod flags;
 pub mod keys;
+pub mod maintenance;
 pub mod node_programs;
 pub mod port_forward;
 pub mod remote_ctl;

@@ -15,8 +15,7 @@ const MAX_INPUT_BYTES: usize = 1 << 20;
 const VALUE_RULE: &str =
     "it must be UTF-8 text of at most 32 KiB without NUL bytes; encode binary data with base64";
 
-/// Returns the output of the command.
-pub fn encrypt_stdin(target: &ApplicationTarget, is_json: bool) -> Result<String, String> {
+pub fn fetch_secrets_key(target: &ApplicationTarget) -> Result<Ed25519PublicKey, String> {
     let view = target.query()?;
     let key = view
         .reports
@@ -25,8 +24,12 @@ pub fn encrypt_stdin(target: &ApplicationTarget, is_json: bool) -> Result<String
     let key = key.ok_or_else(|| {
         format!("no node has the secrets key {PUBLIC_KEY_FILE}; run `verwalter setup` to create it")
     })?;
-    let key = openssh::parse_public_key(key)
-        .map_err(|e| format!("cannot use {PUBLIC_KEY_FILE} of the nodes: {e}"))?;
+    openssh::parse_public_key(key).map_err(|e| format!("cannot use {PUBLIC_KEY_FILE} of the nodes: {e}"))
+}
+
+/// Returns the output of the command.
+pub fn encrypt_stdin(target: &ApplicationTarget, is_json: bool) -> Result<String, String> {
+    let key = fetch_secrets_key(target)?;
     let mut input = Zeroizing::new(String::new());
     let read = io::stdin()
         .take(MAX_INPUT_BYTES as u64 + 1)

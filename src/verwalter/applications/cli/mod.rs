@@ -3,10 +3,10 @@
 //! The state of an application comes from the distribution port of each node. Logs and commands always use
 //! OpenSSH, even if the client reaches that port directly.
 
-mod cluster;
+pub mod cluster;
 mod daemon_dirs;
 mod describe;
-mod encrypt;
+pub mod encrypt;
 mod enter;
 mod flags;
 mod logs;

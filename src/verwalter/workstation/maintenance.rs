@@ -1,0 +1,45 @@
+//! `verwalter maintenance`, which switches an application's maintenance page on and off.
+
+use super::apply::apply_files;
+use super::flags::{
+    configuring_program, required, WorkstationOption, WorkstationProgram, APP, CLUSTER, DRY_RUN, FORCE,
+};
+use super::select_cluster;
+use crate::cli::CliOption;
+
+const SETTING: &[&str] = &["application", "maintenance"];
+
+pub const TOOL: WorkstationProgram = WorkstationProgram {
+    flags: &[
+        CliOption::new(WorkstationOption::Message, &["--message"], "Text of the page").takes("TEXT"),
+        CLUSTER,
+        DRY_RUN,
+        FORCE,
+    ],
+    positionals: &[APP, required("STATE", "on or off")],
+    ..configuring_program(
+        "verwalter maintenance",
+        "shows a maintenance page on an application's domains, while its services keep running",
+    )
+};
+
+pub fn main() -> i32 {
+    TOOL.run(|parsed| {
+        let page = match (parsed.positional(1), parsed.last(WorkstationOption::Message)) {
+            ("on", message) => Some(message.unwrap_or_default()),
+            ("off", None) => None,
+            _ => {
+                return Ok(
+                    TOOL.usage_error("expected `on`, `on --message TEXT` or `off` after the application")
+                )
+            }
+        };
+        let cluster = select_cluster(&parsed)?;
+        let mut sandbox = cluster.sandbox(parsed.positional(0))?;
+        match page {
+            Some(text) => sandbox.set(SETTING, text)?,
+            None => sandbox.unset(SETTING)?,
+        }
+        apply_files(&parsed, &cluster, vec![sandbox])
+    })
+}
