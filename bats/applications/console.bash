@@ -1,5 +1,7 @@
 # Drives verwalter's web UI in a browser on the workstation of shop.bash.
 
+console_allow_browser() { workstation verwalter setup --yes --listen-also "$CLUSTER_NET.1/32"; }
+
 # console [WIDTH]: runs the Python code on standard input. There, `page` shows the overview of a follower after a login, and
 # `confirm(SELECTOR, TEXT)` presses a button and confirms its dialog.
 console() {

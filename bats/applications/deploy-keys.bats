@@ -21,7 +21,7 @@ image_of() { compgen -G "$CLUSTER/alpha/lib/lithos/images/$1/*/.lithos/config/we
 # deploy_variables JSON [OPTION…]: deploys a copy of staging's image, whose key is `app`.
 deploy_variables() {
     echo "{\"images\": {\"app\": \"$CLUSTER/home/image\"}, \"variables\": $1}" >"$BATS_TEST_TMPDIR/release.json"
-    workstation verwalter deploy --release "$BATS_TEST_TMPDIR/release.json" --application staging --to alpha --key "$CLUSTER/home/ci" "${@:2}"
+    workstation verwalter deploy --release "$BATS_TEST_TMPDIR/release.json" --application staging --to ssh://alpha --key "$CLUSTER/home/ci" "${@:2}"
 }
 
 # is_refused REASON JSON

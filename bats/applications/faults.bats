@@ -103,6 +103,7 @@ has_every_write() {
 # bats test_tags=long
 @test "the first screen of the web UI names the cause of an outage" {
     local outage
+    console_allow_browser
     start_writing
     for outage in 'stopped_caddy:Caddy is not running' 'blocked_tunnel:through the WireGuard tunnel' 'dropping_firewall:in its firewall'; do
         "begin_${outage%%:*}" gamma

@@ -9,7 +9,7 @@ setup() { shop_reset; }
 teardown() { shop_report; }
 
 # verwalter_app COMMAND [OPTION…]
-verwalter_app() { workstation verwalter app "$@" --to beta --to alpha --key "$CLUSTER/home/.config/verwalter/owner" shop; }
+verwalter_app() { workstation verwalter app "$@" --to ssh://beta --to ssh://alpha --key "$CLUSTER/home/.config/verwalter/owner" shop; }
 
 @test "200 variables and 200 secrets reach 10 services and 8 commands" {
     for number in {1..6}; do

@@ -10,8 +10,8 @@ teardown() { shop_report; }
 
 # api PATH CURL_OPTION…: a request of the web UI on alpha.
 api() {
-    outside curl -s --noproxy '*' -H "Cluster-Login: $(on alpha verwalter login | sed 's/.*pass=//')" -H 'Content-Type: application/json' \
-        "http://$(machine_address alpha):8379/v1/applications/shop/$1" "${@:2}"
+    on alpha curl -s --noproxy '*' -H "Cluster-Login: $(on alpha verwalter login | sed 's/.*pass=//')" -H 'Content-Type: application/json' \
+        "http://127.0.0.1:8379/v1/applications/shop/$1" "${@:2}"
 }
 
 restart_in_web_ui() {

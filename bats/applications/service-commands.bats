@@ -17,7 +17,7 @@ setup() { shop_reset; }
 teardown() { shop_report; }
 
 # verwalter_app COMMAND APPLICATION
-verwalter_app() { workstation verwalter app "$1" --to alpha --key "$CLUSTER/home/.config/verwalter/owner" "$2"; }
+verwalter_app() { workstation verwalter app "$1" --to ssh://alpha --key "$CLUSTER/home/.config/verwalter/owner" "$2"; }
 describe() { verwalter_app describe shop; }
 
 @test "_run and _exec act as the named service" {

@@ -89,10 +89,10 @@ serial() {
     contains "$output" wireguard-tools
 }
 
-@test "setup requires a login, explains how to log in, and prints missing firewall rules" {
+@test "with open ports, setup requires a login, explains how to log in, and prints missing firewall rules" {
     cluster_create alpha beta
     on beta nft 'table inet filter { chain input { type filter hook input priority 0; udp dport 51820 drop; tcp dport 443 drop; }; }'
-    run -1 workstation verwalter setup --yes root@alpha root@beta
+    run -1 workstation verwalter setup --yes --transport open root@alpha root@beta
     contains "$output" 'alpha cannot reach beta (10.77.0.12) on UDP 51820'
     contains "$output" 'this workstation cannot reach beta (10.77.0.12) on TCP 443'
     grep '^ *nft ' <<<"$output" | on beta sh -e

@@ -22,11 +22,11 @@ cluster_destroy() {
     cd / && rm -rf "$CLUSTER"
 }
 
-# cluster_set_up [NODE…]
+# cluster_set_up [NODE…]. Set TRANSPORT=open for a cluster with open ports.
 cluster_set_up() {
     local node nodes=("$@")
     [ $# -gt 0 ] || read -ra nodes <<<"$NODES"
-    workstation verwalter setup --yes "${nodes[@]/#/root@}" >/dev/null
+    workstation verwalter setup --yes ${TRANSPORT:+--transport "$TRANSPORT"} "${nodes[@]/#/root@}" >/dev/null
     for node in "${nodes[@]}"; do server_use_whole_disk "$node"; done
 }
 
@@ -199,4 +199,4 @@ holds_for() {
 apply_configuration() { owner deploy --configuration cluster "$@"; }
 
 # owner COMMAND…: a verwalter command with the owner's key, for the first running node.
-owner() { workstation verwalter "$@" --to "$(running_nodes | head -n 1)" --key "$CLUSTER/home/.config/verwalter/owner"; }
+owner() { workstation verwalter "$@" --to "ssh://$(running_nodes | head -n 1)" --key "$CLUSTER/home/.config/verwalter/owner"; }

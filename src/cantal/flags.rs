@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::gossip::MAX_NAME_BYTES;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
-use crate::cluster::subnet::IpSubnet;
+use crate::cluster::subnet::{parse_mesh_option, IpSubnet};
 use crate::cluster::MachineId;
 use crate::config::duration;
 use crate::http::page::parse_path_prefix;
@@ -30,6 +30,8 @@ pub enum CantalAgentFlag {
     Join,
     /// `--network`
     Network,
+    /// `--mesh`
+    Mesh,
     /// `--node-name`
     NodeName,
     /// `--proxy-path`
@@ -63,6 +65,7 @@ pub const TOOL: CliProgramSpec<CantalAgentFlag> = CliProgramSpec {
         )
         .takes("addr"),
         CliOption::new(CantalAgentFlag::Network, &["--network"], "Communicate with other nodes only in this subnet, such as 10.1.0.0/16; may be repeated").takes("cidr"),
+        CliOption::new(CantalAgentFlag::Mesh, &["--mesh"], "This node's address in an encrypted cluster. The agent listens only there and on 127.0.0.1, and ignores --host and --network").takes("ip"),
         CliOption::new(CantalAgentFlag::NodeName, &["--node-name"], "Host name under which browsers reach this node (default: the system's host name); may be repeated, and the last one is displayed")
             .takes("name"),
         CliOption::new(CantalAgentFlag::ProxyPath, &["--proxy-path"], "URL path prefix of the web UI, for a reverse proxy that does not strip the prefix")
@@ -202,6 +205,11 @@ impl CantalAgentOptions {
                     .into(),
             );
         }
+        let mesh = parsed
+            .last(CantalAgentFlag::Mesh)
+            .map(parse_mesh_option)
+            .transpose()?;
+        let (host, networks) = mesh.map_or((host, networks), |ip| (ip.into(), vec![IpSubnet::of_mesh(ip)]));
         check_networks(&networks, host, &join)?;
         let id = last(CantalAgentFlag::MachineId)
             .map(|text| text.parse())
@@ -211,7 +219,7 @@ impl CantalAgentOptions {
                 host,
                 number(CantalAgentFlag::Port, "--port", 22682, 1, 65535)? as u16,
             ),
-            bind_localhost: parsed.has(CantalAgentFlag::BindLocalhost),
+            bind_localhost: parsed.has(CantalAgentFlag::BindLocalhost) || mesh.is_some(),
             cluster,
             key_file,
             requires_login: parsed.has(CantalAgentFlag::RequireLogin),
@@ -304,6 +312,7 @@ mod tests {
                 "-n x --host :: --network 10.1.0.0/16 --join 10.2.0.1:1",
                 "--join 10.2.0.1:1 is outside",
             ),
+            ("--mesh 0.0.0.0", "a private IPv4 address"),
             ("-i 5", "from 100"),
             ("--keep-history long", "--keep-history"),
             ("--override-machine-id 12", "32 hexadecimal"),

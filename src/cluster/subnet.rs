@@ -1,7 +1,7 @@
 //! IP subnets in CIDR notation, and the distinction between private and public addresses.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
 /// An IPv4 or IPv6 subnet, such as `10.1.0.0/16`.
@@ -35,7 +35,29 @@ impl IpSubnet {
         self.address.is_ipv6()
     }
 
-    fn contains(&self, ip: IpAddr) -> bool {
+    /// Returns the /24 network of the mesh to which `address` belongs.
+    pub fn of_mesh(address: Ipv4Addr) -> IpSubnet {
+        IpSubnet {
+            address: Ipv4Addr::from(address.to_bits() & !0xff).into(),
+            prefix_len: 24,
+        }
+    }
+
+    /// Returns the addresses that the nodes of a mesh in this network can have.
+    #[cfg(feature = "verwalter")]
+    pub fn mesh_addresses(self) -> impl Iterator<Item = Ipv4Addr> {
+        (1..=254).filter_map(move |host| match self.address {
+            IpAddr::V4(network) => Some((network.to_bits() | host).into()),
+            IpAddr::V6(_) => None,
+        })
+    }
+
+    #[cfg(feature = "verwalter")]
+    pub fn overlaps(&self, other: &IpSubnet) -> bool {
+        self.contains(other.address) || other.contains(self.address)
+    }
+
+    pub fn contains(&self, ip: IpAddr) -> bool {
         network_address(ip.to_canonical(), self.prefix_len) == Some(self.address)
     }
 }
@@ -73,6 +95,26 @@ impl fmt::Display for IpSubnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.address, self.prefix_len)
     }
+}
+
+impl serde::Serialize for IpSubnet {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for IpSubnet {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<IpSubnet, D::Error> {
+        String::deserialize(deserializer)?
+            .parse()
+            .map_err(serde::de::Error::custom)
+    }
+}
+
+/// Parses the value of a daemon's `--mesh`.
+pub fn parse_mesh_option(text: &str) -> Result<Ipv4Addr, String> {
+    let address = text.parse().ok().filter(Ipv4Addr::is_private);
+    address.ok_or_else(|| format!("--mesh {text}: expected a private IPv4 address, such as 10.200.0.1"))
 }
 
 /// Returns true if `ip` is routable on the internet. The non-routable ranges are RFC 1918, RFC 6598 (used by

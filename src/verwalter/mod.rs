@@ -15,6 +15,7 @@ pub mod facts;
 mod help;
 pub mod instances;
 pub mod logs;
+pub mod mesh;
 mod multicall;
 mod plan;
 mod port_check;
@@ -54,6 +55,8 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_domains", tables(&workstation::domains::TOOL)),
         ("verwalter_keys", tables(&workstation::keys::TOOL)),
         ("verwalter_app", tables(&applications::cli::TOOL)),
+        ("verwalter_mesh", tables(&mesh::command::TOOL)),
+        ("verwalter_nodes_remove", tables(&provision::remove_node::TOOL)),
         ("verwalter_plan", tables(&plan::flags::TOOL)),
         ("verwalter_simulate", tables(&simulate::flags::TOOL)),
         ("verwalter_render", tables(&render::flags::TOOL)),

@@ -106,6 +106,18 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         main: provision::prepare::main,
     },
     MulticallSubcommand {
+        name: "nodes remove",
+        about: "Drain a node, stop it, and revoke its access",
+        tool: || provision::remove_node::TOOL.untyped(),
+        main: provision::remove_node::main,
+    },
+    MulticallSubcommand {
+        name: "mesh",
+        about: "Test the WireGuard tunnels of this node",
+        tool: || super::mesh::command::TOOL.untyped(),
+        main: super::mesh::command::main,
+    },
+    MulticallSubcommand {
         name: "plan",
         about: "Show what a scheduler would change, without applying it",
         tool: || plan::flags::TOOL.untyped(),

@@ -29,14 +29,16 @@ use crate::sys::random;
 use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
+use crate::verwalter::mesh::{LocalMesh, DEFAULT_STORAGE_DIR};
 use crate::verwalter::port_check::PortCheckHost;
 use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
 use crate::verwalter::secrets_key;
 
 /// The environment file of `verwalter.service`.
 pub const OPTIONS_FILE: &str = "/etc/default/verwalter";
-const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
-const CANTAL_PORT: u16 = 22682;
+pub const CANTAL_OPTIONS_FILE: &str = "/etc/default/cantal";
+pub const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
+pub const CANTAL_PORT: u16 = 22682;
 /// The cluster name that the `init` command uses. The cluster key is enough to tell clusters apart, but the
 /// monitoring agent cantal also requires a name.
 const DEFAULT_CLUSTER_NAME: &str = "cluster";
@@ -97,6 +99,11 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
         "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter join {local_ip}"
     ))?;
     Ok(0)
+}
+
+/// Returns the mesh that `verwalter setup` has created on this host before it runs `init` or `join`.
+fn encrypted_mesh() -> Result<Option<LocalMesh>, String> {
+    Ok(LocalMesh::load(DEFAULT_STORAGE_DIR.as_ref())?.filter(|mesh| mesh.list.is_encrypted()))
 }
 
 fn login_option(requires_login: bool) -> &'static str {
@@ -355,7 +362,7 @@ fn fetch_welcome(
         format!(
             "{reason}; check that verwalter is running on that node and that the node was set up with \
              `verwalter init` or `verwalter join` (these commands write /etc/verwalter/accept.yaml, without \
-             which the port stays closed){}",
+             which the port stays closed). To join an encrypted cluster, use `verwalter setup USER@HOST`{}",
             ports::firewall_hint(distribution_address.ip())
         )
     })?;
@@ -405,6 +412,13 @@ fn option_files(
         Some(zone) => format!(" --zone {}", shell_safe_word("--zone", zone)?),
         None => String::new(),
     };
+    let mesh = encrypted_mesh()?;
+    let networks = mesh
+        .as_ref()
+        .map_or(networks, |mesh| &mesh.list.endpoint_networks);
+    let mesh = mesh
+        .as_ref()
+        .map_or(String::new(), |mesh| format!(" --mesh {}", mesh.own.address));
     let host = if is_v6 || networks.iter().any(IpSubnet::is_ipv6) {
         "::"
     } else {
@@ -416,13 +430,13 @@ fn option_files(
         .collect();
     Ok(vec![
         (
-            "/etc/default/cantal",
-            format!("CANTAL_OPTIONS=\"--host {host} {cantal}{networks}\"\n"),
+            CANTAL_OPTIONS_FILE,
+            format!("CANTAL_OPTIONS=\"--host {host} {cantal}{networks}{mesh}\"\n"),
             0o644,
         ),
         (
             OPTIONS_FILE,
-            format!("VERWALTER_OPTIONS=\"--host {host}{verwalter}{zone}\"\n"),
+            format!("VERWALTER_OPTIONS=\"--host {host}{verwalter}{zone}{mesh}\"\n"),
             0o644,
         ),
     ])

@@ -40,7 +40,11 @@ impl VerwalterDaemon {
     fn wait(&mut self, events: &mut EpollEventBuffer, may_stay_idle: bool) -> std::io::Result<ClockReading> {
         let due = self.deadline();
         loop {
-            let polls = [self.backends.deadline(), self.request_path.deadline()];
+            let polls = [
+                self.backends.deadline(),
+                self.request_path.deadline(),
+                self.mesh.deadline(),
+            ];
             let wake_at = polls
                 .into_iter()
                 .flatten()

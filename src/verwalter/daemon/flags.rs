@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
+use crate::cluster::subnet::parse_mesh_option;
 use crate::cluster::{read_access, ClusterKeyring, MachineId, MACHINE_ID};
 use crate::http::page::parse_path_prefix;
 use crate::sys::hostnames;
@@ -23,6 +24,8 @@ pub enum VerwalterDaemonFlag {
     Logs,
     /// `--host`
     Host,
+    /// `--mesh`
+    Mesh,
     /// `--port`
     Port,
     /// `--proxy-path`
@@ -68,6 +71,7 @@ pub const TOOL: CliProgramSpec<VerwalterDaemonFlag> = CliProgramSpec {
         CliOption::new(VerwalterDaemonFlag::Storage, &["--storage-dir"], "Directory for persistent state (default /var/lib/verwalter)").takes("dir"),
         CliOption::new(VerwalterDaemonFlag::Logs, &["--log-dir"], "Directory for deployment logs (default /var/log/verwalter)").takes("dir"),
         CliOption::new(VerwalterDaemonFlag::Host, &["--host"], "Address to listen on (default 127.0.0.1)").takes("ip"),
+        CliOption::new(VerwalterDaemonFlag::Mesh, &["--mesh"], "This node's address in an encrypted cluster. The daemon listens only there and on 127.0.0.1, and ignores --host").takes("ip"),
         CliOption::new(VerwalterDaemonFlag::Port, &["--port"], "Port for HTTP (TCP) and elections (UDP); must be the same on all nodes (default 8379)")
             .takes("port"),
         CliOption::new(VerwalterDaemonFlag::Hostname, &["--hostname"], "Name of this node in schedules (default: the host name)").takes("name"),
@@ -150,6 +154,8 @@ pub struct VerwalterDaemonOptions {
     pub logs: PathBuf,
     /// The listen address for both HTTP (TCP) and elections (UDP).
     pub address: SocketAddr,
+    /// Whether `address` is a mesh address. HTTP is then also served on 127.0.0.1.
+    pub is_in_mesh: bool,
     /// The name of this node in schedules.
     pub hostname: String,
     /// The DNS name of this node that is used in links for browsers.
@@ -201,6 +207,11 @@ impl VerwalterDaemonOptions {
                 text.parse().map_err(|_| message)
             })
             .map_err(usage)?;
+        let mesh = parsed
+            .last(VerwalterDaemonFlag::Mesh)
+            .map(parse_mesh_option)
+            .transpose()
+            .map_err(usage)?;
         let port = last(VerwalterDaemonFlag::Port)
             .map_or(Ok(8379), |text| {
                 let port: Option<u16> = text.parse().ok().filter(|port| *port > 0);
@@ -244,7 +255,8 @@ impl VerwalterDaemonOptions {
             config: config(parsed),
             storage: path(VerwalterDaemonFlag::Storage, "/var/lib/verwalter"),
             logs: path(VerwalterDaemonFlag::Logs, "/var/log/verwalter"),
-            address: SocketAddr::new(host, port),
+            address: SocketAddr::new(mesh.map_or(host, IpAddr::V4), port),
+            is_in_mesh: mesh.is_some(),
             name: last(VerwalterDaemonFlag::Name).unwrap_or_else(|| hostname.clone()),
             hostname,
             zone,

@@ -40,6 +40,7 @@ use self::membership::network::ClusterProtocolDriver;
 use self::outgoing_requests::OutgoingRequestKind;
 use self::scheduling::metrics::SchedulerInputMetrics;
 use self::scheduling::SchedulerDriver;
+use super::mesh::{self, monitor::MeshMonitor};
 use super::schedule::disk;
 use super::scheduler::standalone;
 use crate::cli::output::print_stderr;
@@ -87,6 +88,7 @@ pub struct VerwalterDaemon {
     active_schedule: ActiveScheduleManager,
     backends: ServiceBackendUpdater,
     request_path: RequestPathMonitor,
+    mesh: MeshMonitor,
     pub distribution: ImageDistributionSupervisor,
     pub instances: InstanceHealthTracker,
     instance_events: InstanceEvents,
@@ -161,6 +163,9 @@ impl VerwalterDaemon {
         if let Err(e) = disk::restrict_permissions(&options.storage) {
             log::warn!("{e}");
         }
+        if options.is_in_mesh && !mesh::has_address(options.address.ip()) {
+            mesh::restore_network(&options.storage).map_err(fail)?;
+        }
         let saved_schedule = disk::load(&options.storage).unwrap_or_else(|e| {
             log::error!("{e}");
             None
@@ -173,20 +178,29 @@ impl VerwalterDaemon {
                 .map_err(fail)?;
         let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, HttpLimits::default())
             .with_path_prefix(&options.proxy_path);
-        let address = options.address;
-        server.listen(address).map_err(|e| {
-            (
-                EXIT_HTTP_BIND_FAILED,
-                format!(
+        let local = options
+            .is_in_mesh
+            .then(|| ([127, 0, 0, 1], options.address.port()).into());
+        for address in local.into_iter().chain([options.address]) {
+            server.listen(address).map_err(|e| {
+                (
+                    EXIT_HTTP_BIND_FAILED,
+                    format!(
                     "cannot listen on {address}: {e}; stop the other verwalter if one is running, or change \
                     --host or --port"
                 ),
-            )
-        })?;
+                )
+            })?;
+        }
         Ok(VerwalterDaemon {
             distribution: ImageDistributionSupervisor::new(&poller, DISTRIBUTION_TOKEN),
             backends: ServiceBackendUpdater::new(&options.storage, &options.lithos, options.dry_run),
             request_path: RequestPathMonitor::default(),
+            mesh: if options.dry_run {
+                MeshMonitor::default()
+            } else {
+                MeshMonitor::new(&options.storage)
+            },
             client: HttpClient::new(&poller, CLIENT_POLLER_ID),
             scheduling: SchedulerDriver::new(&options, &poller, SCHEDULER_TOKEN),
             metrics: SchedulerInputMetrics::default(),

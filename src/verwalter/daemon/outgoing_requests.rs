@@ -113,7 +113,7 @@ impl VerwalterDaemon {
                     peers::parse_peer_list(&body, self.options.id, self.options.address.port())
                 });
                 self.cantal = peers.map(|peers| {
-                    self.network.update_peers(peers, now.monotonic);
+                    self.update_peers(peers, now);
                     now.wall
                 });
             }

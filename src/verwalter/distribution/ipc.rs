@@ -36,6 +36,9 @@ pub struct ImageDistributionSettings {
     pub schedule: PathBuf,
     /// The listen address of the distribution process.
     pub address: SocketAddr,
+    /// Whether the process also listens on 127.0.0.1.
+    #[serde(default)]
+    pub binds_localhost: bool,
     /// The name of this node in schedules.
     pub hostname: String,
     /// The zone of this node. May be empty.

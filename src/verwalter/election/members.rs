@@ -66,6 +66,10 @@ impl ElectionMembership {
         }
     }
 
+    pub(super) fn limit_previous_size(&mut self, size: u32) {
+        self.previous_size = self.previous_size.min(size);
+    }
+
     /// Returns the peers, sorted by ID.
     pub fn list(&self) -> &[ElectionMember] {
         &self.list

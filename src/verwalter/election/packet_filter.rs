@@ -31,6 +31,8 @@ pub struct ElectionPacketFilter {
     /// The IP address of each node in the peer list of the cantal agent. cantal keeps listing the same
     /// address for as long as that address is reachable.
     listed_addresses: BTreeMap<MachineId, IpAddr>,
+    /// The addresses that WireGuard authenticates. A node may use its other address too while it migrates.
+    mesh_addresses: BTreeMap<MachineId, IpAddr>,
     warnings: Vec<RejectionWarningThrottle>,
 }
 
@@ -84,6 +86,10 @@ impl ElectionPacketFilter {
         self.listed_addresses = listed;
     }
 
+    pub fn set_mesh_addresses(&mut self, addresses: BTreeMap<MachineId, IpAddr>) {
+        self.mesh_addresses = addresses;
+    }
+
     /// Decodes and checks a datagram. If it is rejected, returns the warning to log, or `None` if the same
     /// warning was logged within the last minute.
     pub fn accept(
@@ -110,6 +116,9 @@ impl ElectionPacketFilter {
         source: IpAddr,
         now: MonotonicTime,
     ) -> Result<(), ElectionPacketError> {
+        if self.mesh_addresses.get(&id) == Some(&source.to_canonical()) {
+            return Ok(());
+        }
         if self.senders.len() >= MAX_SENDERS {
             self.senders.clear();
         }

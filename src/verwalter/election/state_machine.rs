@@ -139,6 +139,12 @@ impl LeaderElectionStateMachine {
         self.eligible = eligible;
     }
 
+    /// Records that the cluster has at most `size` nodes, whatever its size was before the daemon restarted.
+    pub fn limit_cluster_size(&mut self, size: usize) {
+        self.members
+            .limit_previous_size(u32::try_from(size).unwrap_or(u32::MAX));
+    }
+
     /// Returns the time at which the next `ElectionEvent::Timer` is due.
     pub fn deadline(&self) -> MonotonicTime {
         self.deadline

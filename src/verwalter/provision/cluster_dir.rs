@@ -13,6 +13,7 @@ use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::auth;
 use crate::verwalter::distribution::manifest::CONFIGURATION;
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
+use crate::verwalter::transport::destination::ssh_destination;
 use crate::verwalter::transport::ClusterConnection;
 
 pub const DEFAULT_DIRECTORY: &str = "cluster";
@@ -25,6 +26,8 @@ keys! {
     pub struct ClusterInventory {
         /// The owner's private key file.
         owner_key: String = DEFAULT_OWNER_KEY,
+        /// Whether clients connect through SSH instead of the deployment port.
+        deploy_over_ssh: bool = false,
         /// The nodes, in the order in which they were added.
         nodes: Vec<InventoryNode>,
     }
@@ -53,6 +56,7 @@ impl ClusterInventory {
         if !path.exists() {
             return Ok(ClusterInventory {
                 owner_key: DEFAULT_OWNER_KEY.into(),
+                deploy_over_ssh: false,
                 nodes: Vec::new(),
             });
         }
@@ -62,8 +66,14 @@ impl ClusterInventory {
     pub fn write(&self, directory: &Path) -> Result<(), String> {
         let mut text = format!(
             "# Written by `verwalter setup`. This directory contains no secrets; keep it in git.\n\
-             owner-key: {}\nnodes:\n",
-            yaml_string(&self.owner_key)
+             owner-key: {}\n{}nodes:\n",
+            yaml_string(&self.owner_key),
+            // Earlier releases reject this key.
+            if self.deploy_over_ssh {
+                "deploy-over-ssh: true\n"
+            } else {
+                ""
+            }
         );
         for node in &self.nodes {
             let [name, ssh, address] = [&node.name, &node.ssh, &node.address].map(|text| yaml_string(text));
@@ -91,7 +101,14 @@ impl ClusterInventory {
     }
 
     pub fn addresses(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.address.clone()).collect()
+        let address = |node: &InventoryNode| {
+            if self.deploy_over_ssh {
+                ssh_destination(&node.ssh)
+            } else {
+                node.address.clone()
+            }
+        };
+        self.nodes.iter().map(address).collect()
     }
 
     /// Uses the key file at `path`. It is recorded relative to the home directory, if possible.

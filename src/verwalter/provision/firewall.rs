@@ -16,10 +16,11 @@ use crate::verwalter::remote::DEFAULT_PORT;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prints the missing firewall rules. Fails if a port between two nodes is blocked.
-pub fn check(servers: &[SetupServer]) -> Result<(), String> {
+/// Prints the missing firewall rules. Fails if a port between two nodes is blocked. The nodes of an encrypted
+/// cluster need only their tunnels, which `members::check_tunnels` tests.
+pub fn check(servers: &[SetupServer], is_encrypted: bool) -> Result<(), String> {
     let mut between_nodes = PortCheckResult::default();
-    for server in servers {
+    for server in servers.iter().filter(|_| !is_encrypted) {
         match server.check_ports() {
             Ok(result) => {
                 between_nodes.blocked.extend(result.blocked);
@@ -32,7 +33,11 @@ pub fn check(servers: &[SetupServer]) -> Result<(), String> {
         }
     }
     // An operator may keep these ports closed on purpose, such as behind a load balancer.
-    let from_workstation = BTreeSet::from_iter(servers.iter().filter_map(blocked_from_workstation));
+    let from_workstation = BTreeSet::from_iter(
+        servers
+            .iter()
+            .filter_map(|server| blocked_from_workstation(server, is_encrypted)),
+    );
     if !from_workstation.is_empty() {
         print_stderr(&format!("Warning: {}", firewall_rules(&from_workstation)));
     }
@@ -43,10 +48,11 @@ pub fn check(servers: &[SetupServer]) -> Result<(), String> {
     Err("a firewall blocks ports between the nodes; add the rules above and repeat this command".into())
 }
 
-fn blocked_from_workstation(server: &SetupServer) -> Option<BlockedPorts> {
+fn blocked_from_workstation(server: &SetupServer, is_encrypted: bool) -> Option<BlockedPorts> {
     let address = server_address(server)?;
-    let is_needed =
-        |port: &NodePort| port.is_public() || port.number == DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET;
+    let is_needed = |port: &NodePort| {
+        port.is_public() || !is_encrypted && port.number == DEFAULT_PORT + DISTRIBUTION_PORT_OFFSET
+    };
     let is_blocked = |port: &NodePort| match connect(address, port.number) {
         // Caddy opens port 443 only when the first application has a domain.
         Err(ErrorKind::ConnectionRefused) => server.is_listening(*port),

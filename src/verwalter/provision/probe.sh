@@ -37,6 +37,18 @@ if [ -e /etc/verwalter/accept.yaml ]; then
     done
 fi
 
+storage=/var/lib/verwalter
+[ ! -e $storage/members.json ] || printf 'members %s\n' "$(cat $storage/members.json)"
+# Ubuntu's AppArmor profile lets wg read the key only from a pipe.
+if has wg && [ -e $storage/wireguard.key ]; then echo "wireguard-key $(head -n 1 $storage/wireguard.key | wg pubkey)"; fi
+for name in cantal verwalter; do
+    if grep -qs '^[A-Z_]*=.*--mesh ' /etc/default/$name; then echo "mesh-option $name"; fi
+done
+for file in $({ sshd -T 2> /dev/null || printf 'hostkey %s\n' /etc/ssh/ssh_host_*_key; } | sed -n 's/^hostkey //p' | sort); do
+    if key=$(ssh-keygen -y -P '' -f "$file" 2> /dev/null); then echo "host-key $key" | cut -d ' ' -f 1-3; fi
+done
+
+if has ip; then ip -4 route show | sed 's/^/route /'; fi
 if has ip; then ip -o address show scope global | sed 's/^/address /'; fi
 if has ip && ip link show wg-apps > /dev/null 2>&1; then echo wireguard yes; fi
 if has ss; then ss -Hlntup | sed 's/^/socket /'; fi

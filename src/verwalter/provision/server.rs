@@ -13,6 +13,7 @@ use super::prepare::REQUIRED_PROGRAMS;
 use super::ssh::{quote, SshConnection};
 use crate::cli::output::print_stderr;
 use crate::cluster::subnet::is_public;
+use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::verwalter::ctl::setup::network::is_host_only;
 use crate::verwalter::ctl::setup::ports::PortCheckResult;
 use crate::verwalter::port_check::{NodePort, NODE_PORTS};
@@ -95,6 +96,23 @@ impl SetupServer {
 
     pub fn value<'a>(&'a self, key: &'a str) -> Option<&'a str> {
         self.values(key).next().filter(|value| !value.is_empty())
+    }
+
+    /// Records a change that this program has made, without probing the server again.
+    pub fn set_value(&mut self, key: &str, value: &str) {
+        self.state.insert_str(0, &format!("{key} {value}\n"));
+    }
+
+    /// `path` is the file of `key`.
+    pub fn check_owner(&self, key: &Ed25519PrivateKey, path: &str) -> Result<(), String> {
+        let line = openssh::public_key_line(key.public());
+        if self.is_member() && !self.values("accept").any(|rule| rule.contains(&line)) {
+            return Err(format!(
+                "{path} is not an owner key in /etc/verwalter/accept.yaml on {}; pass an owner's private key with --key",
+                self.name
+            ));
+        }
+        Ok(())
     }
 
     pub fn has(&self, key: &str) -> bool {
@@ -221,8 +239,7 @@ impl SetupServer {
         self.values("address").filter_map(parse).collect()
     }
 
-    /// Returns the addresses to try for joining this node. Private ones come first, because the traffic between
-    /// nodes is not encrypted.
+    /// Returns the addresses to try for joining this node. Private ones come first.
     pub fn join_addresses(&self) -> Vec<IpAddr> {
         let connected = self.connected_address();
         let mut ips = self.ips();

@@ -2,16 +2,19 @@
 //!
 //! Every step is derived from the state of the servers, so an interrupted run continues when it is repeated.
 
+mod mesh;
+
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use zeroize::Zeroizing;
 
+use self::mesh::{ClusterTransport, TransportOptions};
 use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
 use super::server::{LocalNodeProgram, SetupServer};
 use super::ssh::{is_destination, quote};
-use super::{firewall, print_line, vagga_settings, webhook, write_file};
+use super::wait::{wait_for_leader, wait_until};
+use super::{clusters, confirm, firewall, print_line, vagga_settings, webhook, write_file};
 use crate::cli::output::{print, print_stderr};
 use crate::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
@@ -20,13 +23,10 @@ use crate::cli::{
 use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::KEY_FILE;
 use crate::secrets::openssh;
-use crate::sys::time::MonotonicTime;
 use crate::verwalter::ctl::setup::OPTIONS_FILE;
+use crate::verwalter::mesh::MemberList;
 use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use crate::verwalter::transport::ClusterConnection;
-
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterSetupOption {
@@ -35,6 +35,9 @@ pub enum ClusterSetupOption {
     Network,
     Directory,
     Webhook,
+    Transport,
+    Endpoint,
+    ListenAlso,
 }
 
 pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
@@ -42,8 +45,11 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Yes, &["-y", "--yes"], "Apply the plan without asking"),
         CliOption::new(ClusterSetupOption::Key, &["--key"], "The owner's private key, which is created for a new cluster if it is missing (default ~/.config/verwalter/owner)").takes("FILE"),
         CliOption::new(ClusterSetupOption::Network, &["--network"], "For a new cluster, the subnet in which the nodes communicate, such as 10.1.0.0/16; may be repeated").takes("CIDR"),
-        CliOption::new(ClusterSetupOption::Directory, &["--directory"], "The cluster's configuration directory (default ./cluster)").takes("DIR"),
+        CliOption::new(ClusterSetupOption::Directory, &["--directory", "--cluster"], "Name or directory of the cluster (default ./cluster; without servers, also the default in `verwalter clusters`)").takes("DIR"),
         CliOption::new(ClusterSetupOption::Webhook, &["--webhook"], "Read the URL of the alert webhook from standard input, install it on all nodes, and send a test alert from each"),
+        CliOption::new(ClusterSetupOption::Transport, &["--transport"], "`encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs").takes("MODE"),
+        CliOption::new(ClusterSetupOption::Endpoint, &["--endpoint"], "The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be repeated").takes("NODE=ADDRESS"),
+        CliOption::new(ClusterSetupOption::ListenAlso, &["--listen-also"], "A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be repeated").takes("CIDR"),
     ],
     positionals: &[PositionalArg {
         name: "USER@HOST",
@@ -77,6 +83,9 @@ struct ClusterSetup {
     directory: PathBuf,
     inventory: ClusterInventory,
     networks: Vec<IpSubnet>,
+    options: TransportOptions,
+    /// `None` if the cluster has never been encrypted.
+    members: Option<MemberList>,
     programs: Vec<LocalNodeProgram>,
     /// The servers that have not failed, with the cluster's members first.
     servers: Vec<SetupServer>,
@@ -85,11 +94,14 @@ struct ClusterSetup {
 }
 
 fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
-    let directory = PathBuf::from(
-        parsed
-            .last(ClusterSetupOption::Directory)
-            .unwrap_or(DEFAULT_DIRECTORY),
-    );
+    let selected = parsed.last(ClusterSetupOption::Directory);
+    // Servers on the command line must not join the default cluster by accident.
+    let existing = parsed
+        .positionals
+        .is_empty()
+        .then(|| clusters::select(selected).ok())
+        .flatten();
+    let directory = existing.unwrap_or_else(|| selected.map_or(DEFAULT_DIRECTORY.into(), clusters::resolve));
     let recorded = ClusterInventory::read(&directory)?;
     let mut destinations: Vec<&String> = Vec::new();
     for destination in recorded
@@ -109,7 +121,13 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
     if destinations.is_empty() {
         return Ok(TOOL.usage_error("name at least one server, as in: verwalter setup root@alpha"));
     }
+    let options = match TransportOptions::parse(parsed) {
+        Ok(options) => options,
+        Err(reason) => return Ok(TOOL.usage_error(&reason)),
+    };
     let mut setup = ClusterSetup {
+        options,
+        members: None,
         networks: IpSubnet::parse_options(&parsed.values(ClusterSetupOption::Network))?,
         inventory: recorded.clone(),
         programs: Vec::new(),
@@ -136,19 +154,35 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         .then(webhook::prompt_for_url)
         .transpose()?;
     setup.programs = LocalNodeProgram::find_all()?;
-    setup.check_servers(&destinations)?;
+    setup.check_servers(&destinations, &parsed.positionals)?;
+    let cluster_changes = setup.plan_transport()?;
     let pending = setup.print_plan()?;
-    if !pending.is_empty() && !parsed.has(ClusterSetupOption::Yes) {
+    if !cluster_changes.is_empty() {
+        print_line(&format!("all nodes:\n  {}", cluster_changes.join("\n  ")));
+    }
+    let has_plan = !pending.is_empty() || !cluster_changes.is_empty();
+    if has_plan && !parsed.has(ClusterSetupOption::Yes) {
         confirm()?;
     }
     setup.apply(&pending)?;
+    clusters::register(&setup.directory);
+    setup.apply_transport()?;
+    setup.save_inventory()?;
     let leader = setup.verify();
     // A blocked port is the most likely reason why the verification fails.
-    firewall::check(&setup.servers)?;
+    firewall::check(&setup.servers, setup.is_encrypted())?;
     let leader = leader?;
     let has_webhook_changed = setup.install_webhook(webhook_url)?;
-    let mut has_changed = !pending.is_empty() || setup.inventory != recorded;
-    match vagga_settings::update(&setup.inventory, &recorded.addresses()) {
+    let mut has_changed = has_plan || setup.inventory != recorded;
+    // An interrupted migration may have left deploy-to in either form.
+    let previous = [false, true].map(|deploy_over_ssh| {
+        ClusterInventory {
+            deploy_over_ssh,
+            ..recorded.clone()
+        }
+        .addresses()
+    });
+    match vagga_settings::update(&setup.inventory, &previous.concat()) {
         Ok(Some(path)) => {
             print_line(&format!("wrote deploy-to and deploy-key to {}", path.display()));
             has_changed = true;
@@ -156,6 +190,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         Ok(None) => {}
         Err(reason) => print_stderr(&format!("Warning: {reason}\n")),
     }
+    setup.rotate_key_if_needed()?;
     if has_changed || !has_webhook_changed {
         setup.print_summary(&leader, has_changed);
     }
@@ -164,22 +199,9 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
     }
     let mut error = setup.failure_message();
     if recorded.nodes.iter().any(|node| setup.failed.contains(&node.ssh)) {
-        error += &format!(
-            ". If a node is gone for good, remove it from {}/nodes.yaml",
-            setup.directory.display()
-        );
+        error += ". If a node is gone for good, remove it with `verwalter nodes remove NODE`";
     }
     Err(error)
-}
-
-fn confirm() -> Result<(), String> {
-    let _ = print("Continue? [y/N] ");
-    let mut answer = String::new();
-    let _ = std::io::stdin().read_line(&mut answer);
-    match answer.trim().to_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err("nothing was changed; answer yes, or pass --yes".into()),
-    }
 }
 
 impl ClusterSetup {
@@ -212,7 +234,7 @@ impl ClusterSetup {
         Ok(())
     }
 
-    fn check_servers(&mut self, destinations: &[&String]) -> Result<(), String> {
+    fn check_servers(&mut self, destinations: &[&String], typed: &[String]) -> Result<(), String> {
         for destination in destinations {
             print_line(&format!("checking {destination}"));
             match SetupServer::probe(destination) {
@@ -230,6 +252,7 @@ impl ClusterSetup {
             }
         }
         self.servers.sort_by_key(|server| !server.is_member());
+        self.read_members(typed)?;
         let first = self.servers.first().filter(|server| server.is_member());
         let cluster_key = first
             .and_then(|server| server.value("cluster-key"))
@@ -242,13 +265,15 @@ impl ClusterSetup {
         self.for_each_server(|setup, server| {
             server.check()?;
             let key = server.value("cluster-key");
-            if key.is_some() && cluster_key.is_some() && key != cluster_key.as_deref() {
+            if key.is_some() && cluster_key.is_some() && key != cluster_key.as_deref() && !setup.is_rotating_key(server) {
                 return Err(format!("it belongs to another cluster, because its {KEY_FILE} differs; reinstall the server, or leave it out"));
             }
             setup.servers.iter().try_for_each(|other| check_distinct(server, other))
         })?;
         // Creating a second cluster next to an existing one could not be undone.
-        if !self.servers[0].is_member() && (cluster_key.is_some() || has_missing_node) {
+        if !self.servers[0].is_member()
+            && (cluster_key.is_some() || has_missing_node || self.members.is_some())
+        {
             return Err("no node of the existing cluster is usable, so nothing was changed; fix the errors above and repeat this command".into());
         }
         self.check_owner_key()
@@ -259,14 +284,7 @@ impl ClusterSetup {
         if !first.is_member() && !self.inventory.owner_key_path()?.exists() {
             return Ok(());
         }
-        let line = openssh::public_key_line(self.inventory.load_owner_key()?.public());
-        if first.is_member() && !first.values("accept").any(|rule| rule.contains(&line)) {
-            return Err(format!(
-                "{} is not an owner key in /etc/verwalter/accept.yaml on {}; pass an owner's private key with --key",
-                self.inventory.owner_key, first.name
-            ));
-        }
-        Ok(())
+        first.check_owner(&self.inventory.load_owner_key()?, &self.inventory.owner_key)
     }
 
     /// Prints the changes for each server, and returns the names of the servers that have any.
@@ -307,7 +325,9 @@ impl ClusterSetup {
                 print_line(&format!("{}: installing", server.name));
                 server.install(&setup.programs)?;
                 match (server.is_member(), setup.servers.first()) {
-                    (true, _) => resume(server)?,
+                    (true, _) => setup
+                        .replace_lost_member_list(server)
+                        .and_then(|()| resume(server))?,
                     (false, Some(member)) => {
                         // The old machine ID of a reinstalled node would count towards the quorum forever. The
                         // removal fails harmlessly if the cluster does not know that ID.
@@ -317,7 +337,8 @@ impl ClusterSetup {
                                 server.name
                             ));
                         }
-                        join(server, member)?;
+                        let mesh_address = setup.admit(server)?;
+                        join(server, &setup.servers[0], mesh_address)?;
                     }
                     (false, None) if has_cluster => {
                         return Err("no node of the cluster is available to join".into())
@@ -349,13 +370,20 @@ impl ClusterSetup {
             self.failed.retain(|destination| *destination != old.ssh);
         }
         self.inventory.record(node);
+        self.save_inventory()
+    }
+
+    fn save_inventory(&mut self) -> Result<(), String> {
+        let keeps_ssh =
+            self.inventory.deploy_over_ssh && self.options.transport != Some(ClusterTransport::Open);
+        self.inventory.deploy_over_ssh = self.is_encrypted() || keeps_ssh;
         if ClusterInventory::read(&self.directory)? != self.inventory {
             self.inventory.write(&self.directory)?;
         }
         Ok(())
     }
 
-    fn create_cluster(&mut self, server: &SetupServer) -> Result<(), String> {
+    fn create_cluster(&mut self, server: &mut SetupServer) -> Result<(), String> {
         let path = self.inventory.owner_key_path()?;
         let is_new_key = !path.exists();
         if is_new_key {
@@ -379,6 +407,7 @@ impl ClusterSetup {
         }
         // The node is recorded first, so that a repeated run finds this cluster instead of creating another.
         self.record(server)?;
+        self.admit(server)?;
         let networks: String = self
             .networks
             .iter()
@@ -440,34 +469,22 @@ impl ClusterSetup {
     }
 
     /// Waits until all nodes report the same leader, and returns its name. Also checks that the owner can deploy.
-    fn verify(&mut self) -> Result<String, String> {
-        let deadline = MonotonicTime::now() + ELECTION_TIMEOUT;
-        let leader = loop {
-            let mut leaders = Vec::new();
-            self.for_each_server(|_, server| {
-                leaders.push(server.status()?["leader"]["hostname"].as_str().map(String::from));
-                Ok(())
-            })?;
-            match &leaders[0] {
-                Some(leader) if leaders.iter().all(|other| *other == leaders[0]) => break leader.clone(),
-                _ if MonotonicTime::now() < deadline => std::thread::sleep(POLL_INTERVAL),
-                _ => {
-                    let views = self.servers.iter().zip(&leaders).map(|(server, leader)| {
-                        format!("{} reports {}", server.name, leader.as_deref().unwrap_or("none"))
-                    });
-                    return Err(format!(
-                        "the nodes have no common leader ({}); check that most nodes are up, and run \
-                         `verwalter status` on each",
-                        Vec::from_iter(views).join(", ")
-                    ));
-                }
-            }
-        };
-        let addresses: Vec<String> = self.servers.iter().map(|server| server.ssh.host()).collect();
-        ClusterConnection::open(&addresses, &self.inventory.owner_key_path()?, None)
-            .and_then(|connection| fetch_configuration(&connection, &self.inventory.load_owner_key()?))
-            .map_err(|e| format!("the nodes are set up, but this host cannot deploy to them: {e}"))?;
+    fn verify(&self) -> Result<String, String> {
+        let leader = wait_for_leader(&self.servers)?;
+        check_client(
+            &self.client_inventory(self.inventory.deploy_over_ssh),
+            &self.directory,
+        )?;
         Ok(leader)
+    }
+
+    /// Returns the inventory without the servers that have failed.
+    fn client_inventory(&self, deploy_over_ssh: bool) -> ClusterInventory {
+        ClusterInventory {
+            deploy_over_ssh,
+            nodes: self.servers.iter().map(SetupServer::inventory_node).collect(),
+            ..self.inventory.clone()
+        }
     }
 
     fn print_summary(&self, leader: &str, has_changed: bool) {
@@ -482,9 +499,27 @@ impl ClusterSetup {
         print_line(&format!(
             "\nKeep {}/ in git.\n{}\nNext, create an application: verwalter new APP --domain DOMAIN",
             self.directory.display(),
-            firewall::login_instructions(&self.servers[0])
+            if self.inventory.deploy_over_ssh {
+                "To open the web UI, run: verwalter console".into()
+            } else {
+                firewall::login_instructions(&self.servers[0])
+            }
         ));
     }
+}
+
+fn check_client(inventory: &ClusterInventory, directory: &Path) -> Result<(), String> {
+    let known_hosts = Some(directory.join("known_hosts")).filter(|path| path.exists());
+    let connection = ClusterConnection::open(
+        &inventory.addresses(),
+        &inventory.owner_key_path()?,
+        known_hosts.as_deref(),
+    );
+    let fetched =
+        connection.and_then(|connection| fetch_configuration(&connection, &inventory.load_owner_key()?));
+    fetched
+        .map(drop)
+        .map_err(|e| format!("the nodes are set up, but this host cannot deploy to them: {e}"))
 }
 
 fn has_secrets_key(server: &SetupServer) -> bool {
@@ -513,25 +548,26 @@ fn resume(server: &SetupServer) -> Result<(), String> {
     if server.has("stopped") {
         server.ssh.run("systemctl enable --now cantal lithos verwalter")?;
     }
-    let deadline = MonotonicTime::now() + ELECTION_TIMEOUT;
-    while server.status()?.is_null() {
-        if MonotonicTime::now() > deadline {
-            return Err("verwalter does not respond; see `journalctl -u verwalter` there".into());
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
-    Ok(())
+    wait_until(
+        "verwalter does not respond; see `journalctl -u verwalter` there",
+        || Ok(!server.status()?.is_null()),
+    )
 }
 
-fn join(server: &SetupServer, member: &SetupServer) -> Result<(), String> {
+/// `mesh_address` is the address of `member` in an encrypted cluster.
+fn join(server: &SetupServer, member: &SetupServer, mesh_address: Option<IpAddr>) -> Result<(), String> {
     let cluster_key = Zeroizing::new(member.ssh.run(&format!("cat {KEY_FILE}"))?);
     server.create_file(KEY_FILE, &cluster_key, 0o600)?;
     let own = server.ips();
     let has_options = || server.ssh.run(&format!("test -e {OPTIONS_FILE}")).is_ok();
     let had_options = has_options();
     let mut errors = Vec::new();
-    for ip in member.join_addresses().iter().filter(|ip| !own.contains(ip)) {
-        match server.verwalter(&format!("join {}", quote(&ip.to_string())), "") {
+    let (addresses, option) = match mesh_address {
+        Some(address) => (vec![address], "--no-port-check"),
+        None => (member.join_addresses(), ""),
+    };
+    for ip in addresses.iter().filter(|ip| !own.contains(ip)) {
+        match server.verwalter(&format!("join {option} {}", quote(&ip.to_string())), "") {
             Ok(_) => {
                 print_line(&format!("{}: joined {} at {ip}", server.name, member.name));
                 warn_if_public(*ip);
@@ -554,7 +590,7 @@ fn join(server: &SetupServer, member: &SetupServer) -> Result<(), String> {
 fn warn_if_public(ip: IpAddr) {
     if is_public(ip) {
         print_stderr(&format!(
-            "Warning: {ip} is a public address, and images and schedules are not encrypted between nodes; prefer a private network\n"
+            "Warning: {ip} is a public address, and images and schedules are not encrypted between nodes; prefer --transport encrypted\n"
         ));
     }
 }

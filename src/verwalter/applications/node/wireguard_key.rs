@@ -29,6 +29,30 @@ pub fn public_key(storage: &Path) -> Result<String, String> {
     ))
 }
 
+/// Returns the existing private key in base64.
+pub fn private_key(storage: &Path) -> Result<String, String> {
+    let path = path(storage);
+    let key = fs::read_to_string(&path).unwrap_or_default().trim().to_string();
+    if is_valid(&key) {
+        return Ok(key);
+    }
+    Err(format!(
+        "cannot read a WireGuard key from {}; remove the file if it exists, and restart verwalter. In an \
+         encrypted cluster, also run `verwalter setup`",
+        path.display()
+    ))
+}
+
+/// Returns whether `key` is 32 bytes in base64.
+pub fn is_valid(key: &str) -> bool {
+    key.strip_suffix('=').is_some_and(|digits| {
+        digits.len() == 43
+            && digits
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte))
+    })
+}
+
 fn read_or_create(path: &Path) -> io::Result<[u8; 32]> {
     match fs::read_to_string(path) {
         Ok(text) => base64::decode(text.trim())

@@ -11,7 +11,7 @@ mod https;
 pub mod responses;
 mod site_conflicts;
 mod tls_handshake;
-mod tunnel;
+pub mod tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -31,9 +31,9 @@ use crate::cluster::ClockReading;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
 
-const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+pub const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// A restart or a new node causes shorter failures, which need no operator.
-const REPORT_DELAY: Duration = Duration::from_secs(10);
+pub const REPORT_DELAY: Duration = Duration::from_secs(10);
 /// A new domain needs this time to obtain its certificate.
 const DOMAIN_REPORT_DELAY: Duration = Duration::from_secs(20);
 

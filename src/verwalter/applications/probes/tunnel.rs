@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{IpAddr, TcpStream};
 
 use super::CheckFailure;
 use crate::sys::connect;
 use crate::verwalter::instances::ClusterProblemKind;
 
 /// The port of the discard protocol.
-const PROBE_PORT: u16 = 9;
+pub const PROBE_PORT: u16 = 9;
 /// The port after a missed round. On a node with 0.11, ufw may drop the first probe before it is rejected.
 const FALLBACK_PORT: u16 = 80;
 /// The kernel repeats the packet after one second, so a round sends it twice.
@@ -31,14 +31,14 @@ pub struct TunnelProbes {
 
 impl TunnelProbes {
     /// Evaluates the probes of the previous round, and sends the next ones.
-    pub fn run_round(&mut self, targets: BTreeMap<String, Ipv4Addr>) {
+    pub fn run_round<Address: Into<IpAddr>>(&mut self, targets: BTreeMap<String, Address>) {
         self.run_round_with(targets, |address, port| connect::begin((address, port).into()));
     }
 
-    fn run_round_with(
+    fn run_round_with<Address>(
         &mut self,
-        targets: BTreeMap<String, Ipv4Addr>,
-        connect: impl Fn(Ipv4Addr, u16) -> io::Result<TcpStream>,
+        targets: BTreeMap<String, Address>,
+        connect: impl Fn(Address, u16) -> io::Result<TcpStream>,
     ) {
         let mut previous = std::mem::take(&mut self.probes);
         self.unreachable_nodes.clear();
@@ -66,21 +66,26 @@ impl TunnelProbes {
         &self.unreachable_nodes
     }
 
-    pub fn failure(&self) -> Option<CheckFailure> {
-        let nodes = Vec::from_iter(self.unreachable_nodes.iter().map(String::as_str));
+    pub(super) fn failure(&self) -> Option<CheckFailure> {
+        let nodes = Vec::from_iter(self.unreachable_nodes.iter().cloned());
         (!nodes.is_empty()).then(|| CheckFailure {
             kind: ClusterProblemKind::Network,
             subject: "tunnel".into(),
-            text: format!(
-                "cannot reach {} through the WireGuard tunnel; check that the firewalls between these nodes \
-                 allow UDP port 51820, for example with `verwalter check-ports`",
-                nodes.join(" and ")
-            ),
+            text: TunnelProbes::describe_failure(&nodes),
         })
+    }
+
+    pub fn describe_failure(nodes: &[String]) -> String {
+        format!(
+            "cannot reach {} through the WireGuard tunnel; check that the firewalls between these nodes \
+             allow UDP port 51820, for example with `verwalter check-ports`. `verwalter setup` adds the \
+             rules for ufw and firewalld",
+            nodes.join(" and ")
+        )
     }
 }
 
-fn has_response(attempt: &io::Result<TcpStream>) -> bool {
+pub fn has_response(attempt: &io::Result<TcpStream>) -> bool {
     let is_reset = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
     match attempt {
         Ok(stream) => connect::is_connected(stream).unwrap_or_else(|e| is_reset(&e)),
@@ -90,6 +95,8 @@ fn has_response(attempt: &io::Result<TcpStream>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     #[test]

@@ -3,18 +3,15 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::topology::{is_wireguard_key, NetworkTopology};
+use super::topology::NetworkTopology;
 use super::BuiltinRenderSteps;
 use crate::sys::netlink::NetlinkSocket;
-use crate::verwalter::applications::node::programs::{WG, WIREGUARD_GO};
+use crate::verwalter::applications::node::programs::WIREGUARD_GO;
 use crate::verwalter::applications::node::wireguard_key;
+pub(super) use crate::verwalter::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
+use crate::verwalter::mesh::wireguard::{self, MTU as WIREGUARD_MTU, PORT as WIREGUARD_PORT};
 
-pub(super) const WIREGUARD_INTERFACE: &str = "wg-apps";
-const WIREGUARD_PORT: u16 = 51820;
-/// Leaves space for WireGuard's headers in cloud networks with an MTU of 1450.
-const WIREGUARD_MTU: u32 = 1380;
-
-fn exists(interface: &str) -> bool {
+pub(super) fn exists(interface: &str) -> bool {
     NetlinkSocket::route()
         .and_then(|mut socket| socket.link(interface))
         .is_ok()
@@ -26,13 +23,9 @@ pub fn has_all_interfaces(topology: &NetworkTopology) -> bool {
         && (topology.peers().is_empty() || exists(WIREGUARD_INTERFACE))
 }
 
-/// Creates the WireGuard interface if it is needed and missing. Returns whether the interface is new.
-pub(super) fn create_tunnel(
-    steps: &mut BuiltinRenderSteps<'_, '_>,
-    ip: &Path,
-    topology: &NetworkTopology,
-) -> Result<bool, String> {
-    if topology.peers().is_empty() || exists(WIREGUARD_INTERFACE) {
+/// Creates the WireGuard interface if it is missing. Returns whether the interface is new.
+pub(super) fn create_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, ip: &Path) -> Result<bool, String> {
+    if exists(WIREGUARD_INTERFACE) {
         return Ok(false);
     }
     if steps
@@ -70,28 +63,20 @@ pub(super) fn tunnel_peers(topology: &NetworkTopology) -> String {
 
 pub(super) fn configure_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, peers: &str) -> Result<(), String> {
     steps.session.log_line(peers.trim_end());
-    let path = steps.scratch_dir.join("wireguard.conf");
-    if !steps.is_dry_run() {
-        let key_file = wireguard_key::path(&steps.session.input.storage_dir);
-        let key = std::fs::read_to_string(&key_file).unwrap_or_default();
-        let key = key.trim();
-        if !is_wireguard_key(key) {
-            return Err(format!(
-                "cannot read a WireGuard key from {}; remove the file if it exists, and restart verwalter",
-                key_file.display()
-            ));
-        }
-        let text = format!("[Interface]\nPrivateKey = {key}\nListenPort = {WIREGUARD_PORT}\n{peers}");
-        steps.write_unlogged(&path, &text, 0o600)?;
+    if steps.is_dry_run() {
+        return Ok(());
     }
-    steps.run(
-        &WG.find()?,
-        &["syncconf", WIREGUARD_INTERFACE, &path.display().to_string()],
-    )
+    let key = wireguard_key::private_key(&steps.session.input.storage_dir)?;
+    let text = format!("[Interface]\nPrivateKey = {key}\nListenPort = {WIREGUARD_PORT}\n{peers}");
+    wireguard::run(&["syncconf", WIREGUARD_INTERFACE, "/dev/stdin"], &text).map(drop)
 }
 
 /// Returns the `ip -batch` commands that remove the parts of `previous` that `topology` no longer has.
-pub(super) fn cleanup_commands(previous: &NetworkTopology, topology: &NetworkTopology) -> String {
+pub(super) fn cleanup_commands(
+    previous: &NetworkTopology,
+    topology: &NetworkTopology,
+    has_mesh: bool,
+) -> String {
     let mut commands = String::new();
     for (_, old_subnet, old) in previous.networks().filter(|(_, _, old)| exists(&old.bridge)) {
         let bridge = &old.bridge;
@@ -106,7 +91,8 @@ pub(super) fn cleanup_commands(previous: &NetworkTopology, topology: &NetworkTop
             Some(_) => {}
         }
     }
-    if topology.peers().is_empty() && !previous.peers().is_empty() && exists(WIREGUARD_INTERFACE) {
+    if !has_mesh && topology.peers().is_empty() && !previous.peers().is_empty() && exists(WIREGUARD_INTERFACE)
+    {
         commands += &format!("link delete dev {WIREGUARD_INTERFACE}\n");
     }
     commands

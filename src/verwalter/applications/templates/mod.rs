@@ -6,6 +6,7 @@
 //! | `network` | `builtin/network`: applies the three generated configurations below |
 //! | `topology` | validates the variables of `builtin/network`, and saves them for the daemon and the next boot |
 //! | `interfaces` | bridges, routes and WireGuard |
+//! | `mesh` | the address, rules and WireGuard peers of an encrypted cluster |
 //! | `ruleset` | the nftables table, which isolates applications and balances connections |
 //! | `caddy` | the Caddyfile |
 //! | `caddy_site` | the directives of one domain: its settings and routes |
@@ -24,6 +25,7 @@ mod caddy_reload;
 mod caddy_site;
 mod host_checks;
 mod interfaces;
+mod mesh;
 mod network;
 mod port_forwarding;
 mod rollout_assets;
@@ -41,6 +43,7 @@ use serde_json::{Map, Value};
 
 pub use self::caddy::{served_domains, OPTIONS_DIR as CADDY_OPTIONS_DIR, SITES_DIR as CADDY_SITES_DIR};
 pub use self::interfaces::has_all_interfaces;
+pub use self::mesh::is_intact as is_mesh_intact;
 pub use self::network::{restore as restore_network, FORWARDING_SYSCTL};
 use super::model::variables::{APPLICATION_TEMPLATE, NETWORK_TEMPLATE};
 use crate::cluster::MachineId;

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use super::ruleset::{self, HostFirewallFacts};
 use super::topology::{NetworkTopology, SavedNetworkState};
-use super::{caddy, failed, host_checks, interfaces, port_forwarding, refused, BuiltinRenderSteps};
+use super::{caddy, failed, host_checks, interfaces, mesh, port_forwarding, refused, BuiltinRenderSteps};
 use crate::cluster::WallAndMonotonicClock;
-use crate::sys::fs::lock_waiting;
+use crate::sys::fs::{lock_waiting, FileLock};
 use crate::verwalter::applications::node::programs::{CADDY, IP, NFT, WG};
 use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
 use crate::verwalter::instances::InstancesByRole;
+use crate::verwalter::mesh::{LocalMesh, MeshStage, SignedMemberList};
 use crate::verwalter::render::RoleRenderError;
 
 pub const FORWARDING_SYSCTL: &str = "/proc/sys/net/ipv4/ip_forward";
@@ -34,16 +35,31 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         CADDY.find().map_err(refused)?;
     }
     let published = port_forwarding::withhold_unavailable(&mut topology);
+    let lock = lock_mesh(steps);
     configure(steps, &topology)?;
+    drop(lock);
     caddy::apply(steps, &topology).and(published).map_err(failed)
 }
 
-/// Applies the saved variables after a boot. Caddy starts from its own file.
+/// Applies the member list and the saved variables, after a boot or a change of the list. Caddy starts from its
+/// own file.
 pub fn restore(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {
-    match SavedNetworkState::load(&steps.session.input.storage_dir).map_err(refused)? {
-        Some(saved) if !saved.topology.is_empty() => configure(steps, &saved.topology),
-        _ => Ok(()),
+    let storage = &steps.session.input.storage_dir;
+    let has_members = SignedMemberList::path(storage).exists();
+    let _lock = lock_mesh(steps);
+    match SavedNetworkState::load(storage) {
+        Ok(Some(saved)) if has_members || !saved.topology.is_empty() => configure(steps, &saved.topology),
+        // The schedule that replaces a damaged file arrives through the mesh.
+        _ if has_members => configure(steps, &NetworkTopology::default()),
+        other => other.map(drop).map_err(refused),
     }
+}
+
+/// Keeps a new member list and a new schedule from being applied at the same time. A full disk must not
+/// prevent either.
+fn lock_mesh(steps: &BuiltinRenderSteps<'_, '_>) -> Option<FileLock> {
+    let path = steps.session.input.storage_dir.join("mesh.lock");
+    (!steps.is_dry_run()).then(|| lock_waiting(&path, || {}).ok())?
 }
 
 fn configure(
@@ -51,6 +67,15 @@ fn configure(
     topology: &NetworkTopology,
 ) -> Result<(), RoleRenderError> {
     let input = steps.session.input;
+    let mut local_mesh = LocalMesh::load_at_any_stage(&input.storage_dir).map_err(refused)?;
+    let has_left_mesh = match local_mesh.take_if(|mesh| mesh.list.stage == MeshStage::Open) {
+        Some(old) => mesh::remove(steps, &old, topology).map_err(failed)?,
+        None => false,
+    };
+    if let Some(local_mesh) = &local_mesh {
+        mesh::apply(steps, local_mesh, topology).map_err(failed)?;
+    }
+    let has_mesh = local_mesh.is_some();
     // A damaged file is replaced below.
     let saved = SavedNetworkState::load(&input.storage_dir).ok().flatten();
     if saved.is_none() && topology.is_empty() {
@@ -63,15 +88,23 @@ fn configure(
         WG.find().map_err(refused)?;
     }
     // Only this step can find out whether wireguard-go is needed, so it comes before all other changes.
-    let is_tunnel_new = interfaces::create_tunnel(steps, &ip, topology).map_err(refused)?;
+    let is_tunnel_new = !peers.is_empty() && interfaces::create_tunnel(steps, &ip).map_err(refused)?;
 
     // No bridge may exist without its firewall rules: old bridges go first, and new ones come last.
-    run_ip(steps, &ip, &interfaces::cleanup_commands(&previous, topology)).map_err(failed)?;
-    load_table(steps, &nft, topology, previous == *topology).map_err(failed)?;
+    run_ip(
+        steps,
+        &ip,
+        &interfaces::cleanup_commands(&previous, topology, has_mesh),
+    )
+    .map_err(failed)?;
+    load_table(steps, &nft, topology, local_mesh, previous == *topology).map_err(failed)?;
     let own_key = |topology: &NetworkTopology| topology.member(topology.node())?.wireguard_key.clone();
     let has_changed = peers != interfaces::tunnel_peers(&previous) || own_key(topology) != own_key(&previous);
     // wireguard-go reopens its socket whenever it is configured, which loses packets.
-    if !peers.is_empty() && (has_changed || is_tunnel_new || input.previous_unfinished) {
+    if !has_mesh
+        && !peers.is_empty()
+        && (has_changed || has_left_mesh || is_tunnel_new || input.previous_unfinished)
+    {
         interfaces::configure_tunnel(steps, &peers).map_err(failed)?;
     }
     run_ip(steps, &ip, &interfaces::setup_commands(topology)).map_err(failed)?;
@@ -94,7 +127,11 @@ fn configure(
     Ok(())
 }
 
-fn run_ip(steps: &mut BuiltinRenderSteps<'_, '_>, ip: &Path, commands: &str) -> Result<(), String> {
+pub(super) fn run_ip(
+    steps: &mut BuiltinRenderSteps<'_, '_>,
+    ip: &Path,
+    commands: &str,
+) -> Result<(), String> {
     if commands.is_empty() {
         return Ok(());
     }
@@ -107,6 +144,7 @@ fn load_table(
     steps: &mut BuiltinRenderSteps<'_, '_>,
     nft: &Path,
     topology: &NetworkTopology,
+    mesh: Option<LocalMesh>,
     is_saved: bool,
 ) -> Result<(), String> {
     let input = steps.session.input;
@@ -129,6 +167,7 @@ fn load_table(
         );
     }
     let host = HostFirewallFacts {
+        mesh,
         owns_forwarding: is_forwarding_off || Path::new(FORWARDING_MARKER).exists(),
         link_local_resolvers: resolvers
             .into_iter()

@@ -19,6 +19,7 @@ use crate::verwalter::applications::model::variables::{
 };
 use crate::verwalter::instances::state::ReportedInstancePhase;
 use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
+use crate::verwalter::mesh::LocalMesh;
 
 pub const TABLE_NAME: &str = "verwalter";
 const TABLE: &str = "inet verwalter";
@@ -30,7 +31,7 @@ const BEFORE_OTHER_FIREWALLS: i32 = -1;
 const AFTER_OTHER_FIREWALLS: i32 = 1000;
 /// The default ports of verwalter and cantal. They are blocked at every destination, because a node may have
 /// more addresses than the one in the schedule.
-const CLUSTER_PORTS: &str = "{ 8379, 8380, 22682 }";
+pub(super) const CLUSTER_PORTS: &str = "{ 8379, 8380, 22682 }";
 
 /// With br_netfilter, the kernel sends a reset to a container without translating it. The first rule therefore
 /// restores the address to which the client has connected.
@@ -65,6 +66,7 @@ pub(super) struct HostFirewallFacts {
     pub owns_forwarding: bool,
     /// The host's DNS servers with link-local addresses, which some cloud providers use.
     pub link_local_resolvers: Vec<Ipv4Addr>,
+    pub mesh: Option<LocalMesh>,
 }
 
 /// The rules of the base chains, and of the chains that they share.
@@ -256,6 +258,14 @@ impl FirewallChainRules {
     /// Adds the rules that follow those of the individual applications.
     fn add_common(&mut self, topology: &NetworkTopology, host: &HostFirewallFacts) {
         let tunnel = format!("iifname \"{WIREGUARD_INTERFACE}\"");
+        if let Some(mesh) = &host.mesh {
+            let rule = format!(
+                "{tunnel} ip saddr {} ip daddr {} accept",
+                mesh.list.network, mesh.own.address
+            );
+            self.sources.push(rule.clone());
+            self.input.push(rule);
+        }
         self.sources
             .extend([format!("{tunnel} drop"), "iifname \"lo\" accept".into()]);
         self.input.push(format!("{tunnel} goto to-node"));
@@ -282,8 +292,17 @@ impl FirewallChainRules {
         }
         // A port that another program forwards from this node, such as Docker, is still a port of this node.
         self.egress.push("ct status dnat goto refuse".into());
-        for member in topology.other_members() {
-            if let Some(IpAddr::V4(address)) = member.address {
+        let scheduled = topology
+            .other_members()
+            .into_iter()
+            .filter_map(|member| member.address);
+        let endpoints = host
+            .mesh
+            .iter()
+            .flat_map(LocalMesh::peers)
+            .flat_map(|peer| &peer.endpoints);
+        for address in scheduled.chain(endpoints.map(|endpoint| endpoint.ip())) {
+            if let IpAddr::V4(address) = address {
                 self.egress
                     .push(format!("ip daddr {address} tcp dport {{ 80, 443 }} accept"));
                 self.egress.push(format!("ip daddr {address} goto refuse"));

@@ -10,12 +10,14 @@ use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
 
+use crate::cluster::subnet::IpSubnet;
 use crate::verwalter::applications::model::network_settings::{validate_bridge, ApplicationSubnet};
 use crate::verwalter::applications::model::published_ports::PublishedPort;
 use crate::verwalter::applications::model::sites;
 use crate::verwalter::applications::model::variables::{
     ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode,
 };
+use crate::verwalter::applications::node::wireguard_key;
 
 /// The private network as seen from one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -54,7 +56,11 @@ impl NetworkTopology {
                     member.number
                 ));
             }
-            if !member.wireguard_key.as_deref().is_none_or(is_wireguard_key) {
+            if !member
+                .wireguard_key
+                .as_deref()
+                .is_none_or(wireguard_key::is_valid)
+            {
                 return Err(format!(
                     "node {name:?} has an invalid WireGuard key; remove wireguard.key from its storage directory \
                      and restart verwalter there"
@@ -144,6 +150,12 @@ impl NetworkTopology {
         targets
     }
 
+    pub fn has_peer_in(&self, network: IpSubnet) -> bool {
+        self.peers()
+            .iter()
+            .any(|peer| peer.address.is_some_and(|address| network.contains(address)))
+    }
+
     pub fn node(&self) -> &str {
         &self.node
     }
@@ -200,16 +212,6 @@ fn check_network(
         }
     }
     Ok(subnet)
-}
-
-/// Returns whether `key` is 32 bytes in base64.
-pub(super) fn is_wireguard_key(key: &str) -> bool {
-    key.strip_suffix('=').is_some_and(|digits| {
-        digits.len() == 43
-            && digits
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte))
-    })
 }
 
 /// The file `network.json` in the storage directory, which describes the loaded nftables table.

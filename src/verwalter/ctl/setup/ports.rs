@@ -7,11 +7,12 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
-use super::{print_line, CANTAL_PORT};
+use super::{encrypted_mesh, print_line, CANTAL_PORT};
 use crate::cluster::api_client::DaemonApiClient;
 use crate::cluster::ClusterSecretKey;
 use crate::verwalter::ctl::flags::EXIT_PROBLEMS_FOUND;
 use crate::verwalter::distribution::DISTRIBUTION_PORT_OFFSET;
+use crate::verwalter::mesh::{daemon_options, links, LocalMesh, DEFAULT_STORAGE_DIR};
 use crate::verwalter::port_check::{
     firewall_commands, firewall_rules, BlockedPorts, NodePort, PortCheckHost, PortProbe, PortProbeReport,
     TransportProtocol,
@@ -197,13 +198,36 @@ fn check(key: Option<&ClusterSecretKey>, peers: &[PortCheckPeer]) -> Result<Port
     Ok(result)
 }
 
+/// A broken tunnel counts as unchecked, because the other node cannot report which direction is blocked.
+fn check_tunnels(mesh: &LocalMesh) -> Result<PortCheckResult, String> {
+    let links = links::check(mesh, &[], DEFAULT_STORAGE_DIR.as_ref())?;
+    Ok(PortCheckResult {
+        blocked: BTreeSet::new(),
+        unchecked: links
+            .iter()
+            .filter_map(|link| link.problem(&mesh.own.name))
+            .collect(),
+    })
+}
+
 /// Runs the command `check-ports`, and returns its exit code.
 pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> Result<i32, String> {
-    let peers = fetch_peers(key, [127, 0, 0, 1].into())?;
-    let result = check(key, &peers)?;
+    let (result, names) = match encrypted_mesh()?.filter(|_| daemon_options::are_ports_closed()) {
+        Some(mesh) => (
+            check_tunnels(&mesh)?,
+            Vec::from_iter(mesh.peers().map(|peer| peer.name.clone())),
+        ),
+        None => {
+            let peers = fetch_peers(key, [127, 0, 0, 1].into())?;
+            (
+                check(key, &peers)?,
+                peers.into_iter().map(|peer| peer.hostname).collect(),
+            )
+        }
+    };
     let text = result.text();
-    let names = Vec::from_iter(peers.iter().map(|peer| &*peer.hostname)).join(", ");
-    print_line(&match (is_json, text.is_empty(), peers.is_empty()) {
+    let names = names.join(", ");
+    print_line(&match (is_json, text.is_empty(), names.is_empty()) {
         (true, ..) => format!("{:#}", json!(result)),
         (_, false, _) => text.trim_end().into(),
         (_, _, true) => "no other nodes are known".into(),

@@ -102,6 +102,7 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
         | VerwalterEndpoint::LeaderRedirect
         | VerwalterEndpoint::WasmModule
         | VerwalterEndpoint::Page
+        | VerwalterEndpoint::Members
         | VerwalterEndpoint::Peers => false,
     }
 }

@@ -38,6 +38,7 @@ use crate::verwalter::audit;
 use crate::verwalter::distribution::manifest::is_application_name;
 use crate::verwalter::logs::external::ExternalLogDirs;
 use crate::verwalter::logs::reader::{self, RequestedLogStream};
+use crate::verwalter::mesh::SignedMemberList;
 use crate::verwalter::schedule::{backup, ClusterSchedule, ScheduleIdentityStamp};
 
 /// Caches the serialized schedule, because all followers fetch it at the same time.
@@ -331,6 +332,11 @@ fn route_value(
     Ok(Some(match route {
         VerwalterEndpoint::Status => status::node_status(daemon, now),
         VerwalterEndpoint::Peers => status::peers(daemon, now),
+        VerwalterEndpoint::Members => {
+            let list =
+                SignedMemberList::load(&daemon.options.storage).map_err(|e| HttpResponse::error(500, &e))?;
+            json!(list.ok_or_else(|| not_found("this cluster is not encrypted, so it has no member list"))?)
+        }
         VerwalterEndpoint::Election => status::election(&daemon.network.status(), now),
         VerwalterEndpoint::SchedulerInput => {
             let input = scheduler.input();

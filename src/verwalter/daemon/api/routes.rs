@@ -11,6 +11,8 @@ pub enum VerwalterEndpoint {
     Status,
     /// `/v1/peers`
     Peers,
+    /// `/v1/members`
+    Members,
     /// `/v1/peer/HOSTNAME/status`
     Peer,
     /// `/v1/instances`
@@ -135,6 +137,12 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
         "The other nodes. The leader also reports which are up.",
         "JSON",
         VerwalterEndpoint::Peers,
+    ),
+    HttpRoute::get(
+        "/v1/members",
+        "The signed member list of an encrypted cluster.",
+        "JSON",
+        VerwalterEndpoint::Members,
     ),
     HttpRoute::get(
         "/v1/peer/{hostname}/status",

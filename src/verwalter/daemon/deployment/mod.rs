@@ -29,7 +29,8 @@ impl VerwalterDaemon {
 
     /// Advances the checks of the request path, and acts on their results. Returns whether the report has changed.
     pub fn check_request_path(&mut self, now: ClockReading) -> bool {
-        let has_changed = self.request_path.turn(self.backends.topology(), now);
+        let has_changed =
+            self.request_path.turn(self.backends.topology(), now) | self.mesh.turn(now.monotonic);
         if let Some(counts) = self.request_path.take_response_counts() {
             self.own_metrics.count_responses(&counts);
         }
@@ -40,7 +41,12 @@ impl VerwalterDaemon {
                 .request_render("the firewall rules are missing or IP forwarding is off");
         }
         if has_changed {
-            self.instances.set_request_path(self.request_path.report());
+            let mut report = self.request_path.report().clone();
+            if let Some(problem) = self.mesh.problem(&self.options.hostname) {
+                report.problems.retain(|other| other.daemon != problem.daemon);
+                report.problems.push(problem);
+            }
+            self.instances.set_request_path(&report);
         }
         has_changed
     }

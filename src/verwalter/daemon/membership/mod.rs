@@ -21,6 +21,18 @@ impl VerwalterDaemon {
         self.key_error = reloaded.err();
     }
 
+    /// Combines cantal's peer list with the member list.
+    pub fn update_peers(&mut self, discovered: peers::CantalPeerList, now: ClockReading) {
+        self.mesh.reload();
+        let members = self.mesh.list();
+        self.network.update_peers(discovered, members, now.monotonic);
+        let mut ids = self.network.peers().keys();
+        // Gossip is the first sign of a node that has joined while `setup` could not reach this one.
+        if members.is_some_and(|members| ids.any(|id| members.member_by_id(*id).is_none())) {
+            self.mesh.request_fetch();
+        }
+    }
+
     /// Performs an action that the schedule exchange has requested.
     pub fn handle_exchange_action(&mut self, action: ScheduleReplicationAction, now: ClockReading) {
         match action {

@@ -24,6 +24,7 @@ use crate::verwalter::election::{
 use crate::verwalter::exchange::{self, ScheduleReplicationStateMachine};
 use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
+use crate::verwalter::mesh::MemberList;
 use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// Size of the UDP socket's receive buffer. All nodes reply to the leader's ping at once, and even the
@@ -439,9 +440,21 @@ impl ClusterProtocolDriver {
     }
 
     /// Updates the cluster membership from cantal's peer list.
-    pub fn update_peers(&mut self, list: CantalPeerList, now: MonotonicTime) {
+    pub fn update_peers(&mut self, list: CantalPeerList, members: Option<&MemberList>, now: MonotonicTime) {
         self.last_vote.retry();
         self.peers.update(list, now);
+        if let Some(members) = members {
+            self.peers.apply_member_list(members);
+            if members.is_encrypted() {
+                self.election.limit_cluster_size(members.members.len());
+            }
+        }
+        let members = members.into_iter().flat_map(|list| &list.members);
+        self.gate.set_mesh_addresses(
+            members
+                .map(|member| (member.machine_id, member.address.into()))
+                .collect(),
+        );
         let peers = self.peers.all();
         let ids: Vec<MachineId> = peers.keys().copied().collect();
         self.source_addresses.retain(|id, _| peers.contains_key(id));

@@ -11,6 +11,7 @@ use crate::cluster::subnet::is_public;
 use crate::cluster::MachineId;
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::election::timing::MEMBERSHIP_RETENTION;
+use crate::verwalter::mesh::MemberList;
 
 /// Maximum change in the cantal agent's reported start time that does not count as a restart of the agent.
 /// The reported time shifts slightly when the system clock is adjusted.
@@ -122,6 +123,18 @@ impl ClusterPeerTable {
         })
     }
 
+    /// Drops the removed nodes, and selects the mesh addresses. During a migration, cantal reports other addresses.
+    pub fn apply_member_list(&mut self, list: &MemberList) {
+        self.all.retain(|id, _| !list.is_removed(*id));
+        for member in list.members.iter().filter(|_| list.is_encrypted()) {
+            if let Some(peer) = self.all.get_mut(&member.machine_id) {
+                for address in peer.address.iter_mut().chain(&mut peer.agent) {
+                    address.set_ip(member.address.into());
+                }
+            }
+        }
+    }
+
     /// Replaces the peers with a new list from the local cantal agent.
     pub fn update(&mut self, list: CantalPeerList, now: MonotonicTime) {
         let before = std::mem::replace(&mut self.all, list.peers);
@@ -190,7 +203,7 @@ pub fn public_address_warning(peers: &BTreeMap<MachineId, DiscoveredPeer>) -> Op
         count => format!(" and {count} more"),
     };
     Some(format!(
-        "unencrypted cluster traffic uses a public address: {hostname} ({ip}){others}; use a private network or a VPN, and set --network and --join to it in /etc/default/cantal"
+        "unencrypted cluster traffic uses a public address: {hostname} ({ip}){others}; run `verwalter setup --transport encrypted`, or use a private network or a VPN, and set --network and --join to it in /etc/default/cantal"
     ))
 }
 

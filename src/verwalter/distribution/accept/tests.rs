@@ -14,6 +14,7 @@ pub fn settings(dir: &Path) -> ImageDistributionSettings {
         storage: "/var/lib/verwalter".into(),
         schedule: dir.join("schedule.json"),
         address: ([127, 0, 0, 1], 8380).into(),
+        binds_localhost: false,
         hostname: "alpha".into(),
         zone: String::new(),
         cluster: String::new(),

@@ -157,10 +157,14 @@ impl ImageDistributionProcess {
             ..HttpLimits::default()
         };
         let mut server = HttpServer::new(&poller, SERVER_POLLER_ID, limits);
-        let address = settings.address;
-        server
-            .listen(address)
-            .map_err(|e| format!("cannot listen on {address}: {e}"))?;
+        let local = settings
+            .binds_localhost
+            .then(|| ([127, 0, 0, 1], settings.address.port()).into());
+        for address in local.into_iter().chain([settings.address]) {
+            server
+                .listen(address)
+                .map_err(|e| format!("cannot listen on {address}: {e}"))?;
+        }
         server.mark_as_bulk_traffic().map_err(to_message)?;
         let dir = settings.storage.join("carry");
         Ok(ImageDistributionProcess {

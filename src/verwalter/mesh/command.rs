@@ -1,0 +1,237 @@
+//! `verwalter mesh`, which runs on a node. Operators use `links`; `setup` and the daemon use the other actions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use serde_derive::{Deserialize, Serialize};
+use serde_json::{json, Value};
+
+use super::links::{self, LinkState};
+use super::{daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR};
+use crate::cli::output::{print, print_stderr, stdout_error};
+use crate::cli::{
+    CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
+};
+use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
+use crate::cluster::{ClusterSecretKey, KEY_FILE};
+use crate::config::keys::HasConfigSchema;
+use crate::lithos_config::master::LithosDirectories;
+use crate::secrets::openssh;
+use crate::verwalter::applications::admission::sandbox_rules;
+use crate::verwalter::applications::node::wireguard_key;
+use crate::verwalter::applications::templates::topology::SavedNetworkState;
+use crate::verwalter::ctl::flags::EXIT_PROBLEMS_FOUND;
+use crate::verwalter::ctl::setup::{ACCEPT_FILE, CANTAL_PORT};
+use crate::verwalter::distribution::accept::{parse_owner_key, DeployAcceptanceConfig};
+use crate::verwalter::remote::DEFAULT_PORT;
+
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MeshOption {
+    Json,
+    Storage,
+}
+
+pub const TOOL: CliProgramSpec<MeshOption> = CliProgramSpec {
+    flags: &[
+        CliOption::new(MeshOption::Json, &["--json"], "Print the tunnels as JSON"),
+        CliOption::new(MeshOption::Storage, &["--storage-dir"], "Directory for persistent state (default /var/lib/verwalter)").takes("DIR"),
+    ],
+    positionals: &[PositionalArg {
+        name: "ACTION",
+        arity: PositionalArgArity::Rest,
+        help: "`links [NODE…]` tests the tunnels, and exits with code 10 if one is broken. The other actions are internal",
+        completion: ShellCompletionKind::Nothing,
+    }],
+    value_completions: &[("DIR", ShellCompletionKind::Files)],
+    ..CliProgramSpec::new("verwalter mesh", "tests the WireGuard tunnels of this node")
+};
+
+/// The output of `verwalter mesh state`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NodeMeshState {
+    pub wireguard_key: String,
+    pub cantal_networks: Vec<String>,
+    pub migration_obstacle: Option<String>,
+    /// Whether the applied schedule has a mesh address for another node.
+    pub schedule_uses_mesh: bool,
+    /// The addresses to which verwalter sends.
+    pub verwalter_peers: Vec<IpAddr>,
+    /// The addresses of the peers that cantal reaches.
+    pub cantal_peers: Vec<IpAddr>,
+    /// The other nodes that either daemon lists, whether or not they are up.
+    pub peer_names: BTreeSet<String>,
+    /// The data node of each application.
+    pub data_nodes: BTreeMap<String, Option<String>>,
+}
+
+pub fn main() -> i32 {
+    TOOL.run(|parsed| run(&parsed))
+}
+
+fn run(parsed: &ParsedArgs<MeshOption>) -> Result<i32, String> {
+    let storage = Path::new(parsed.last(MeshOption::Storage).unwrap_or(DEFAULT_STORAGE_DIR));
+    let mesh = || -> Result<LocalMesh, String> {
+        let hint = "this host is not a node of an encrypted cluster; `verwalter setup --transport encrypted` converts a cluster";
+        Ok(LocalMesh::load(storage)?.ok_or(hint)?)
+    };
+    match Vec::from_iter(parsed.positionals.iter().map(String::as_str))[..] {
+        ["links", ..] => {
+            return print_links(
+                &mesh()?,
+                &parsed.positionals[1..],
+                storage,
+                parsed.has(MeshOption::Json),
+            )
+        }
+        ["state"] => print(&format!("{}\n", json!(state(storage)?))).map_err(stdout_error)?,
+        // Only root can write the file, so the signer needs no check. A new node has no owners yet.
+        ["install"] => {
+            let signed: SignedMemberList = serde_json::from_reader(std::io::stdin())
+                .map_err(|e| format!("invalid member list on standard input: {e}"))?;
+            signed.save(storage)?;
+            restore_network(storage)?;
+        }
+        ["close-ports"] => daemon_options::write(&mesh()?, true, storage)?,
+        ["open-ports"] => daemon_options::write(&mesh()?, false, storage)?,
+        ["fetch"] => fetch_newer_list(&mesh()?, storage)?,
+        ["reconnect"] => reconnect(&mesh()?, storage)?,
+        _ => return Ok(TOOL.usage_error("expected the action `links`")),
+    }
+    Ok(0)
+}
+
+fn state(storage: &Path) -> Result<NodeMeshState, String> {
+    std::fs::create_dir_all(storage).map_err(|e| format!("cannot create {}: {e}", storage.display()))?;
+    let saved = SavedNetworkState::load(storage).ok().flatten();
+    let mesh = LocalMesh::load(storage).ok().flatten();
+    let mut client = DaemonApiClient::new(None, FETCH_TIMEOUT)?;
+    let mut get = |port: u16, path| {
+        client
+            .get(([127, 0, 0, 1], port).into(), path)
+            .unwrap_or_default()
+    };
+    let peers = [
+        get(DEFAULT_PORT, "/v1/peers"),
+        get(CANTAL_PORT, "/all_peers.json")["peers"].clone(),
+    ];
+    let names = peers
+        .iter()
+        .filter_map(Value::as_array)
+        .flatten()
+        .filter_map(|peer| peer["hostname"].as_str());
+    let applications =
+        sandbox_rules::scan(&LithosDirectories::of_this_host().sandboxes, &BTreeMap::new()).applications;
+    Ok(NodeMeshState {
+        verwalter_peers: peer_addresses(&peers[0]),
+        cantal_peers: peer_addresses(&peers[1]),
+        peer_names: names.map(String::from).collect(),
+        data_nodes: applications
+            .into_iter()
+            .map(|(name, settings)| (name, settings.data))
+            .collect(),
+        wireguard_key: wireguard_key::public_key(storage)?,
+        cantal_networks: daemon_options::cantal_networks(),
+        migration_obstacle: daemon_options::check_migratable().err(),
+        schedule_uses_mesh: saved
+            .zip(mesh)
+            .is_some_and(|(saved, mesh)| saved.topology.has_peer_in(mesh.list.network)),
+    })
+}
+
+fn peer_addresses(peers: &Value) -> Vec<IpAddr> {
+    let address = |peer: &Value| Some(peer["primary_addr"].as_str()?.parse::<SocketAddr>().ok()?.ip());
+    peers
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|peer| peer["is_alive"] != false)
+        .filter_map(address)
+        .collect()
+}
+
+/// Tests the tunnels to the nodes `names`, or to all nodes, and returns the exit code.
+fn print_links(mesh: &LocalMesh, names: &[String], storage: &Path, is_json: bool) -> Result<i32, String> {
+    let links = links::check(mesh, names, storage)?;
+    let mut text = format!("{} has the mesh address {}\n", mesh.own.name, mesh.own.address);
+    for link in &links {
+        let endpoint = link
+            .endpoint
+            .map_or("an unknown endpoint".into(), |endpoint| endpoint.to_string());
+        let state = if link.state == LinkState::Up {
+            "up"
+        } else {
+            "broken"
+        };
+        text += &format!(
+            "tunnel to {} ({}) at {endpoint}: {state}\n",
+            link.node, link.address
+        );
+    }
+    let problems = Vec::from_iter(
+        links
+            .iter()
+            .filter_map(|link| Some(link.problem(&mesh.own.name)? + "\n")),
+    );
+    print(&if is_json {
+        format!("{:#}\n", json!(links))
+    } else {
+        text + &problems.concat()
+    })
+    .map_err(stdout_error)?;
+    Ok(if problems.is_empty() {
+        0
+    } else {
+        EXIT_PROBLEMS_FOUND
+    })
+}
+
+fn reconnect(mesh: &LocalMesh, storage: &Path) -> Result<(), String> {
+    let mut peers = Vec::from_iter(mesh.peers());
+    let down = links::reconnect(links::unreachable(&peers), storage)?;
+    peers.retain(|peer| !down.contains(peer));
+    links::save_endpoints(&peers, storage)
+}
+
+/// Saves the newest member list of any peer, if an owner has signed it. The daemon then applies the file.
+fn fetch_newer_list(mesh: &LocalMesh, storage: &Path) -> Result<(), String> {
+    let mut client = DaemonApiClient::new(Some(ClusterSecretKey::read(KEY_FILE.as_ref())?), FETCH_TIMEOUT)?;
+    let request = |peer: &MeshMember| {
+        let address = SocketAddr::from((peer.address, DEFAULT_PORT));
+        client
+            .signed_get_request(address, "/v1/members")
+            .idle_timeout(FETCH_TIMEOUT)
+    };
+    let requests = mesh.peers().map(request).collect();
+    let mut serial = mesh.list.serial;
+    for (peer, response) in mesh.peers().zip(client.send_all(requests)) {
+        let body = response
+            .ok()
+            .and_then(|response| parse_json_response(response).ok());
+        let signed = body.and_then(|body| serde_json::from_value::<SignedMemberList>(body).ok());
+        let verified = signed.and_then(|signed| Some((signed.verify().ok()?, signed)));
+        if let Some((list, signed)) = verified.filter(|(list, _)| list.serial > serial) {
+            match check_owner(&signed.signer).and_then(|()| signed.save(storage)) {
+                Ok(()) => serial = list.serial,
+                Err(reason) => {
+                    print_stderr(&format!("ignoring the member list of {}: {reason}\n", peer.name))
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn check_owner(signer: &str) -> Result<(), String> {
+    let accept: DeployAcceptanceConfig =
+        crate::config::load(Path::new(ACCEPT_FILE), &DeployAcceptanceConfig::KIND)
+            .map_err(|problems| problems.first_line())?;
+    let mut owners = accept.owners.iter().filter_map(|line| parse_owner_key(line).ok());
+    if owners.any(|owner| openssh::public_key_line(&owner.key) == signer) {
+        return Ok(());
+    }
+    Err(format!("its signer is not an owner in {ACCEPT_FILE}"))
+}

@@ -1,0 +1,294 @@
+//! `verwalter nodes remove`, which drains a node, stops it and revokes its access to the cluster.
+//!
+//! The node leaves `nodes.yaml` last, so that an interrupted removal can be repeated.
+
+use std::path::PathBuf;
+
+use super::cluster_dir::ClusterInventory;
+use super::server::SetupServer;
+use super::ssh::quote;
+use super::wait::{wait_for_leader, wait_until};
+use super::{clusters, confirm, members, print_line, rotate_key, vagga_settings};
+use crate::cli::output::print_stderr;
+use crate::cli::{
+    CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
+    ShellCompletionKind,
+};
+use crate::secrets::Ed25519PrivateKey;
+use crate::verwalter::mesh::{MemberList, MeshStage};
+
+const EXIT_UNFINISHED: i32 = 11;
+/// cantal announces its departure through the tunnel, so the tunnel goes last.
+const STOP_NODE: &str = "systemctl disable --now verwalter caddy lithos cantal verwalter-network
+    ip link delete wg-apps 2> /dev/null || :";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeRemovalOption {
+    Yes,
+    Force,
+    Key,
+    Cluster,
+}
+
+pub const TOOL: CliProgramSpec<NodeRemovalOption> = CliProgramSpec {
+    flags: &[
+        CliOption::new(
+            NodeRemovalOption::Yes,
+            &["-y", "--yes"],
+            "Apply the plan without asking",
+        ),
+        CliOption::new(
+            NodeRemovalOption::Force,
+            &["--force"],
+            "Skip the drain, and remove the node even if it holds data or most nodes are unreachable",
+        ),
+        CliOption::new(
+            NodeRemovalOption::Key,
+            &["--key"],
+            "The owner's private key (default: the one in nodes.yaml)",
+        )
+        .takes("FILE"),
+        clusters::option(NodeRemovalOption::Cluster),
+    ],
+    positionals: &[PositionalArg {
+        name: "NODE",
+        arity: PositionalArgArity::Required,
+        help: "The node's name, as `verwalter nodes` lists it",
+        completion: ShellCompletionKind::Nothing,
+    }],
+    value_completions: &[
+        ("FILE", ShellCompletionKind::Files),
+        ("DIR", ShellCompletionKind::Files),
+    ],
+    manual: ManPageContent {
+        section: 1,
+        description: &[],
+        lists: &[(
+            "EXIT STATUS",
+            &[
+                ("0", "The node has no access to any remaining node."),
+                ("1", "A step failed, or the plan was declined."),
+                ("2", "Invalid usage."),
+                (
+                    "11",
+                    "Another node is unreachable. Repeat the command when it is back.",
+                ),
+            ],
+        )],
+        see_also: &["verwalter(8)"],
+    },
+    ..CliProgramSpec::new(
+        "verwalter nodes remove",
+        "drains a node, stops it, and revokes its access to the cluster",
+    )
+};
+
+pub fn main() -> i32 {
+    TOOL.run(|parsed| run(&parsed))
+}
+
+struct NodeRemoval {
+    name: String,
+    directory: PathBuf,
+    owner: Ed25519PrivateKey,
+    /// `None` in an open cluster.
+    list: Option<MemberList>,
+    /// `None` if the node is unreachable or was reinstalled.
+    target: Option<SetupServer>,
+    /// The remaining nodes that are reachable. There is at least one.
+    others: Vec<SetupServer>,
+}
+
+fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> Result<i32, String> {
+    let name = &parsed.positionals.concat();
+    let mut removal = NodeRemoval::connect(name, parsed)?;
+    let is_revoked = removal
+        .list
+        .as_ref()
+        .is_some_and(|list| list.member(name).is_none());
+    let needs_checks = !parsed.has(NodeRemovalOption::Force) && !is_revoked;
+    let data_nodes = removal.others[0].mesh_state()?.data_nodes;
+    if needs_checks {
+        if let Some((application, _)) = data_nodes.iter().find(|(_, node)| node.as_ref() == Some(name)) {
+            return Err(format!(
+                "{name} is the data node of {application}; move the data and change `data` in its sandbox, or pass --force if the data is lost"
+            ));
+        }
+        removal.check_majority()?;
+    }
+    let is_running = removal
+        .target
+        .as_ref()
+        .is_some_and(|target| !target.has("stopped"));
+    let needs_drain = needs_checks && is_running && !data_nodes.is_empty();
+    let steps = [
+        needs_drain.then_some("move its services to the other nodes"),
+        removal
+            .target
+            .as_ref()
+            .map(|_| "stop its containers, its daemons and Caddy; take it out of DNS first"),
+        Some("remove it from the cluster"),
+        Some("replace the cluster key, which ends all logins and changes the read token"),
+    ];
+    print_line(&format!(
+        "{name}:\n  {}",
+        Vec::from_iter(steps.into_iter().flatten()).join("\n  ")
+    ));
+    if !parsed.has(NodeRemovalOption::Yes) {
+        confirm()?;
+    }
+    if needs_drain {
+        print_line(&format!("draining {name}"));
+        removal.others[0].verwalter(&format!("drain -- {}", quote(name)), "").map_err(|reason| {
+            format!("cannot drain {name}: {reason}\nTo remove it anyway, pass --force. To keep it, run `verwalter drain --undo {name}`")
+        })?;
+    }
+    removal.disconnect()?;
+    let absent = removal.absent_nodes()?.join(" and ");
+    if !absent.is_empty() {
+        print_stderr(&format!(
+            "{name} still has a valid cluster key, because {absent} cannot get a new one; repeat this command when all \
+             remaining nodes are up and in nodes.yaml\n"
+        ));
+        return Ok(EXIT_UNFINISHED);
+    }
+    removal.finish()?;
+    print_line(&format!("removed {name}"));
+    if !data_nodes.is_empty() {
+        print_line(&format!(
+            "Its disk has the secrets key, so erase it. If somebody else may have read it, replace the secrets of: {}",
+            Vec::from_iter(data_nodes.into_keys()).join(", ")
+        ));
+    }
+    Ok(0)
+}
+
+impl NodeRemoval {
+    fn connect(name: &str, parsed: &ParsedArgs<NodeRemovalOption>) -> Result<NodeRemoval, String> {
+        let directory = clusters::select(parsed.last(NodeRemovalOption::Cluster))?;
+        let mut inventory = ClusterInventory::read(&directory)?;
+        if let Some(path) = parsed.last(NodeRemovalOption::Key) {
+            inventory.set_owner_key(path)?;
+        }
+        let owner = inventory.load_owner_key()?;
+        let (mut target, mut others) = (None, Vec::new());
+        for node in &inventory.nodes {
+            match SetupServer::probe(&node.ssh) {
+                Ok(server) if !server.is_member() || server.name != node.name => {}
+                Ok(server) if node.name == name => target = Some(server),
+                Ok(server) => others.push(server),
+                Err(reason) => print_stderr(&format!("Warning: {}: {reason}\n", node.name)),
+            }
+        }
+        let list = members::read(&others, &owner)?.filter(|list| list.stage != MeshStage::Open);
+        let is_listed = |list: &MemberList| {
+            list.member(name).is_some() || list.removed.iter().any(|old| old.name == name)
+        };
+        if !inventory.nodes.iter().any(|node| node.name == name) && !list.as_ref().is_some_and(is_listed) {
+            return Err(format!(
+                "unknown node {name:?}; `verwalter nodes` lists the nodes"
+            ));
+        }
+        // An old checkout may name a server that was removed, and which must not get the new cluster key.
+        others.retain(|server| match &list {
+            Some(list) => server.is_in(list),
+            None => !server.values("stopped").any(|unit| unit == "verwalter"),
+        });
+        let Some(first) = others.first() else {
+            return Err(format!(
+                "cannot remove {name}, because no other node is reachable; add or start another node first"
+            ));
+        };
+        first.check_owner(&owner, &inventory.owner_key)?;
+        // The server may have been reinstalled for another cluster.
+        let target = target.filter(|server| match &list {
+            Some(list) => server
+                .member_list()
+                .is_some_and(|own| own.cluster_id == list.cluster_id),
+            None => server.value("cluster-key") == first.value("cluster-key"),
+        });
+        Ok(NodeRemoval {
+            name: name.into(),
+            directory,
+            owner,
+            list,
+            target,
+            others,
+        })
+    }
+
+    fn absent_nodes(&self) -> Result<Vec<String>, String> {
+        let mut absent = members::absent_nodes(self.list.as_ref(), &self.others)?;
+        absent.retain(|name| *name != self.name);
+        Ok(absent)
+    }
+
+    /// The unreachable nodes could otherwise be a working cluster behind a network partition.
+    fn check_majority(&self) -> Result<(), String> {
+        let absent = self.absent_nodes()?;
+        if absent.len() < self.others.len() {
+            return Ok(());
+        }
+        Err(format!(
+            "the cluster would have no quorum without {}; bring them back, or pass --force if they are gone for good",
+            absent.join(" and ")
+        ))
+    }
+
+    fn disconnect(&mut self) -> Result<(), String> {
+        let name = &self.name;
+        // A compromised node may refuse to stop, which must not keep it in the cluster.
+        match self.target.as_ref().map(|target| target.ssh.run(STOP_NODE)) {
+            Some(Ok(_)) => print_line(&format!("stopped {name}")),
+            Some(Err(reason)) => {
+                print_stderr(&format!("Warning: cannot stop {name}: {reason}; switch it off\n"))
+            }
+            None => print_stderr(&format!(
+                "Warning: the containers of {name} may still run; switch it off\n"
+            )),
+        }
+        if let Some(list) = &mut self.list {
+            list.needs_key_rotation |= list.member(name).is_some();
+            list.revoke(name);
+            members::publish(list, &mut self.others, &self.owner)?;
+            members::write_known_hosts(list, &self.directory)?;
+        }
+        // This restores the quorum of an open cluster at once. `finish` checks the result.
+        let _ = self.others[0].remove_peer(name);
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Result<(), String> {
+        let name = &self.name;
+        if self.list.as_ref().is_none_or(|list| list.needs_key_rotation) {
+            rotate_key::rotate(&Vec::from_iter(self.others.iter().map(|server| &server.ssh)))?;
+        }
+        if let Some(list) = &mut self.list {
+            list.needs_key_rotation = false;
+            members::publish(list, &mut self.others, &self.owner)?;
+        }
+        // cantal refuses to remove a node until it has been unreachable for 20 seconds.
+        for server in &self.others {
+            wait_until(
+                &format!(
+                    "{} still lists {name}; run `cantal remove-host {name}` there",
+                    server.name
+                ),
+                || {
+                    let _ = server.remove_peer(name);
+                    Ok(!server.mesh_state()?.peer_names.contains(name))
+                },
+            )?;
+        }
+        wait_for_leader(&self.others)?;
+        let mut inventory = ClusterInventory::read(&self.directory)?;
+        let previous = inventory.addresses();
+        let is_default = vagga_settings::deploys_to(&inventory);
+        inventory.nodes.retain(|node| node.name != *name);
+        inventory.write(&self.directory)?;
+        if is_default {
+            vagga_settings::update(&inventory, &previous)?;
+        }
+        Ok(())
+    }
+}

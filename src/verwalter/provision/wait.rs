@@ -1,0 +1,52 @@
+//! Waits for the nodes to reach a state.
+
+use std::time::Duration;
+
+use super::server::SetupServer;
+use crate::sys::time::MonotonicTime;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Polls `is_done`. Returns false after a minute.
+fn poll(mut is_done: impl FnMut() -> Result<bool, String>) -> Result<bool, String> {
+    let deadline = MonotonicTime::now() + TIMEOUT;
+    while !is_done()? {
+        if MonotonicTime::now() > deadline {
+            return Ok(false);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(true)
+}
+
+/// Polls `is_done`, and fails with `problem` after a minute.
+pub fn wait_until(problem: &str, is_done: impl FnMut() -> Result<bool, String>) -> Result<(), String> {
+    poll(is_done)?.then_some(()).ok_or_else(|| problem.into())
+}
+
+/// Waits until all `servers` report the same leader, and returns its name.
+pub fn wait_for_leader(servers: &[SetupServer]) -> Result<String, String> {
+    let mut leaders = Vec::new();
+    let is_common = poll(|| {
+        leaders.clear();
+        for server in servers {
+            let status = server.status().map_err(|e| format!("{}: {e}", server.name))?;
+            leaders.push(status["leader"]["hostname"].as_str().map(String::from));
+        }
+        Ok(leaders
+            .iter()
+            .all(|leader| leader.is_some() && *leader == leaders[0]))
+    })?;
+    if let (true, Some(Some(leader))) = (is_common, leaders.first()) {
+        return Ok(leader.clone());
+    }
+    let views = servers
+        .iter()
+        .zip(&leaders)
+        .map(|(server, leader)| format!("{} reports {}", server.name, leader.as_deref().unwrap_or("none")));
+    Err(format!(
+        "the nodes have no common leader ({}); check that most nodes are up, and run `verwalter status` on each",
+        Vec::from_iter(views).join(", ")
+    ))
+}
