@@ -7,7 +7,7 @@ function form(title, ...buttons) {
   const isCantalPort = document.title.endsWith("cantal") && !location.pathname.includes("/v1/cantal/");
   const input = el("input", { type: "password", name: "link", autocomplete: "off", autofocus: true, required: true });
   const wasRejected = hasToken() && !isLoggedIn();
-  const problem = el("p", { class: "bad", role: "alert" }, wasRejected ? "The login has expired or belongs to another cluster." : "");
+  const problem = el("p", { class: "bad", role: "alert" }, wasRejected ? "The login has expired, belongs to another cluster, or lacks this permission." : "");
   const submit = event => {
     event.preventDefault();
     if (saveToken(input.value.trim().replace(/^.*pass=/, ""))) location.reload();
@@ -15,7 +15,7 @@ function form(title, ...buttons) {
   };
   return el("form", { class: "login-form", onsubmit: submit },
     el("h1", {}, title),
-    el("p", {}, "Run this command as root on any node:"),
+    el("p", {}, isCantalPort ? "Run this command as root on any node:" : "Run “verwalter console” on your workstation, or this command as root on any node:"),
     el("pre", {}, `${isCantalPort ? "cantal" : "verwalter"} login`),
     el("label", {}, "Paste the link that it prints", input),
     problem,

@@ -163,7 +163,8 @@ impl AuthorizedSigner {
 
 /// Maps each permission to the name of the deploy key that holds it.
 ///
-/// A permission has the form `FINGERPRINT APPLICATION EXPIRY`, with `-` for no expiry.
+/// A permission has the form `FINGERPRINT APPLICATION EXPIRY`, with `-` for no expiry. Console access has `@read`
+/// or `@operate` in place of an application.
 pub type DeployKeyGrants = BTreeMap<String, String>;
 
 /// This node's deployment rules, loaded from `accept.yaml` and `keys/`.
@@ -258,7 +259,13 @@ impl DeployAcceptanceRules {
                 .expires_at
                 .as_ref()
                 .map_or("-".into(), UtcDateTime::to_string);
-            for application in signer.applications.iter().flatten() {
+            let console: &[&str] = match signer.console {
+                ConsoleAccess::read => &["@read"],
+                ConsoleAccess::operate if !signer.is_owner() => &["@read", "@operate"],
+                _ => &[],
+            };
+            let applications = signer.applications.iter().flatten().map(String::as_str);
+            for application in applications.chain(console.iter().copied()) {
                 grants.insert(
                     format!("{fingerprint} {application} {until}"),
                     signer.name.clone(),
@@ -374,7 +381,11 @@ impl DeployAcceptanceRules {
             return Err(format!(
                 "key {} may deploy {}, but not {application}; use another key",
                 signer.name,
-                allowed.join(", ")
+                if allowed.is_empty() {
+                    "nothing".into()
+                } else {
+                    allowed.join(", ")
+                }
             ));
         }
         if listed.is_none_or(|keys| keys.contains(&signer.name)) {

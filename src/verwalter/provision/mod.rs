@@ -5,6 +5,7 @@
 pub mod apply;
 pub mod cluster_dir;
 pub mod clusters;
+mod console_domain;
 mod firewall;
 mod host_firewall;
 pub mod key_files;

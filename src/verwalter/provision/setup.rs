@@ -14,7 +14,7 @@ use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTOR
 use super::server::{LocalNodeProgram, SetupServer};
 use super::ssh::{is_destination, quote};
 use super::wait::{wait_for_leader, wait_until};
-use super::{clusters, confirm, firewall, print_line, vagga_settings, webhook, write_file};
+use super::{clusters, confirm, console_domain, firewall, print_line, vagga_settings, webhook, write_file};
 use crate::cli::output::{print, print_stderr};
 use crate::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
@@ -35,6 +35,7 @@ pub enum ClusterSetupOption {
     Network,
     Directory,
     Webhook,
+    ConsoleDomain,
     Transport,
     Endpoint,
     ListenAlso,
@@ -47,6 +48,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Network, &["--network"], "For a new cluster, the subnet in which the nodes communicate, such as 10.1.0.0/16; may be repeated").takes("CIDR"),
         CliOption::new(ClusterSetupOption::Directory, &["--directory", "--cluster"], "Name or directory of the cluster (default ./cluster; without servers, also the default in `verwalter clusters`)").takes("DIR"),
         CliOption::new(ClusterSetupOption::Webhook, &["--webhook"], "Read the URL of the alert webhook from standard input, install it on all nodes, and send a test alert from each"),
+        CliOption::new(ClusterSetupOption::ConsoleDomain, &["--console-domain"], "Serve the web UI over HTTPS on this domain, or stop serving it with `none`").takes("DOMAIN"),
         CliOption::new(ClusterSetupOption::Transport, &["--transport"], "`encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs").takes("MODE"),
         CliOption::new(ClusterSetupOption::Endpoint, &["--endpoint"], "The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be repeated").takes("NODE=ADDRESS"),
         CliOption::new(ClusterSetupOption::ListenAlso, &["--listen-also"], "A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be repeated").takes("CIDR"),
@@ -149,6 +151,14 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
              pass --key with a path outside that directory",
         ));
     }
+    let domain = match parsed
+        .last(ClusterSetupOption::ConsoleDomain)
+        .map(console_domain::parse)
+        .transpose()
+    {
+        Ok(domain) => domain,
+        Err(reason) => return Ok(TOOL.usage_error(&reason)),
+    };
     let webhook_url = parsed
         .has(ClusterSetupOption::Webhook)
         .then(webhook::prompt_for_url)
@@ -191,7 +201,8 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         Err(reason) => print_stderr(&format!("Warning: {reason}\n")),
     }
     setup.rotate_key_if_needed()?;
-    if has_changed || !has_webhook_changed {
+    let has_domain_changed = console_domain::install(&setup.servers, domain)?;
+    if has_changed || !(has_webhook_changed || has_domain_changed) {
         setup.print_summary(&leader, has_changed);
     }
     if setup.failed.is_empty() {

@@ -179,9 +179,14 @@ impl EntrySelector {
         if reason.contains("this account has no shell") {
             return Ok(format!("{destination}: SSH destinations need verwalter 0.13; upgrade the node with `verwalter setup`"));
         }
+        // The errors of the relay already have a hint.
+        if reason.contains("; ") {
+            return Ok(format!("{destination}: {reason}"));
+        }
         let hint = if reason.contains("app@") && reason.contains("Permission denied") {
             format!(
-                "the key {} is not authorized there or has expired; an owner can add it with `verwalter keys add`",
+                "the key {} is unknown there or has expired, or the node's accept.yaml is invalid; an owner can \
+                 add a key with `verwalter keys add`",
                 self.credentials.key_file.display()
             )
         } else {

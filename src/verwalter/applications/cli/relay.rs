@@ -8,6 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
+
 use super::daemon_dirs::VerwalterDaemonDirs;
 use super::enter::read_rules;
 use super::print_text;
@@ -17,14 +19,19 @@ use crate::cluster::ClusterSecretKey;
 use crate::http::RELAY_SOURCE_ADDRESS;
 use crate::sys::time::UnixTime;
 use crate::sys::{connect, interfaces, poll};
+use crate::verwalter::applications::templates::console_site;
 use crate::verwalter::audit::AuditRecord;
 use crate::verwalter::distribution::accept::AuthorizedSigner;
+use crate::verwalter::mesh::{LocalMesh, MeshMember};
 use crate::verwalter::remote::{parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 use crate::verwalter::transport::login::NamedLogin;
 use crate::verwalter::transport::protocol::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
 use crate::verwalter::transport::streams::{pipe, KEY_CHECK_INTERVAL};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A node that is cut off from the cluster or accepts no deployments greets late. The client then prefers another
+/// node, but can still use this one to diagnose the problem.
+const DEGRADED_GREETING_DELAY: Duration = Duration::from_secs(3);
 const DEFAULT_SSH_PORT: u16 = 22;
 
 /// Serves the relay request `text` for the key with `fingerprint`.
@@ -64,27 +71,32 @@ pub fn serve(fingerprint: &str, text: &str) -> Result<i32, String> {
                 RelayService::Deploy | RelayService::Ssh => signer().map(drop),
             };
             check_key()?;
-            pipe(RelayTargets::read()?.connect(node, service)?, check_key)
+            pipe(RelayTargets::read(&dirs)?.connect(node, service)?, check_key)
         }
     }
 }
 
 fn greet(dirs: &VerwalterDaemonDirs, fingerprint: &str, signer: AuthorizedSigner) -> Result<i32, String> {
     // Without its daemon, this node cannot serve the client, which then tries the next one.
-    connect_locally(DEFAULT_PORT).map_err(|e| format!("verwalter is not running on this node: {e}"))?;
+    let status = ask_daemon("/v1/status")?;
     let key = ClusterSecretKey::read(&dirs.cluster_key)?;
     let login = NamedLogin {
         key: fingerprint.into(),
         source: client_address(),
         expires_at: UnixTime::now() + SESSION_LIFETIME,
     };
-    let targets = RelayTargets::read()?;
+    let targets = RelayTargets::read(dirs)?;
+    if !targets.peers.is_empty()
+        && (status["leader"].is_null() || connect_locally(DEFAULT_DEPLOY_PORT).is_err())
+    {
+        std::thread::sleep(DEGRADED_GREETING_DELAY);
+    }
     let greeting = RelayGreeting {
         node: targets.own_name,
         user: signer.name,
         login: login.to_token(&key),
         peers: targets.peers,
-        console_domain: None,
+        console_domain: console_site::served_domain(),
     };
     print_text(&format!("{}\n", serde_json::json!(greeting)))
 }
@@ -114,6 +126,14 @@ fn connect_locally(port: u16) -> io::Result<TcpStream> {
     connect::to_loopback(RELAY_SOURCE_ADDRESS, port)
 }
 
+fn ask_daemon(path: &str) -> Result<Value, String> {
+    let response =
+        DaemonApiClient::new(None, CONNECT_TIMEOUT)?.get((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(), path);
+    response.map_err(|e| {
+        format!("verwalter does not respond on the node ({e}); see `journalctl -u verwalter` there")
+    })
+}
+
 /// The nodes to which the relay may connect.
 struct RelayTargets {
     own_name: String,
@@ -121,13 +141,32 @@ struct RelayTargets {
 }
 
 impl RelayTargets {
-    fn read() -> Result<RelayTargets, String> {
-        let mut client = DaemonApiClient::new(None, CONNECT_TIMEOUT)?;
-        let mut get = |path| {
-            let response = client.get((Ipv4Addr::LOCALHOST, DEFAULT_PORT).into(), path);
-            response.map_err(|e| format!("verwalter on the entry node does not respond: {e}"))
+    fn read(dirs: &VerwalterDaemonDirs) -> Result<RelayTargets, String> {
+        let Some(mesh) = LocalMesh::load(&dirs.storage)? else {
+            return RelayTargets::from_daemon();
         };
-        let (status, peers) = (get("/v1/status")?, get("/v1/peers")?);
+        let peer = |member: &MeshMember| RelayPeer {
+            address: member.address.into(),
+            ssh_port: Some(member.ssh_port),
+            host_keys: member.ssh_host_keys.clone(),
+        };
+        let mut peers = BTreeMap::from_iter(mesh.peers().map(|member| (member.name.clone(), peer(member))));
+        // During a migration, a daemon may still use its address outside the mesh.
+        if !mesh.list.is_encrypted() {
+            for (name, current) in RelayTargets::from_daemon()?.peers {
+                peers
+                    .entry(name)
+                    .and_modify(|peer| peer.address = current.address);
+            }
+        }
+        Ok(RelayTargets {
+            own_name: mesh.own.name,
+            peers,
+        })
+    }
+
+    fn from_daemon() -> Result<RelayTargets, String> {
+        let (status, peers) = (ask_daemon("/v1/status")?, ask_daemon("/v1/peers")?);
         let peers = peers.as_array().into_iter().flatten().filter_map(|peer| {
             let address = parse_address(peer["primary_addr"].as_str()?)?.ip();
             Some((

@@ -16,7 +16,7 @@ use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use super::topology::NetworkTopology;
-use super::{caddy_files, caddy_reload, caddy_site, rollout_assets, BuiltinRenderSteps};
+use super::{caddy_files, caddy_reload, caddy_site, console_site, rollout_assets, BuiltinRenderSteps};
 use crate::verwalter::applications::model::sites::whole_domains;
 use crate::verwalter::applications::model::variables::NetworkMember;
 use crate::verwalter::applications::node::programs::CADDY;
@@ -40,7 +40,7 @@ pub(super) enum CaddyfileOrigin {
 }
 
 pub(super) fn has_domains(topology: &NetworkTopology) -> bool {
-    !topology.domains().is_empty()
+    !topology.domains().is_empty() || console_site::domain(topology).is_some()
 }
 
 pub(super) fn apply(
@@ -126,7 +126,7 @@ pub fn served_domains() -> Result<BTreeSet<String>, String> {
     }
 }
 
-fn read_caddyfile() -> Result<String, String> {
+pub(super) fn read_caddyfile() -> Result<String, String> {
     match std::fs::read(CADDYFILE) {
         Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(String::new()),
@@ -174,6 +174,10 @@ pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
             body += &format!("\nhttps://{domain} {{\n{directives}{reload_directives}}}\n");
             plain_sites.push(format!("http://{domain}"));
         }
+    }
+    if let Some(domain) = console_site::domain(topology) {
+        body += &format!("{}{reload_directives}}}\n", console_site::site_start(&domain));
+        plain_sites.push(format!("http://{domain}"));
     }
     if !plain_sites.is_empty() {
         body += &plain_http_site(topology, &plain_sites.join(", "));

@@ -15,6 +15,7 @@
 //! | `rollout_assets` | finds a page's assets while two releases run |
 //! | `port_forwarding` | the published TCP and UDP ports |
 //! | `caddy_reload` | reloads Caddy without failing requests |
+//! | `console_site` | the site of the web UI |
 //! | `host_checks` | finds host settings that break the containers' network |
 
 mod application;
@@ -23,6 +24,7 @@ mod caddy_files;
 mod caddy_proxy;
 mod caddy_reload;
 mod caddy_site;
+pub mod console_site;
 mod host_checks;
 mod interfaces;
 mod mesh;

@@ -1,0 +1,85 @@
+//! The step of `verwalter setup` that gives every node the domain of the web UI.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::print_line;
+use super::server::SetupServer;
+use super::ssh::quote;
+use crate::verwalter::applications::model::network_settings::validate_domain;
+use crate::verwalter::applications::templates::console_site::{site_start, DOMAIN_FILE};
+
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Parses the value of `--console-domain`. An empty result removes the domain.
+pub fn parse(text: &str) -> Result<&str, String> {
+    match text {
+        "none" => Ok(""),
+        domain => validate_domain(domain)
+            .map(|()| domain)
+            .map_err(|e| format!("--console-domain: {e}")),
+    }
+}
+
+/// Installs `requested` on all servers, or else copies the cluster's domain to the servers that never had one.
+/// Returns whether a server was updated.
+pub fn install(servers: &[SetupServer], requested: Option<&str>) -> Result<bool, String> {
+    let current = servers.iter().map(|server| read(server, DOMAIN_FILE));
+    let current = current.collect::<Result<Vec<_>, _>>()?;
+    let existing = current
+        .iter()
+        .find(|text| !text.is_empty())
+        .map(|text| text.trim());
+    let Some(domain) = requested.or(existing.filter(|domain| !domain.is_empty())) else {
+        return Ok(false);
+    };
+    let mut has_changed = false;
+    for (server, old) in servers
+        .iter()
+        .zip(&current)
+        .filter(|(_, old)| requested.is_some() || old.is_empty())
+    {
+        let outcome = replace(server, old.trim(), domain).map_err(|e| format!("{}: {e}", server.name))?;
+        print_line(&format!("{}: {outcome}", server.name));
+        has_changed = true;
+    }
+    Ok(has_changed)
+}
+
+fn read(server: &SetupServer, path: &str) -> Result<String, String> {
+    server.ssh.run(&format!("[ ! -e {path} ] || cat {path}"))
+}
+
+fn replace(server: &SetupServer, old: &str, domain: &str) -> Result<String, String> {
+    let has_text = |text: &str| read(server, "/etc/caddy/Caddyfile").map(|file| file.contains(text));
+    if has_text(&format!("\nhttps://{domain} {{"))? && !has_text(&site_start(domain))? {
+        return Err(format!(
+            "{domain} belongs to an application; choose another console domain"
+        ));
+    }
+    server.ssh.run(&format!(
+        "echo {} >{DOMAIN_FILE}.next; mv {DOMAIN_FILE}.next {DOMAIN_FILE}",
+        quote(domain)
+    ))?;
+    // The role that writes the Caddyfile exists only while the cluster has an application.
+    let rendered = server
+        .ssh
+        .run(&format!("{}/verwalter render application-network", server.bin()));
+    if let (Err(reason), false) = (rendered, domain.is_empty()) {
+        return Ok(format!(
+            "saved {domain}, which Caddy serves once the cluster has an application ({reason})"
+        ));
+    }
+    let deadline = Instant::now() + RELOAD_TIMEOUT;
+    while Instant::now() < deadline {
+        match domain {
+            "" if !has_text(&site_start(old))? => return Ok("removed the console domain".into()),
+            _ if has_text(&site_start(domain))? => {
+                return Ok(format!("configured Caddy for https://{domain}"))
+            }
+            _ => thread::sleep(POLL_INTERVAL),
+        }
+    }
+    Err("the console domain was saved, but the Caddyfile was not updated; see `verwalter status`".into())
+}
