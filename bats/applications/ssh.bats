@@ -35,7 +35,7 @@ setup() {
     setting deploy-to '[ssh://alpha-alias]'
 }
 teardown() {
-    for pid in ${consoles:-}; do kill "$pid" 2>/dev/null || true; done
+    for pid in ${clients:-}; do kill "$pid" 2>/dev/null || true; done
     shop_report
 }
 
@@ -62,7 +62,7 @@ relay() { workstation ssh -o IdentitiesOnly=yes -i "$CLUSTER/home/$1" app@alpha-
 console_start() {
     "$CLUSTER/workstation/run" verwalter console --no-browser --to ssh://alpha-alias --key "$CLUSTER/home/$1" "${@:2}" \
         </dev/null >"$CLUSTER/$1.console" 2>&1 3>&- 4>&- &
-    consoles+=" $!"
+    clients+=" $!"
     within 30 grep -q "^logged in as $1 through alpha" "$CLUSTER/$1.console" || { cat "$CLUSTER/$1.console"; return 1; }
 }
 origin() { grep -oE 'https?://[^/]+' "$CLUSTER/$1.console"; }
@@ -128,6 +128,8 @@ has_no_relay() { ! on alpha pgrep -f 'verwalter app enter'; }
         prints ' 401$' request eve '' "$path"
         prints ' 200$' request eve "$(token eve)" "$path"
     done
+    fingerprint() { ssh-keygen -lf "$CLUSTER/home/$1.pub" | awk '{ printf "%s", $2 }' | od -An -v -tx1 | tr -d ' \n'; }
+    prints ' 401$' request eve "$(token eve | sed "s/$(fingerprint eve)/$(fingerprint bob)/")" /v1/status
     for path in /v1/audit /v1/leader/v1/scheduler_input; do prints ' 401$' request eve "$(token eve)" "$path"; done
     prints 'key eve may only read.* 403$' request eve "$(token eve)" /v1/node/beta/v1/force_render_all -d ''
     prints 'eve .*force_render_all +failed: key eve may only read' workstation verwalter events --audit
@@ -211,8 +213,23 @@ PY
 }
 
 # bats test_tags=long
-@test "a deployment survives the loss of its entry node" {
+@test "a node that is cut off from the cluster is the last choice as the entry node" {
+    block beta 'udp dport 51820'
+    within 60 not leader beta
+    within 60 has_leader_other_than beta alpha
+    run workstation timeout 15 verwalter console --no-browser --to ssh://beta-alias --to ssh://alpha-alias --key "$CLUSTER/home/eve"
+    on beta nft delete table inet test
+    within 60 leader beta
+    contains "$output" 'through alpha'
+}
+
+# bats test_tags=long
+@test "a deployment, a followed log and the console survive the loss of their entry node" {
+    console_start eve --to ssh://beta-alias
     setting deploy-to '[ssh://alpha-alias, ssh://beta-alias]'
+    "$CLUSTER/workstation/run" vagga --on shop _logs -f </dev/null >"$CLUSTER/log" 2>&1 3>&- 4>&- &
+    clients+=" $!"
+    within 30 grep -q ' gamma web' "$CLUSTER/log"
     echo three >www/version
     head -c 1M /dev/urandom >www/large
     workstation git add www/large
@@ -222,6 +239,8 @@ PY
     background_wait
     grep 'trying' "$CLUSTER/output"
     within 60 serves three
+    within 30 grep -q 'reconnected to gamma' "$CLUSTER/log"
+    prints 'json.hostname = "beta"' request eve "$(token eve)" /v1/status.gron
 }
 
 # bats test_tags=long
