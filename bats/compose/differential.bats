@@ -23,3 +23,11 @@ load compare
 @test "merged files, mounts and Dockerfiles behave as under Docker Compose" {
     compare semantics
 }
+
+@test "up recreates only what has changed, and its options behave as under Docker Compose" {
+    compare updates
+}
+
+@test "develop.watch behaves as under Docker Compose" {
+    compare watch
+}

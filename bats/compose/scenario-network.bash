@@ -7,6 +7,7 @@ services:
     hostname: front
     ports: ["8080:80", "127.0.0.1:8081:80"]
     networks: {default: {aliases: [www.shop.test]}}
+  proxy: {image: nginx, volumes: ["./proxy.conf:/etc/nginx/conf.d/default.conf:ro"]}
   client:
     image: busybox
     command: sh -c 'wget -qO /tmp/downloaded http://internet.test; exec sleep 900'
@@ -15,6 +16,8 @@ services:
     links: ["site:linked"]
     extra_hosts: ["host.docker.internal:host-gateway", "pinned.test:198.51.100.1"]
 END
+
+echo 'server { resolver 127.0.0.11; resolver_timeout 2s; location / { proxy_pass http://$arg_to/; } }' >proxy.conf
 
 step compose import
 step compose up -d
@@ -31,3 +34,5 @@ differs production '`host-gateway`' s/host/unreachable/ expect host compose run 
 observe 'a service reaches itself' inside site 'for host in localhost site $(hostname) www.shop.test; do wget -qO- http://$host || exit; done'
 expect no succeeds inside client 'wget -qO- http://127.0.0.1:7000'
 expect no succeeds inside client 'wget -qO- http://unknown.test'
+fetch='for host in site www.shop.test internet.test; do wget -qO- "http://proxy/?to=$host" || echo unresolved; done'
+differs production 'DNS server' 's/.+/unresolved/' await $'nginx\nnginx\ninternet' inside client "$fetch"

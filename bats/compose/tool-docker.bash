@@ -9,3 +9,5 @@ compose() {
         *) limited docker compose "$@" ;;
     esac
 }
+
+published_port() { limited docker compose ps --format json "$1" | from_json 'value["Publishers"][0]["PublishedPort"]'; }

@@ -2,10 +2,12 @@
 
 compose() {
     case $1 in
-        up) limited vagga "$@" ;;
+        up | --env-file) limited vagga "$@" ;;
         start) limited vagga up -d "${@:2}" ;;
         rebuild) limited vagga _restart "${@:2}" ;;
         run) limited vagga _run --service "${@:2}" ;;
         *) limited vagga "_$1" "${@:2}" ;;
     esac
 }
+
+published_port() { limited vagga _ps --json | from_json "{row['service']: row for row in value}['$1']['ports'][0]['address'].split(':')[1]"; }

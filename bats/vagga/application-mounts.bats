@@ -276,3 +276,21 @@ YAML
     has "$stderr" $'are not deployed: config/notes\n'
     has "$(container_file web)" '/config/users: !File'
 }
+
+@test "a release has the current source although development has skipped the rebuild" {
+    compose_project 'COPY site /app' 'RUN cp -r /app /built' <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], volumes: ["./site:/app:ro", "./proxy.conf:/etc/nginx/nginx.conf:ro"] }
+YAML
+    echo 'resolver 127.0.0.11;' > proxy.conf
+    install -D /dev/null site/old
+    vagga --containers-only up
+    mv site/old site/new
+    vagga --containers-only up
+    [ -e .vagga/web/built/old ]
+    commit
+    run -0 vagga --on shop _deploy
+    contains "$output" 'web: proxy.conf uses the DNS server 127.0.0.11'
+    contains "$(recorded web/files)" /built/new
+    lacks "$(recorded web/files)" /old
+}

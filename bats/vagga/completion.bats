@@ -28,7 +28,7 @@ offers() {
     complete_project
     offers 'dont_care no yes'
     offers 'dont_care no yes' -E test=123 --
-    offers '--env --environ' -- --e
+    offers '--env --environ --env-file' -- --e
     offers 'no' dont_care --only yes --
     offers 'ubuntu' _run -W -- ''
     offers '--force' _build -- -

@@ -46,6 +46,11 @@ YAML
     vagga up -d db
     has_state db 'running, restarts 1'
     sed -i 's/echo release/echo version/' vagga.yaml
+    db=$(pid_of db)
+    vagga up -d
+    eventually has_logged web 'version two'
+    [ "$(pid_of db)" = "$db" ]
+    sed -i 's/after-start/network: { ip: 172.23.0.1 }, &/' vagga.yaml
     run -121 vagga up -d
     contains "$output" 'the settings of service "web" have changed'
 }
@@ -69,6 +74,9 @@ YAML
     vagga up -d web
     run -0 vagga _exec web env
     contains "$output" COLOR=blue
+    [ "$(pid_of db)" = "$db" ]
+    vagga _stop
+    vagga up -d web
     vagga _restart
     has_state task 'not started'
     echo '  up-debug: !Supervise { mode: keep-running, children: { db: !Command { container: app, run: !Image {} } } }' >> vagga.yaml

@@ -23,6 +23,8 @@ pub struct VaggaGlobalOptions {
     pub environ: Vec<(String, Option<String>)>,
     /// Names of the host's environment variables to pass on, from `-e NAME`.
     pub use_env: Vec<String>,
+    /// The values of `--env-file`, relative to the current directory.
+    pub env_files: Vec<String>,
     /// Skip the check that the current user owns the project directory.
     pub ignore_owner_check: bool,
     /// Run only the named commands, without their prerequisites.

@@ -23,6 +23,7 @@ mod declarations;
 pub mod deploy_file;
 mod deploy_file_edit;
 mod development_secrets;
+mod docker_dns;
 pub mod env_file_import;
 mod export;
 mod job_times;

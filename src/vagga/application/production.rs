@@ -50,6 +50,7 @@ pub fn adapt(
 ) -> Result<(), VaggaError> {
     ports::assign(&project.config, processes, context);
     public_service::select(processes, context, problems);
+    super::docker_dns::warn(project, context, processes);
     loopback::rewrite(processes, |process| context.follows_compose(process));
     if context.rules != DeploymentRules::V0_11 {
         declarations::check(project, context.file, processes, problems);

@@ -59,6 +59,7 @@ impl<'a> ProductionValues<'a> {
             values: ValuesByName::new(),
             is_deployment: true,
             deployed_paths: Some(paths.cloned().collect()),
+            env_files: Vec::new(),
         };
         let committed_host = source.host_inputs(&project.settings);
         let mut values = ProductionValues {

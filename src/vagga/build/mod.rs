@@ -16,6 +16,7 @@ mod input_tracking;
 mod job;
 mod layering;
 mod lifecycle;
+pub mod mounted_sources;
 mod mounts;
 mod network;
 mod output_tail;

@@ -189,6 +189,7 @@ pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) 
 pub fn volumes(entries: &[StorageDirEntry], keep: &dyn Fn(&str) -> bool) -> Vec<PathRemovalCandidate> {
     entries
         .iter()
+        .filter(|e| e.name() != crate::vagga::storage::volume_protection::GIT_MARKER)
         .filter(|e| e.is_dir && !keep(e.name().strip_prefix(".tmp.").unwrap_or(e.name())))
         .map(|e| {
             let name = e.name();

@@ -1,7 +1,7 @@
 //! Parses the arguments of project-defined commands and generates their help.
 
 use super::parser::{VaggaCliParseResult, VaggaCommandLineGrammar};
-use super::table::{VaggaCliOptionSpec, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, WAIT};
+use super::table::{self, VaggaCliOptionSpec, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, WAIT};
 use super::{compose_hints, globals};
 use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceGroupConfig};
@@ -9,7 +9,7 @@ use crate::vagga::docopt::{DocoptSpec, DocoptValuesOrHelp};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::options::ContainerRebuildPolicy;
 use crate::vagga::run::supervision::supervise::select_services;
-use crate::vagga::run::UserCommandArguments;
+use crate::vagga::run::{UpOptions, UserCommandArguments};
 
 const SERVICES: &[PositionalArg] = &[PositionalArg {
     name: "service",
@@ -57,8 +57,10 @@ pub fn parse_arguments(
         ProjectCommandConfig::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::Supervise(group) if group.keeps_running() => {
             let mut action = parse_with_flags(name, command, KEEP_RUNNING, SERVICES, args)?;
-            if let ProjectCommandCliAction::Run(arguments, _) = &mut action {
+            if let ProjectCommandCliAction::Run(arguments, mode) = &mut action {
                 select_with_dependencies(name, group, arguments)?;
+                check_up_options(group, arguments, *mode)
+                    .map_err(|text| usage_error(format!("vagga {name}: {text}")))?;
             }
             Ok(action)
         }
@@ -77,6 +79,34 @@ pub fn parse_arguments(
     }
 }
 
+fn check_up_options(
+    group: &ServiceGroupConfig,
+    arguments: &UserCommandArguments,
+    mode: Option<ContainerRebuildPolicy>,
+) -> Result<(), String> {
+    let up = &arguments.up;
+    if [arguments.detach, up.abort_on_exit, up.watch]
+        .iter()
+        .filter(|is_set| **is_set)
+        .count()
+        > 1
+    {
+        return Err("use only one of --detach (or --wait), --exit-code-from (or --abort-on-container-exit) and --watch".into());
+    }
+    if up.build && mode.is_some_and(|mode| mode != ContainerRebuildPolicy::NoImageDownload) {
+        return Err("--build cannot be combined with --no-build or --no-version-check".into());
+    }
+    let selected = select_services(&group.children, &arguments.only, &arguments.exclude);
+    let names = Vec::from_iter(selected.iter().map(|(name, _)| *name));
+    match up.exit_code_from.as_deref() {
+        Some(name) if !names.contains(&name) => Err(format!(
+            "--exit-code-from: {name:?} is not among the services to start; choose from: {}",
+            names.join(", ")
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Moves the services in the positional arguments to `only`, and adds their dependencies unless excluded.
 fn select_with_dependencies(
     name: &str,
@@ -84,6 +114,7 @@ fn select_with_dependencies(
     arguments: &mut UserCommandArguments,
 ) -> Result<(), VaggaError> {
     let allowed = select_services(&group.children, &[], &arguments.exclude);
+    arguments.up.named = [arguments.only.as_slice(), &arguments.positional].concat();
     let mut pending = std::mem::take(&mut arguments.positional);
     while let Some(word) = pending.pop() {
         let services = select_services(&group.children, std::slice::from_ref(&word), &[]);
@@ -100,7 +131,7 @@ fn select_with_dependencies(
                 .flat_map(|(_, service)| service.info().dependencies());
             pending.extend(
                 dependencies
-                    .filter(|other| allowed.iter().any(|(child, _)| child == other))
+                    .filter(|other| !arguments.up.no_deps && allowed.iter().any(|(child, _)| child == other))
                     .cloned(),
             );
             arguments.only.push(word);
@@ -172,6 +203,18 @@ fn parse_with_flags(
                 positional: parsed.positionals.clone(),
                 detach: parsed.has(DETACH.key) || parsed.has(WAIT.key),
                 wait: parsed.has(WAIT.key),
+                up: UpOptions {
+                    named: Vec::new(),
+                    build: parsed.has(table::BUILD.key),
+                    force_recreate: parsed.has(table::FORCE_RECREATE.key),
+                    no_deps: parsed.has(table::NO_DEPS.key),
+                    remove_orphans: parsed.has(table::REMOVE_ORPHANS.key),
+                    renew_anonymous_volumes: parsed.has(table::RENEW_ANON_VOLUMES.key),
+                    abort_on_exit: parsed.has(table::ABORT_ON_EXIT.key)
+                        || parsed.has(table::EXIT_CODE_FROM.key),
+                    exit_code_from: parsed.last(table::EXIT_CODE_FROM.key).map(String::from),
+                    watch: parsed.has(table::WATCH.key),
+                },
                 ..UserCommandArguments::default()
             };
             Ok(ProjectCommandCliAction::Run(

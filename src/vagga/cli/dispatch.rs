@@ -54,12 +54,13 @@ pub fn project() -> Result<VaggaProject, VaggaError> {
 fn project_with(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
     let passed = globals.use_env.iter().map(|name| (name.clone(), env_var(name)));
     let values = passed.chain(globals.environ.clone());
+    let dir = current_dir()?;
     let variables = ProjectVariableSource {
         values: values.filter_map(|(name, value)| Some((name, value?))).collect(),
         is_deployment: globals.application.is_some(),
         deployed_paths: None,
+        env_files: globals.env_files.iter().map(|file| dir.join(file)).collect(),
     };
-    let dir = current_dir()?;
     load_project_with(&dir, &env_var, variables).map_err(|failure| import::with_import_hint(failure, &dir))
 }
 

@@ -9,6 +9,7 @@ use super::table::{flag, VaggaCliOptionSpec};
 use crate::vagga::config::lookup;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::import::{self, GeneratedVaggaConfig, ImportableProjectFile};
+use crate::vagga::storage::volume_protection::hide_from_docker;
 
 /// The flag that prints the generated file instead of writing it.
 pub const STDOUT: VaggaCliOptionSpec = flag(
@@ -26,6 +27,13 @@ pub fn write_or_print(
         return output::out(&generated.text);
     }
     import::write(dir, &generated.text)?;
+    match super::dispatch::project().map(|project| hide_from_docker(&project)) {
+        Ok(Ok(true)) => output::err(
+            "Added .vagga to .dockerignore, so that Docker does not copy vagga's images and volumes.\n",
+        ),
+        Ok(Err(e)) => log::warn!("cannot update .dockerignore: {e}; add the line `.vagga` to it"),
+        _ => {}
+    }
     for note in generated.notes.iter().chain(&generated.warnings) {
         output::err(&format!("{note}\n"));
     }

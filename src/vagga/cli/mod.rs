@@ -22,3 +22,5 @@ pub mod prerequisites;
 mod prerequisites_tests;
 mod run;
 pub mod table;
+mod task_images;
+mod watch;

@@ -1,7 +1,7 @@
 //! Implements `vagga _run --service`: selects the service, builds its containers and starts its dependencies.
 
-use super::prerequisites::{self, ProjectCommandInvocation};
-use super::run::{check_use_env, ensure_containers, run_commands, RequestedProjectCommand};
+use super::prerequisites::ProjectCommandInvocation;
+use super::run::{check_use_env, run_commands, RequestedProjectCommand};
 use crate::vagga::config::{ProjectCommandConfig, VaggaProject};
 use crate::vagga::failure::VaggaError;
 use crate::vagga::options::VaggaGlobalOptions;
@@ -27,8 +27,7 @@ pub fn run(
         },
     };
     let storage = ProjectStorage::open(project)?;
-    let containers = prerequisites::containers(&project.config, &task)?;
-    ensure_containers(project, &storage, &containers, globals.build_mode)?;
+    super::task_images::ensure(project, &storage, &[task], globals.build_mode)?;
     if globals.containers_only {
         return Ok(0);
     }

@@ -242,12 +242,7 @@ pub fn containers(
     let (_, command) = names::find(config, &task.name)?;
     let mut required: Vec<String> = Vec::new();
     for info in processes(command, &task.arguments) {
-        let mounted = volumes(config, info).into_values().filter_map(|v| match v {
-            VaggaVolumeConfig::Container(name) => Some(name),
-            VaggaVolumeConfig::Snapshot(s) => s.container.as_ref(),
-            _ => None,
-        });
-        for name in mounted.chain([&info.container]) {
+        for name in mounted_containers(config, info).chain([&info.container]) {
             names::check_container(config, name)?;
             if !required.contains(name) {
                 required.push(name.clone());
@@ -255,6 +250,20 @@ pub fn containers(
         }
     }
     Ok(required)
+}
+
+/// Returns the containers that a command or service mounts as volumes.
+pub fn mounted_containers<'a>(
+    config: &'a ProjectConfig,
+    info: &'a ContainerCommandConfig,
+) -> impl Iterator<Item = &'a String> {
+    volumes(config, info)
+        .into_values()
+        .filter_map(|volume| match volume {
+            VaggaVolumeConfig::Container(name) => Some(name),
+            VaggaVolumeConfig::Snapshot(snapshot) => snapshot.container.as_ref(),
+            _ => None,
+        })
 }
 
 /// Returns the containers that `_run` needs: the containers mounted as volumes of `container`, followed by

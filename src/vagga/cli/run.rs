@@ -8,6 +8,7 @@ use super::arguments::{self, ProjectCommandCliAction};
 use super::names;
 use super::output;
 use super::prerequisites::{self, ProjectCommandInvocation};
+use super::{task_images, watch};
 use crate::config::problem::sanitize_for_terminal;
 use crate::vagga::build;
 use crate::vagga::config::{references, ProjectCommandConfig, VaggaProject};
@@ -69,15 +70,13 @@ pub fn run_commands(
         };
         prerequisites::expand(&project.config, requested, &is_missing)?
     };
-    let mut containers: Vec<String> = Vec::new();
-    for task in &tasks {
-        for name in prerequisites::containers(&project.config, task)? {
-            if !containers.contains(&name) {
-                containers.push(name);
-            }
-        }
-    }
-    ensure_containers(project, &storage, &containers, globals.build_mode)?;
+    // The watcher starts before the build, so that it also finds the edits that are made meanwhile.
+    let watcher = tasks
+        .last()
+        .map(|task| watch::prepare(project, task))
+        .transpose()?
+        .flatten();
+    task_images::ensure(project, &storage, &tasks, globals.build_mode)?;
     if globals.containers_only {
         return Ok(0);
     }
@@ -87,6 +86,7 @@ pub fn run_commands(
         globals: &globals,
         requested_names,
         missing_volumes: missing.into_inner(),
+        watcher: RefCell::new(watcher),
     };
     sequence.run(&tasks)
 }
@@ -100,6 +100,8 @@ struct CommandSequenceRunner<'a> {
     requested_names: Vec<String>,
     /// Persistent volumes that were not yet initialized when the sequence started.
     missing_volumes: BTreeSet<String>,
+    /// The watcher of the last command, if it has `--watch`.
+    watcher: RefCell<Option<run::watch::SourceWatcher>>,
 }
 
 impl CommandSequenceRunner<'_> {
@@ -148,6 +150,9 @@ impl CommandSequenceRunner<'_> {
         let background = PrerequisiteServices::new(&needed)
             .map_err(|f| f.with_context(format!("command {:?}", task.name)))?;
         let (name, arguments) = (task.name.as_str(), &task.arguments);
+        if let Some(watcher) = self.watcher.borrow_mut().take_if(|_| is_last) {
+            return watch::run(project, globals, task, &background, watcher);
+        }
         let outcome = match project.config.commands.get(name) {
             Some(command @ ProjectCommandConfig::Supervise(group))
                 if !is_last && can_run_in_background(command) =>

@@ -58,10 +58,53 @@ pub const WAIT: VaggaCliOptionSpec = flag(
     &["--wait"],
     "Like --detach, but wait until the services are ready or healthy",
 );
+pub const BUILD: VaggaCliOptionSpec = flag(
+    &["--build"],
+    "Rebuild images even if only mounted files or log files have changed",
+);
+pub const FORCE_RECREATE: VaggaCliOptionSpec = flag(
+    &["--force-recreate"],
+    "Recreate the services even if they have not changed",
+);
+pub const NO_DEPS: VaggaCliOptionSpec = flag(
+    &["--no-deps"],
+    "Do not start or wait for the dependencies of the named services",
+);
+pub const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(
+    &["--remove-orphans"],
+    "Stop the services that are no longer in the configuration",
+);
+pub const RENEW_ANON_VOLUMES: VaggaCliOptionSpec = flag(
+    &["-V", "--renew-anon-volumes"],
+    "Recreate the services, and delete the data in their anonymous volumes",
+);
+pub const ABORT_ON_EXIT: VaggaCliOptionSpec = flag(
+    &["--abort-on-container-exit"],
+    "Stop the services when one of them exits, and return its exit code",
+);
+pub const EXIT_CODE_FROM: VaggaCliOptionSpec = flag(
+    &["--exit-code-from"],
+    "Like --abort-on-container-exit, but return the exit code of this service",
+)
+.takes("SERVICE")
+.once();
+pub const WATCH: VaggaCliOptionSpec = flag(
+    &["-w", "--watch"],
+    "Apply the services' watch rules when project files change",
+);
+
 /// Replaces `SUPERVISE` for a group with `mode: keep-running`.
 pub const KEEP_RUNNING: &[VaggaCliOptionSpec] = &[
     DETACH,
     WAIT,
+    BUILD,
+    FORCE_RECREATE,
+    NO_DEPS,
+    REMOVE_ORPHANS,
+    RENEW_ANON_VOLUMES,
+    ABORT_ON_EXIT,
+    EXIT_CODE_FROM,
+    WATCH,
     ONLY,
     EXCLUDE,
     NO_IMAGE_DOWNLOAD,
@@ -80,6 +123,12 @@ pub const USE_ENV: VaggaCliOptionSpec = flag(
     "Pass an environment variable from your shell to the command",
 )
 .takes("VAR");
+pub const ENV_FILE: VaggaCliOptionSpec = flag(
+    &["--env-file"],
+    "Read the variables of the Compose file from this project file instead of .env; may be repeated",
+)
+.takes("FILE")
+.suggest_first(0);
 pub const IGNORE_OWNER_CHECK: VaggaCliOptionSpec = flag(
     &["--ignore-owner-check"],
     "Allow a project directory that belongs to another user",
@@ -132,6 +181,7 @@ pub const GLOBAL: &[VaggaCliOptionSpec] = &[
     VERBOSE,
     RUN_MULTI,
     ON,
+    ENV_FILE,
 ];
 
 /// The positional arguments that follow the global options.

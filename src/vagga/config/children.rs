@@ -45,6 +45,7 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
             ("healthcheck", info.healthcheck.is_some()),
             ("stop-signal", info.stop_signal.is_some()),
             ("stop-timeout", info.stop_timeout.is_some()),
+            ("watch", !info.watch.is_empty()),
         ] {
             if is_set && !group.keeps_running() {
                 add_error(key, format!("`{key}` requires `mode: keep-running` on the group"));

@@ -11,6 +11,7 @@ use super::volume::VaggaVolumeConfig;
 use crate::config::keys::{keys, split, HasConfigSchema};
 use crate::config::schema::{
     ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema, YamlTagSchema, ABSOLUTE,
+    RELATIVE,
 };
 use crate::daemon::http_check::HttpCheckTarget;
 
@@ -243,6 +244,9 @@ keys! {
         /// Keeps stdin open without any input, for programs that exit at the end of their input.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         stdin_open: bool,
+        /// Rules that `--watch` applies when project files change. Requires `mode: keep-running`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        watch: Vec<ServiceWatchRule>,
         /// Gives the service its own network namespace and IP address.
         network: Option<ServiceNetworkConfig>,
         ..common: CommonCommandOptions,
@@ -262,6 +266,31 @@ keys! {
         hosts: BTreeMap<String, String>,
         /// Port forwarding, from host ports to ports of the service.
         ports: BTreeMap<u16, u16>,
+        /// Host ports from `ports` that other devices can reach. They listen on 0.0.0.0 instead of 127.0.0.1.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        public_ports: Vec<u16>,
+    }
+}
+
+keys! {
+    /// The reaction of `--watch` to changed files.
+    pub struct ServiceWatchRule {
+        /// File or directory to watch, relative to the project.
+        path: PathBuf as RELATIVE,
+        /// Path in the service to which changes are copied. Nothing is copied back.
+        target: Option<PathBuf> as ABSOLUTE,
+        /// Patterns of files to skip, relative to `path`. The image's `.dockerignore` also applies.
+        ignore: Vec<String>,
+        /// If set, only the files that match these patterns are watched.
+        include: Vec<String>,
+        /// Also copies all files when the watch starts.
+        initial_sync: bool,
+        /// Program and arguments to run in the service after a change.
+        exec: Vec<String>,
+        /// Restarts the service after a change.
+        restart: bool,
+        /// Rebuilds the image and recreates the service after a change.
+        rebuild: bool,
     }
 }
 

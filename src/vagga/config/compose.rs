@@ -18,6 +18,10 @@ keys! {
         /// Paths relative to the project directory. Later files override earlier ones. Defaults to the files that
         /// Docker Compose reads.
         files: Vec<String>,
+        /// Files that replace `.env` in development, relative to the project directory. Later files override earlier
+        /// ones, and `--env-file` overrides the list.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        env_files: Vec<PathBuf>,
     }
 }
 
@@ -30,9 +34,19 @@ pub struct ProjectVariableSource {
     pub is_deployment: bool,
     /// See [`ComposeHostInputs::deployed_paths`].
     pub deployed_paths: Option<Vec<PathBuf>>,
+    /// The absolute paths of `--env-file`.
+    pub env_files: Vec<PathBuf>,
 }
 
 impl ProjectVariableSource {
+    /// Returns the files that replace `.env`.
+    pub fn dotenv_files(&self, config: Option<&ComposeSourceConfig>) -> Vec<PathBuf> {
+        match config {
+            Some(config) if self.env_files.is_empty() && !self.is_deployment => config.env_files.clone(),
+            _ => self.env_files.clone(),
+        }
+    }
+
     pub fn host_inputs(&self, settings: &VaggaSettings) -> ComposeHostInputs {
         let mut host = ComposeHostInputs {
             external_volumes: settings.external_volumes.clone(),
@@ -66,7 +80,10 @@ impl VaggaProject {
             ..ProjectVariableSource::default()
         };
         let context = InterpolationContext {
-            host: source.host_inputs(&self.settings),
+            host: ComposeHostInputs {
+                dotenv_files: self.variable_source.dotenv_files(self.config.compose.as_ref()),
+                ..source.host_inputs(&self.settings)
+            },
             ..InterpolationContext::default()
         };
         if let Some(warning) = context.host.withheld_warning([name]) {

@@ -200,7 +200,18 @@ impl LoadedProjectConfig {
         settings: &VaggaSettings,
     ) -> Result<(), VaggaError> {
         match self.config.compose.clone() {
-            Some(source) => self.add_translation(root, &source.files, variables.host_inputs(settings)),
+            Some(source) => {
+                let host = ComposeHostInputs {
+                    dotenv_files: variables.dotenv_files(Some(&source)),
+                    ..variables.host_inputs(settings)
+                };
+                self.add_translation(root, &source.files, host)
+            }
+            None if !variables.env_files.is_empty() => Err(VaggaError::new(
+                "--env-file needs the key `compose` in vagga.yaml",
+            )
+            .with_exit(exit::CONFIG)
+            .with_hint("to load variables into a container, set its `environ-file`")),
             None => Ok(()),
         }
     }

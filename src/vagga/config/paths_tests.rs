@@ -238,7 +238,7 @@ fn collect_path_keys(kind: &ConfigValueSchema, prefix: &str, found: &mut BTreeSe
 }
 
 /// Keys whose paths are resolved inside the container's root or inside the cache.
-const CONTAINER_PATH_KEYS: [&str; 10] = [
+const CONTAINER_PATH_KEYS: [&str; 11] = [
     "!CacheDir",
     "!Tmpfs.files.PATH",
     "!Tmpfs.subdirs.PATH",
@@ -248,11 +248,14 @@ const CONTAINER_PATH_KEYS: [&str; 10] = [
     ".ready.file",
     ".resolv_conf_path",
     ".volumes.PATH",
+    ".watch.target",
     ".work_dir",
 ];
 /// Keys whose paths refer to the project. The test configuration `SYMLINK_CONFIG` sets each of these keys to
 /// the path of a symlink.
 const PROJECT_PATH_KEYS: [&str; 4] = ["!BindRO", "!BindRW", ".image_cache_keyring", ".mixins"];
+/// Keys with project paths whose confinement `bats/vagga/daily-loop.bats` checks.
+const RUNTIME_PATH_KEYS: [&str; 2] = [".compose.env_files", ".watch.path"];
 const SYMLINK_CONFIG: &str = "
 mixins: [file]
 containers:
@@ -273,6 +276,7 @@ fn non_step_paths_are_container_paths_or_checked() {
         let is_known = CONTAINER_PATH_KEYS
             .iter()
             .chain(&PROJECT_PATH_KEYS)
+            .chain(&RUNTIME_PATH_KEYS)
             .any(|end| path.ends_with(end));
         assert!(
             is_known,

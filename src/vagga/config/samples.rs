@@ -34,6 +34,7 @@ pub fn command() -> ContainerCommandConfig {
         stop_timeout: None,
         tty: false,
         stdin_open: false,
+        watch: Vec::new(),
         job: false,
         restart: Default::default(),
     }

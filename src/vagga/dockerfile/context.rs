@@ -113,7 +113,7 @@ impl DockerBuildContext {
 }
 
 /// Returns the `.dockerignore` line that matches only `path`.
-fn literal_rule(path: &Path) -> String {
+pub fn literal_rule(path: &Path) -> String {
     let escape = |text: String, special| text.replace(special, &format!("\\{special}"));
     "\\*?[".chars().fold(format!("/{}/\n", path.display()), escape)
 }

@@ -22,6 +22,8 @@ pub struct ComposeHostInputs {
     /// The setting `external-volumes`.
     pub external_volumes: BTreeMap<PathBuf, PathBuf>,
     pub home: Option<PathBuf>,
+    /// The files that replace `.env`, either absolute or relative to the project.
+    pub dotenv_files: Vec<PathBuf>,
     /// Whether the translation stays in memory. It then contains the values of every `env_file`, so that an
     /// edit counts as a change of the service's settings.
     pub is_in_memory: bool,

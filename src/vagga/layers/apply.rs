@@ -15,7 +15,7 @@ use crate::sys::fs::{
 };
 use crate::sys::path::ConfinedRootDir;
 
-const OPAQUE_XATTR: &str = "user.overlay.opaque";
+pub(super) const OPAQUE_XATTR: &str = "user.overlay.opaque";
 
 /// Chooses how to copy files from a layer to an image: by reflink if the file system supports it, otherwise
 /// by hard link.

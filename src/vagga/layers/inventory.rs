@@ -69,9 +69,10 @@ fn summarize_layer(
 ) -> CachedBuildLayerSummary {
     let marker: Option<BuildLayerMetadata> = store::load(root, key.as_str());
     let content = marker.as_ref().and_then(|m| m.content.as_ref());
+    let copies = 1 + u64::from(root.exists(format!("{key}/{}", super::unshared::UNSHARED_DIR)));
     CachedBuildLayerSummary {
         key: key.to_string(),
-        bytes: content.map_or(0, |c| c.bytes),
+        bytes: content.map_or(0, |c| c.bytes.saturating_mul(copies)),
         entries: content.map_or(0, |c| c.entries),
         idle: idle_time(root, key).as_secs(),
         images: images.get(key.as_str()).cloned().unwrap_or_default(),

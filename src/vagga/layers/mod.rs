@@ -6,6 +6,7 @@
 //! .layers/.tmp.N/          a build that is running (lock file inside) or was killed
 //! .layers/KEY/layer.json   the marker: the layer's identity and its parents; its mtime is the last use
 //! .layers/KEY/diff/        the step's changes in overlayfs format; missing if the step changed nothing
+//! .layers/KEY/unshared/    an optional copy of `diff` without links to images
 //! ```
 //!
 //! A layer and its marker file `layer.json` are created by a single rename and never modified afterwards.
@@ -22,6 +23,7 @@ mod listing;
 mod marker;
 mod merged;
 mod store;
+mod unshared;
 mod update;
 
 pub use apply::{apply, copy_method};

@@ -129,6 +129,18 @@ impl BuildLayerCache {
         self.root.subroot(Path::new(key).join(DIFF_DIR))
     }
 
+    /// Opens a copy of the layer `id` that shares no files with images. Returns `None` if the layer needs no copy, or
+    /// is larger than `max_bytes`.
+    pub fn open_unshared(&self, id: &BuildLayerId, max_bytes: u64) -> io::Result<Option<ConfinedRootDir>> {
+        let marker = self.load(&id.key).filter(|marker| marker.build_id == id.build_id);
+        match marker.and_then(|marker| marker.content) {
+            Some(content) if content.bytes <= max_bytes => {
+                super::unshared::open(&self.root.subroot(&id.key)?, &content)
+            }
+            _ => Ok(None),
+        }
+    }
+
     /// Updates the layer's last-use time.
     pub fn touch(&self, key: &str) {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

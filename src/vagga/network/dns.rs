@@ -53,6 +53,12 @@ pub fn resolv_conf_with_forwarder(forwarder: Ipv4Addr) -> Vec<u8> {
     with_servers(&read("/etc/resolv.conf"), &[forwarder.into()])
 }
 
+/// Returns the name servers in `resolv_conf`, or else in the host's file.
+pub fn name_servers(resolv_conf: Option<&[u8]>) -> Vec<IpAddr> {
+    let text = resolv_conf.map_or_else(|| read("/etc/resolv.conf").into(), String::from_utf8_lossy);
+    servers(&text).collect()
+}
+
 fn read(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Publishes service ports on the host. A helper process listens on 127.0.0.1 and relays the bytes to the
+//! Publishes service ports on the host. A helper process listens there and relays the bytes to the
 //! services' network. This needs no privileges, except for ports below 1024.
 //!
 //! A socket belongs to the network namespace in which it was created. The listening sockets are therefore
@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
@@ -16,7 +16,7 @@ use crate::sys::{connect, descriptors, listen, namespace, stream};
 
 use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
-use super::topology::{NetworkedService, ServiceNetworkTopology};
+use super::topology::{listen_address, NetworkedService, ServiceNetworkTopology};
 
 /// Maximum number of concurrent connections. Further connections wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 500;
@@ -59,7 +59,8 @@ impl PublishedPorts {
         match process::fork(NamespaceFlags::empty())? {
             ForkParentOrChild::Parent(child) => Ok(Some(NetworkHelperProcess(child))),
             ForkParentOrChild::Child => {
-                let result = enter_bridge(bridge, &self).and_then(|()| PortRelayEventLoop::new(self)?.run());
+                let keep = Vec::from_iter(self.0.iter().map(|(listener, _)| listener.as_fd()));
+                let result = enter_bridge(bridge, &keep).and_then(|()| PortRelayEventLoop::new(self)?.run());
                 if let Err(e) = result {
                     crate::report!(
                         "vagga: port forwarding to the services has stopped: {e}; restart the \
@@ -76,7 +77,7 @@ fn listen_for(
     service: &NetworkedService,
 ) -> impl Iterator<Item = Result<(TcpListener, SocketAddr), String>> + '_ {
     service.ports.iter().map(|(host_port, service_port)| {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, *host_port));
+        let address = listen_address(&service.public_ports, *host_port);
         let fd = listen::tcp(address, &LISTEN_OPTIONS)
             .map_err(|e| bind_error_message(&service.name, address, *service_port, &e))?;
         Ok((fd.into(), SocketAddr::from((service.ip, *service_port))))
@@ -98,8 +99,8 @@ fn bind_error_message(service: &str, address: SocketAddr, service_port: u16, e: 
 }
 
 /// Enters the namespaces of the services' network bridge. Closes the file descriptors inherited from the
-/// parent vagga process, except the listening sockets.
-fn enter_bridge(bridge: &JoinableNetworkNamespaces, ports: &PublishedPorts) -> io::Result<()> {
+/// parent vagga process, except `keep`.
+pub(super) fn enter_bridge(bridge: &JoinableNetworkNamespaces, keep: &[BorrowedFd<'_>]) -> io::Result<()> {
     process::set_parent_death_signal(libc::SIGKILL)?;
     process::set_process_group(0, 0)?;
     if let Some(user) = &bridge.user {
@@ -108,8 +109,7 @@ fn enter_bridge(bridge: &JoinableNetworkNamespaces, ports: &PublishedPorts) -> i
     namespace::setns(bridge.net.as_fd(), NamespaceFlags::NET)?;
     // Entering a user namespace clears the parent death signal.
     process::set_parent_death_signal(libc::SIGKILL)?;
-    let keep: Vec<BorrowedFd<'_>> = ports.0.iter().map(|(listener, _)| listener.as_fd()).collect();
-    descriptors::close_all_but(3, &keep)
+    descriptors::close_all_but(3, keep)
 }
 
 /// The buffer and state for one direction of a relayed connection.
@@ -323,6 +323,7 @@ impl PortRelayEventLoop {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::Ipv4Addr;
     use std::thread;
 
     /// Starts a port forwarder in a thread. Returns the listener that it forwards connections to, and the

@@ -29,6 +29,7 @@ use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{self, method_inside, translate_to_namespace, ContainerIdMaps};
 use crate::vagga::sandbox::namespaces_refused;
 
+use super::dns_server::{ServiceDnsServer, DNS_ADDRESS};
 use super::gateway::GatewayNamespaces;
 use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
@@ -40,6 +41,9 @@ use super::{fall_back_to_ip_tables, install_rules};
 
 /// Maximum time to wait until a network device can carry packets.
 const LINK_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// By default, a bridge takes the lowest address of its ports. A new service would then invalidate the ARP caches
+/// of the running ones.
+const BRIDGE_HARDWARE_ADDRESS: [u8; 6] = [2, 0, 172, 23, 0, 254];
 /// First byte of an error message between the processes that set up the network. Success is reported with
 /// `DONE`.
 const ERROR_PREFIX: u8 = b'!';
@@ -72,6 +76,7 @@ pub struct ServiceGroupNamespaces {
     _rules: Option<OwnedFd>,
     /// The slirp4netns or pasta process that carries the outbound connections.
     pub outbound: Option<NetworkHelperProcess>,
+    pub dns_server: Option<ServiceDnsServer>,
 }
 
 impl ServiceGroupNamespaces {
@@ -113,6 +118,38 @@ impl ServiceGroupNamespaces {
         collected
     }
 
+    /// Connects the first service of `topology` that has no namespaces yet to the running network.
+    pub fn add_service(
+        &mut self,
+        topology: &ServiceNetworkTopology,
+        maps: &ContainerIdMaps,
+    ) -> Result<(), VaggaError> {
+        let (index, outer) = (self.nodes.len(), ids::maximal_maps()?);
+        let (parent_socket, child_socket) = FdPassingSocket::pair().map_err(setup_failure)?;
+        let ForkParentOrChild::Parent(helper) =
+            process::fork(NamespaceFlags::empty()).map_err(setup_failure)?
+        else {
+            let connect = || {
+                namespace::setns(self.outer.as_fd(), NamespaceFlags::USER)?;
+                let outer = current_maps(outer)?;
+                namespace::setns(self.bridge_user.as_fd(), NamespaceFlags::USER)?;
+                namespace::setns(self.bridge.as_fd(), NamespaceFlags::NET)?;
+                let mut bridge = NetlinkSocket::route()?;
+                let CreatedServiceNamespaces(ServiceNamespaces { user, net, uts }, socket) =
+                    create_service_namespaces(index, topology, maps, &outer)?;
+                attach_service(&mut bridge, index, topology, (net.as_fd(), socket))?;
+                bridge.wait_running(&ServiceNetworkTopology::bridge_port(index), LINK_UP_TIMEOUT)?;
+                child_socket.send(DONE, &[user.as_fd(), net.as_fd(), uts.as_fd()])
+            };
+            exit_helper(&child_socket, connect());
+        };
+        drop(child_socket);
+        let _helper = NetworkHelperProcess(helper);
+        let (user, net, uts) = take_three_fds(&mut receive_from_helper(&parent_socket)?.into_iter())?;
+        self.nodes.push(ServiceNamespaces { user, net, uts });
+        Ok(())
+    }
+
     /// Returns the namespaces in which the service at `index` is started.
     pub fn service_namespaces(&self, index: usize) -> io::Result<Option<JoinableNetworkNamespaces>> {
         let Some(node) = self.nodes.get(index) else {
@@ -152,6 +189,7 @@ fn receive_namespaces(from: &FdPassingSocket, nodes: usize) -> Result<ServiceGro
         nodes: Vec::with_capacity(nodes),
         _rules: rules,
         outbound: None,
+        dns_server: None,
     };
     for _ in 0..nodes {
         let (user, net, uts) = take_three_fds(&mut next()?)?;
@@ -253,6 +291,11 @@ fn set_up_outer(
 fn enter_gateway(gateway: &GatewayNamespaces, maps: ContainerIdMaps) -> io::Result<ContainerIdMaps> {
     namespace::setns(gateway.user.as_fd(), NamespaceFlags::USER)?;
     namespace::setns(gateway.net.as_fd(), NamespaceFlags::NET)?;
+    current_maps(maps)
+}
+
+/// Replaces the UID and GID maps in `maps` with those of the current user namespace.
+fn current_maps(maps: ContainerIdMaps) -> io::Result<ContainerIdMaps> {
     let read = |name: &str| UserNamespaceIdMap::parse(&fs::read_to_string(format!("/proc/self/{name}"))?);
     Ok(ContainerIdMaps {
         uid: read("uid_map")?,
@@ -404,10 +447,14 @@ fn set_up_bridge(
     let mut bridge = NetlinkSocket::route()?;
     bridge.set_up("lo", true)?;
     bridge.add_link(BRIDGE_DEVICE, NetworkDeviceKind::Bridge)?;
+    bridge.set_hardware_address(BRIDGE_DEVICE, &BRIDGE_HARDWARE_ADDRESS)?;
     bridge.add_address(BRIDGE_DEVICE, CidrAddress::v4(BRIDGE_ADDRESS, SUBNET_PREFIX_LEN))?;
     // Enable forwarding on the bridge, so that services get an immediate "unreachable" error if there is no
     // route to the outside.
     bridge.set_ipv4_option(BRIDGE_DEVICE, Ipv4DeviceSetting::Forwarding, true)?;
+    if topology.has_dns_server {
+        bridge.set_ipv4_option(BRIDGE_DEVICE, Ipv4DeviceSetting::RouteLocalnet, true)?;
+    }
     bridge.set_up(BRIDGE_DEVICE, true)?;
     if let Some(uplink) = uplink {
         connect_uplink(&mut bridge, uplink, topology)?;
@@ -514,6 +561,14 @@ fn attach_service(
     bridge.set_up(&port, true)?;
     inside.add_address(SERVICE_DEVICE, CidrAddress::v4(node.ip, SUBNET_PREFIX_LEN))?;
     inside.set_up(SERVICE_DEVICE, true)?;
+    if topology.has_dns_server {
+        inside.set_ipv4_option(SERVICE_DEVICE, Ipv4DeviceSetting::RouteLocalnet, true)?;
+        // Without policy rules, the kernel prefers this route to the shorter prefix of the loopback device.
+        inside.add_route(&NetworkRoute {
+            destination: Some(CidrAddress::v4(DNS_ADDRESS, 32)),
+            ..NetworkRoute::default_via(BRIDGE_ADDRESS.into())
+        })?;
+    }
     inside.add_route(&NetworkRoute::default_via(BRIDGE_ADDRESS.into()))
 }
 

@@ -2,7 +2,7 @@
 //! I/O.
 
 use std::fmt::Write as _;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::vagga::config::command::ServiceNetworkConfig;
 use crate::vagga::failure::VaggaError;
@@ -67,12 +67,16 @@ pub struct NetworkedService {
     pub hosts: Vec<(String, IpAddr)>,
     /// Published ports, as pairs of host port and service port.
     pub ports: Vec<(u16, u16)>,
+    /// The host ports that listen on all addresses.
+    pub public_ports: Vec<u16>,
 }
 
 /// All services of a service group that have their own network namespace, ordered by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceNetworkTopology {
     pub nodes: Vec<NetworkedService>,
+    /// Whether the services need a route to the group's DNS server.
+    pub has_dns_server: bool,
 }
 
 impl ServiceNetworkTopology {
@@ -107,7 +111,10 @@ impl ServiceNetworkTopology {
             }
             nodes.push(node);
         }
-        Ok(ServiceNetworkTopology { nodes })
+        Ok(ServiceNetworkTopology {
+            nodes,
+            has_dns_server: false,
+        })
     }
 
     /// Returns the name of the bridge port for the service at `index`. The port is the bridge's end of the
@@ -166,7 +173,7 @@ pub fn shared_hosts<'a>(host_file: &str, services: impl Iterator<Item = &'a str>
     })
 }
 
-fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<NetworkedService, VaggaError> {
+pub fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<NetworkedService, VaggaError> {
     let ip = network.ip.parse::<Ipv4Addr>().ok().filter(|ip| {
         let [a, b, c, d] = ip.octets();
         (a, b, c) == (172, 23, 0) && (1..=253).contains(&d)
@@ -185,6 +192,16 @@ fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<Networ
             format!("hostname {hostname:?} must be 1 to {MAX_HOSTNAME_BYTES} bytes long and contain no NUL");
         return Err(service_failure(name, text));
     }
+    if let Some(port) = network
+        .public_ports
+        .iter()
+        .find(|port| !network.ports.contains_key(port))
+    {
+        return Err(service_failure(
+            name,
+            format!("public port {port} is not published; add it to `ports`"),
+        ));
+    }
     let hosts = network.hosts.iter().map(|(host, ip)| match ip.parse() {
         Ok(ip) if is_hostname(host) => Ok((host.clone(), ip)),
         _ => Err(service_failure(
@@ -198,11 +215,22 @@ fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<Networ
         ip: ip.ok_or_else(invalid_ip)?,
         hostname,
         ports: network.ports.iter().map(|(a, b)| (*a, *b)).collect(),
+        public_ports: network.public_ports.clone(),
     })
 }
 
 fn service_failure(service: &str, text: String) -> VaggaError {
     VaggaError::new(format!("network of service {service:?}: {text}"))
+}
+
+/// Returns the host address on which `host_port` is published.
+pub fn listen_address(public_ports: &[u16], host_port: u16) -> SocketAddr {
+    let ip = if public_ports.contains(&host_port) {
+        Ipv4Addr::UNSPECIFIED
+    } else {
+        Ipv4Addr::LOCALHOST
+    };
+    (ip, host_port).into()
 }
 
 #[cfg(test)]
@@ -216,6 +244,7 @@ mod tests {
             ip: ip.into(),
             hostname: None,
             hosts: BTreeMap::new(),
+            public_ports: Vec::new(),
             ports: BTreeMap::from_iter(ports.iter().copied()),
         }
     }

@@ -1,79 +1,131 @@
 //! Implements `vagga GROUP` for a group with `mode: keep-running`. Such a group has one supervisor, in the
 //! foreground or in the background. Later invocations send it a request to start their services.
 
-use std::io::{self, IsTerminal};
-use std::os::fd::AsFd;
+use std::time::Duration;
 
+use super::attach::{AttachedServices, FileChangeHandler};
+use super::planning::addresses::{self, NetworkAttachment};
 use super::planning::conflicts::ServiceGroupRecord;
+use super::reconcile::DesiredGroup;
 use super::running_groups::RunningServiceGroups;
 use super::setup::registry::RegisteredServiceGroup;
 use super::supervision::background::PrerequisiteServices;
-use super::supervision::control::{self, ServiceGroupControlRequest, ServiceStatusResponse};
-use super::supervision::line_prefix::ServiceLinePrefixer;
+use super::supervision::control::{
+    ServiceGroupControlRequest, ServiceGroupControlResponse, ServiceStatusResponse,
+};
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::supervision::supervise::require_services;
 use super::{detach, run_with_control_socket, sharing, UserCommandArguments};
-use crate::cli::output::print_colored;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::vagga::config::{ServiceCommandConfig, ServiceGroupConfig, VaggaProject};
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::vagga::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
+use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::options::VaggaGlobalOptions;
 use crate::vagga::storage::ProjectStorage;
 
 /// Number of output lines shown for a service that failed to start.
 const FAILURE_LOG_LINES: usize = 10;
 
+/// Time for which `--wait` observes newly started services. Docker Compose first checks them after this time.
+const CRASH_DETECTION_TIME: Duration = Duration::from_millis(500);
+
+pub fn group_config<'a>(project: &'a VaggaProject, name: &str) -> Result<&'a ServiceGroupConfig, VaggaError> {
+    match project.config.commands.get(name) {
+        Some(ProjectCommandConfig::Supervise(group)) => Ok(group),
+        _ => Err(VaggaError::new(format!(
+            "{name:?} is not a service group; `vagga _list` shows the commands"
+        ))),
+    }
+}
+
 pub fn run(
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,
-    (name, info): (&str, &ServiceGroupConfig),
+    name: &str,
     args: &UserCommandArguments,
     prerequisites: &PrerequisiteServices<'_>,
+    watcher: Option<&mut dyn FileChangeHandler>,
 ) -> Result<u8, VaggaError> {
-    if let (true, Some(needed)) = (args.detach, prerequisites.services.first()) {
+    // With these options, this process controls the group, so another process has to supervise it.
+    let is_detached = args.detach || args.up.abort_on_exit || watcher.is_some();
+    if let (true, Some(needed)) = (is_detached, prerequisites.services.first()) {
         let text = format!(
             "cannot run {name:?} in the background: its prerequisite {:?} would stop",
             needed.name()
         );
-        return Err(VaggaError::new(text).with_hint("run it without --detach, or merge the two groups"));
+        return Err(VaggaError::new(text)
+            .with_hint("run it without --detach, --watch and --exit-code-from, or merge the two groups"));
     }
+    let info = group_config(project, name)?;
     let selected = require_services(name, info, args)?;
     let mut services: Vec<String> = selected.iter().map(|(child, _)| child.to_string()).collect();
-    let (storage, all_services) = (ProjectStorage::open(project)?, UserCommandArguments::default());
-    let record = ServiceGroupRecord {
-        keeps_running: true,
-        is_detached: args.detach,
-        ..sharing::group_record(
+    let storage = ProjectStorage::open(project)?;
+    let describe = |project: &VaggaProject| {
+        let info = group_config(project, name)?;
+        let attachments = info.children.iter().map(|(child, command)| {
+            (
+                child.clone(),
+                NetworkAttachment::new(&project.config, child, command),
+            )
+        });
+        let record = sharing::group_record(
             project,
             &storage,
             globals,
             (name, info),
-            &all_services,
+            &UserCommandArguments::default(),
             prerequisites,
-        )?
+        );
+        record.map(|record| ServiceGroupRecord {
+            keeps_running: true,
+            is_detached,
+            attachments: attachments.collect(),
+            ..record
+        })
+    };
+    let record = describe(project)?;
+    let desired = DesiredGroup {
+        project,
+        globals,
+        config: info,
+        record: &record,
+        args,
     };
     let find = || {
         RunningServiceGroups::for_project(project)
             .ok()?
             .into_instance_of(&record)
     };
-    let mut running = find();
-    if let Some(group) = &running {
-        let is_changed = |(child, command): &&(&str, &ServiceCommandConfig)| {
-            !group.record.has_settings(&project.config, child, command.info())
+    if let Some(group) = find() {
+        let project = &addresses::keep_assigned(project, name, Some(&group.record));
+        let desired = DesiredGroup {
+            project,
+            config: group_config(project, name)?,
+            record: &describe(project)?,
+            ..desired
         };
-        if let Some((changed, _)) = selected.iter().find(is_changed) {
+        if let Some(changed) = desired.find_incompatible(&group.record)? {
             services.extend(
-                stop_outdated_group(group, changed)?.filter(|child| info.children.contains_key(child)),
+                stop_outdated_group(&group, &changed)?.filter(|child| info.children.contains_key(child)),
             );
             services.sort();
             services.dedup();
-            running = None;
+        } else {
+            desired.apply(&group)?;
         }
+    }
+    // A foreground group exits if the update has stopped its last service.
+    let running = find();
+    if running.is_none() {
+        desired.renew_volumes()?;
+    } else if !args.detach {
+        crate::report!(
+            "vagga: {name:?} is already running; attaching to {}",
+            services.join(", ")
+        );
     }
     let supervise = || {
         let args = UserCommandArguments {
             only: services.clone(),
+            detach: is_detached,
             ..args.clone()
         };
         let control_socket = sharing::register_group(project, record.clone())?;
@@ -81,7 +133,7 @@ pub fn run(
     };
     let group = match running {
         Some(group) => group,
-        None if !args.detach => return supervise(),
+        None if !is_detached => return supervise(),
         // If the new supervisor lost a race against another one, that one starts the services.
         None => match (detach::spawn(supervise)?, find()) {
             (_, Some(group)) => group,
@@ -89,22 +141,64 @@ pub fn run(
         },
     };
     if !args.detach {
-        return attach(&group, services);
+        return AttachedServices {
+            group: &group,
+            config: info,
+            services,
+            options: &args.up,
+        }
+        .run(watcher);
     }
     crate::report!("vagga: starting {}", services.join(", "));
-    for status in start_services(&group, services, args.wait)? {
+    let before = group.service_statuses()?;
+    let request = ServiceGroupControlRequest::Start {
+        services: services.clone(),
+        until_ready: args.wait,
+        no_deps: args.up.no_deps,
+    };
+    let mut statuses = check_start(&group, &services, group.call(&request)?)?;
+    if args.wait && statuses.iter().any(|status| !before.contains(status)) {
+        statuses = check_start(&group, &services, detect_crashes(&group, &statuses)?)?;
+    }
+    for status in statuses {
         crate::report!("vagga: {}: {}", status.name, status.state);
     }
     Ok(0)
 }
 
-/// Stops a detached group whose configuration has changed. Returns the services that were running.
+/// Returns the group's status after a short time. Those of `started` that have crashed meanwhile are listed as failed.
+fn detect_crashes(
+    group: &RegisteredServiceGroup,
+    started: &[ServiceStatusResponse],
+) -> Result<Option<ServiceGroupControlResponse>, VaggaError> {
+    std::thread::sleep(CRASH_DETECTION_TIME);
+    let has_crashed = |now: &&ServiceStatusResponse| {
+        started
+            .iter()
+            .any(|old| old.name == now.name && (now.is_down || now.restarts > old.restarts))
+    };
+    Ok(group
+        .call(&ServiceGroupControlRequest::Children)?
+        .map(|response| ServiceGroupControlResponse {
+            failed: response
+                .children
+                .iter()
+                .filter(has_crashed)
+                .map(|status| status.name.clone())
+                .collect(),
+            ..response
+        }))
+}
+
+/// Stops a detached group that cannot apply the settings of the service `changed`.
+/// Returns the services that were running.
 fn stop_outdated_group(
     group: &RegisteredServiceGroup,
     changed: &str,
 ) -> Result<impl Iterator<Item = String>, VaggaError> {
     let name = group.name();
-    let reason = format!("the settings of service {changed:?} have changed since {name:?} started");
+    let reason =
+        format!("the settings of service {changed:?} have changed, and need a new network for {name:?}");
     if !group.record.is_detached {
         return Err(VaggaError::new(reason).with_hint(format!(
             "stop the group with `vagga _stop {name}`, and start it again"
@@ -129,8 +223,18 @@ pub fn start_services(
     let request = ServiceGroupControlRequest::Start {
         services: services.clone(),
         until_ready,
+        no_deps: false,
     };
-    let mut response = group.call(&request)?.ok_or_else(|| {
+    check_start(group, &services, group.call(&request)?)
+}
+
+/// Interprets the response to a start request for `services`.
+pub(super) fn check_start(
+    group: &RegisteredServiceGroup,
+    services: &[String],
+    response: Option<ServiceGroupControlResponse>,
+) -> Result<Vec<ServiceStatusResponse>, VaggaError> {
+    let mut response = response.ok_or_else(|| {
         VaggaError::new(format!(
             "{:?} stopped while its services were starting; run the command again",
             group.name()
@@ -160,7 +264,7 @@ pub fn start_services(
     Ok(response.children)
 }
 
-fn last_lines(
+pub(super) fn last_lines(
     group: &RegisteredServiceGroup,
     children: Vec<String>,
     count: usize,
@@ -174,83 +278,4 @@ fn last_lines(
         .call(&ServiceGroupControlRequest::Log(query))?
         .unwrap_or_default()
         .lines)
-}
-
-/// Starts `services` in a running group, and prints their new output until they exit. Ctrl-C stops them.
-fn attach(group: &RegisteredServiceGroup, services: Vec<String>) -> Result<u8, VaggaError> {
-    const ACTION: &str = "wait for the output of the services";
-    crate::report!(
-        "vagga: {:?} is already running; attaching to {}",
-        group.name(),
-        services.join(", ")
-    );
-    let mut query = ServiceLogQuery {
-        children: services.clone(),
-        after: last_lines(group, Vec::new(), 1)?
-            .last()
-            .map_or(0, |line| line.number),
-        last: None,
-        wait: true,
-        until_exit: true,
-    };
-    start_services(group, services.clone(), false)?;
-    let signals = SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM]).with_action(ACTION)?;
-    let names: Vec<&str> = services.iter().map(String::as_str).collect();
-    let mut prefixer = ServiceLinePrefixer::new(&names, io::stdout().is_terminal());
-    while let Ok(connection) = group.send_request(&ServiceGroupControlRequest::Log(query.clone())) {
-        poll::wait(&[signals.fd(), connection.as_fd()], None).with_action(ACTION)?;
-        if let Some(signal) = signals.drain().with_action(ACTION)?.first() {
-            stop_services(group, &services)?;
-            return Ok(128 + *signal as u8);
-        }
-        let lines = group
-            .check_response(control::receive(connection))?
-            .unwrap_or_default()
-            .lines;
-        if lines.is_empty() {
-            break;
-        }
-        for line in lines {
-            query.after = line.number;
-            let index = names
-                .iter()
-                .position(|name| *name == line.child)
-                .unwrap_or_default();
-            let text = prefixer.prefix_lines(index, format!("{}\n", line.text).as_bytes());
-            // A closed pipe is not an error.
-            let _ = print_colored(&String::from_utf8_lossy(&text));
-        }
-    }
-    let statuses = group.service_statuses()?;
-    if statuses.is_empty() {
-        return Err(VaggaError::new(format!(
-            "{0:?} stopped without reporting the result of {1}; start it again with `vagga {0}`",
-            group.name(),
-            services.join(", ")
-        )));
-    }
-    match statuses
-        .iter()
-        .find(|status| status.is_down && services.contains(&status.name))
-    {
-        Some(status) => Err(VaggaError::new(format!("{}: {}", status.name, status.state))),
-        None => Ok(0),
-    }
-}
-
-/// Stops `services`, or the whole group if no other service is running.
-fn stop_services(group: &RegisteredServiceGroup, services: &[String]) -> Result<(), VaggaError> {
-    crate::report!("vagga: stopping {}", services.join(", "));
-    if group
-        .service_statuses()?
-        .iter()
-        .all(|status| status.pid.is_none() || services.contains(&status.name))
-    {
-        return group.call(&ServiceGroupControlRequest::End).map(drop);
-    }
-    services.iter().try_for_each(|name| {
-        group
-            .call(&ServiceGroupControlRequest::Stop(name.clone()))
-            .map(drop)
-    })
 }

@@ -7,15 +7,18 @@
 //! * [`supervision`] monitors the processes until all have exited. It handles signals, the terminal, service
 //!   groups and readiness checks.
 
+pub mod attach;
 mod detach;
-mod keep_running;
+pub mod keep_running;
 pub mod one_off;
 pub mod planning;
+mod reconcile;
 pub mod running_groups;
 pub mod session;
 pub mod setup;
 mod sharing;
 pub mod supervision;
+pub mod watch;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -55,6 +58,22 @@ pub struct UserCommandArguments {
     pub detach: bool,
     /// Whether vagga waits until the services of a detached group are ready.
     pub wait: bool,
+    pub up: UpOptions,
+}
+
+/// The options of a `keep-running` group that correspond to those of `docker compose up`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UpOptions {
+    /// The services and tags on the command line, without their dependencies.
+    pub named: Vec<String>,
+    pub build: bool,
+    pub force_recreate: bool,
+    pub no_deps: bool,
+    pub remove_orphans: bool,
+    pub renew_anonymous_volumes: bool,
+    pub abort_on_exit: bool,
+    pub exit_code_from: Option<String>,
+    pub watch: bool,
 }
 
 /// Runs a top-level command (`!Command` or `!Supervise`) and then prints the text of its `epilog` key. The
@@ -70,7 +89,7 @@ pub fn run_command(
 ) -> Result<u8, VaggaError> {
     match project.config.commands.get(name) {
         Some(ProjectCommandConfig::Supervise(info)) if info.keeps_running() => {
-            keep_running::run(project, globals, (name, info), args, prerequisites)
+            keep_running::run(project, globals, name, args, prerequisites, None)
         }
         _ => run_with_control_socket(project, globals, name, args, prerequisites, None),
     }
@@ -243,6 +262,7 @@ fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> Container
         stop_timeout: None,
         tty: false,
         stdin_open: false,
+        watch: Vec::new(),
         job: false,
         restart: ServiceRestartPolicy::never,
     }

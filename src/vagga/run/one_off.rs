@@ -3,6 +3,7 @@
 //! If the service has its own network namespace, the command runs in that of the group's bridge. It reaches all
 //! services from there, and takes neither the address nor the published ports of the running service.
 
+use super::planning::addresses;
 use super::planning::spec::{check_external_volumes, InvocationWideSettings};
 use super::running_groups::RunningServiceGroups;
 use super::session::{InteractiveDefaults, ServiceSettingOverrides};
@@ -104,6 +105,17 @@ pub fn run(
     };
     let groups = RunningServiceGroups::for_project(project)?;
     let running = service.running_group(&groups);
+    let assigned = addresses::keep_assigned(project, service.group_name, running.map(|group| &group.record));
+    let group = super::keep_running::group_config(&assigned, service.group_name)?;
+    let config = group
+        .children
+        .get(service.name)
+        .map_or(service.config, ServiceCommandConfig::info);
+    let service = ConfiguredService {
+        group,
+        config,
+        ..*service
+    };
     let config = ServiceCommandConfig::Command(command.apply_to(service.config)?);
     let mut children = vec![(service.name, &config)];
     if running.is_some() {

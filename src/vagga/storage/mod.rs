@@ -16,6 +16,7 @@ mod permissions;
 pub mod shared_cache;
 mod startup;
 mod subdir;
+pub mod volume_protection;
 
 pub use anonymous::{base_group_name, AnonymousVolumeOwner};
 pub use health_check::ImageHealthCheck;

@@ -96,10 +96,7 @@ impl<'a> MountedService<'a> {
             &service.image_volumes,
             DefaultMountConvention::of(info),
         ) {
-            let is_watched = process
-                .declared
-                .is_some_and(|declared| declared.watched_paths.contains(&mount.point));
-            if is_watched || service.binds.iter().any(|bind| bind.point == mount.point) {
+            if service.binds.iter().any(|bind| bind.point == mount.point) {
                 continue;
             }
             match project_source(&mount.volume) {

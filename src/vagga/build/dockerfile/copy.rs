@@ -66,12 +66,15 @@ pub fn hash_source(
                 gid: Some(0),
             },
         };
-        tree.hash(e, &source.selection)?;
+        tree.hash(e, &source.selection).map_err(|error| match error {
+VersionHashError::Failed(failure) => VersionHashError::Failed(failure.with_hint("if the image does not need this path, such as the directory of a database, add it to .dockerignore")),
+other => other,
+})?;
     }
     Ok(())
 }
 
-fn source_finder<'a>(
+pub fn source_finder<'a>(
     copy: &'a DockerfileCopyInstruction,
     root: &'a ConfinedRootDir,
     context: Option<&'a DockerBuildContext>,
@@ -84,7 +87,7 @@ fn source_finder<'a>(
     }
 }
 
-fn is_url(source: &str) -> bool {
+pub fn is_url(source: &str) -> bool {
     ["http://", "https://", "git@", "ssh://", "git://"]
         .iter()
         .any(|scheme| source.starts_with(scheme))

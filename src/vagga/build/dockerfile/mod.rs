@@ -9,7 +9,7 @@ mod run;
 mod secret;
 mod unmounted;
 
-pub use copy::{copy, hash as hash_copy, set_work_dir};
+pub use copy::{copy, hash as hash_copy, is_url, set_work_dir, source_finder};
 pub use run::{hash as hash_mounts, run};
 pub use unmounted::without_project_mounts;
 

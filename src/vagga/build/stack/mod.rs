@@ -10,12 +10,13 @@
 
 mod image_root;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use super::finish::STANDARD_DIRS;
+use super::incremental_copy::tolerates_hard_links;
 use super::job::ContainerBuildJob;
 use super::reproducibility;
 use super::snapshot::{self, BuildStateSnapshot};
@@ -36,6 +37,10 @@ use crate::vagga::version::ContainerVersionHasher;
 /// Maximum number of layers in one overlayfs. If a build has more, all its layers are merged into one. The
 /// kernel allows 500, but the mount options must fit in a memory page.
 const MAX_LAYERS: usize = 64;
+
+/// A larger base image keeps its visible hard links. Its copy would cost every project much time and space, although
+/// builds rarely compress the files of a base image.
+const MAX_UNSHARED_BASE_BYTES: u64 = 256 << 20;
 
 /// The title of an image's bottom layer, which contains only directories such as `/dev`, `/proc` and `/tmp`.
 /// The title is stored in the layer cache and shown to users.
@@ -77,6 +82,10 @@ pub(super) struct BuildOverlayLayerStack {
     /// Whether new layers may be stored in the layer cache. This becomes `false` once the inputs of a step
     /// cannot be determined, because the cache keys are then unreliable.
     pub cacheable: bool,
+    /// Whether the remaining steps run programs that could see the hard links between layers and images.
+    hides_links: bool,
+    /// The copy that is mounted instead of each layer, or `None` if the layer needs none.
+    unshared: BTreeMap<BuildLayerId, Option<ConfinedRootDir>>,
 }
 
 impl BuildOverlayLayerStack {
@@ -121,6 +130,8 @@ impl BuildOverlayLayerStack {
             newest_preserved_time: 0,
             epoch: job.project.settings.source_date_epoch,
             cacheable: true,
+            hides_links: false,
+            unshared: BTreeMap::new(),
         };
         let state = stack.resume_from_cache(steps_to_skip(job), &job.rebuilt_layers);
         if state.is_none() {
@@ -128,6 +139,13 @@ impl BuildOverlayLayerStack {
                 .create_skeleton_layer()
                 .with_path("create a layer in", &dir)?;
         }
+        stack.hides_links = !job
+            .config
+            .setup
+            .iter()
+            .skip(stack.steps_done)
+            .all(tolerates_hard_links)
+            && layers::copy_method(&stack.draft.root) == crate::sys::fs::FileCopyMethod::HardLink;
         Ok((stack, state))
     }
 
@@ -228,6 +246,18 @@ impl BuildOverlayLayerStack {
 
     /// Mounts the overlay with a new, empty upper directory.
     pub fn mount(&mut self) -> io::Result<ConfinedRootDir> {
+        for (index, (id, _)) in self.lower_layers.iter().enumerate() {
+            if self.hides_links && !self.unshared.contains_key(id) {
+                // The base image follows the skeleton layer.
+                let max_bytes = if index == 1 {
+                    MAX_UNSHARED_BASE_BYTES
+                } else {
+                    u64::MAX
+                };
+                self.unshared
+                    .insert(id.clone(), self.store.open_unshared(id, max_bytes)?);
+            }
+        }
         let part = self.create_upper_dir()?;
         let upper = part.subroot(DIFF_DIR)?;
         if let Some((_, top)) = self.lower_layers.last() {
@@ -248,7 +278,13 @@ impl BuildOverlayLayerStack {
             .lower_layers
             .iter()
             .rev()
-            .map(|(_, root)| root.as_fd())
+            .map(|(id, root)| {
+                self.unshared
+                    .get(id)
+                    .and_then(Option::as_ref)
+                    .unwrap_or(root)
+                    .as_fd()
+            })
             .collect();
         let draft = &self.draft.root;
         match draft.mkdir("root", 0o755) {
@@ -397,6 +433,10 @@ impl BuildOverlayLayerStack {
         let ids = stored.stack();
         if stored == marker {
             let root = self.store.open_unverified(&stored.key)?;
+            // A new layer has no outside links, unless it is the result of a merge.
+            if !marker.below.is_empty() {
+                self.unshared.extend(ids.last().map(|id| (id.clone(), None)));
+            }
             self.lower_layers
                 .extend(ids.into_iter().next_back().map(|id| (id, root)));
         } else {

@@ -9,11 +9,11 @@ use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 use crate::vagga::application::verwalter::VerwalterInvocation;
 use crate::vagga::application::{plan, release};
 use crate::vagga::cli::dispatch;
-use crate::vagga::cli::table::{CONTAINERS_ONLY, ENV, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
+use crate::vagga::cli::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
 use crate::vagga::config::ProjectCommandConfig;
 use crate::vagga::failure::exit;
 
-const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON instead of a table");
+pub(super) const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON instead of a table");
 
 pub(super) const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
     PositionalArg {
@@ -247,7 +247,14 @@ pub fn run_on(
         let hint = "write `vagga --on APP COMMAND` with the name that `verwalter new` was given";
         return usage(format!("invalid application name {application:?}"), hint.into());
     }
-    let local_options = [ENV, USE_ENV, ISOLATE_NETWORK, CONTAINERS_ONLY, RUN_MULTI];
+    let local_options = [
+        ENV,
+        ENV_FILE,
+        USE_ENV,
+        ISOLATE_NETWORK,
+        CONTAINERS_ONLY,
+        RUN_MULTI,
+    ];
     if let Some(option) = local_options.iter().find(|option| parsed.has(option.key)) {
         let hint = format!("remove the option; production settings belong in {application}.deploy.yaml");
         return usage(format!("{} cannot be used with --on", option.names[0]), hint);

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use super::application::JSON;
 use super::{
     output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
     VaggaProject,
@@ -12,6 +13,7 @@ use crate::config::problem::sanitize_for_terminal;
 use crate::sys::proc::{ProcPidStatFields, ProcfsReader};
 use crate::sys::time::UnixTime;
 use crate::sys::{clock, listeners};
+use crate::vagga::network::topology::listen_address;
 use crate::vagga::run::running_groups::RunningServiceGroups;
 use crate::vagga::run::setup::registry::RegisteredServiceGroup;
 use crate::vagga::run::supervision::control::ServiceStatusResponse;
@@ -21,73 +23,123 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "List running commands and services with their state and ports",
     BuiltinCommandHandler::Project(run),
 )
-.examples(&["vagga _ps"])
+.examples(&["vagga _ps", "vagga _ps --json"])
+.flags(&[JSON])
 .uncommon()
 .overridable();
 
 const TABLE_HEADER: [&str; 6] = ["COMMAND", "SERVICE", "PID", "SINCE", "STATE", "PORTS"];
 
-fn run(project: &VaggaProject, _: &VaggaGlobalOptions, _: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
-    let mut rows = vec![TABLE_HEADER.map(String::from)];
+/// One row of the table, and one element of the JSON array.
+#[derive(Default, serde_derive::Serialize)]
+struct ProcessRow {
+    command: String,
+    service: Option<String>,
+    pid: Option<i32>,
+    /// Seconds since the Unix epoch.
+    since: Option<u64>,
+    state: String,
+    exit_code: Option<u8>,
+    restarts: u32,
+    ports: Vec<PortRow>,
+}
+
+#[derive(serde_derive::Serialize)]
+struct PortRow {
+    address: String,
+    /// The service's own port, if the address is forwarded to it.
+    target: Option<u16>,
+}
+
+fn run(project: &VaggaProject, _: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+    let mut rows = Vec::new();
     let mut first_failure = None;
     for group in RunningServiceGroups::for_project(project)?.iter() {
-        let children = match group.service_statuses() {
-            Ok(children) => children.into_iter(),
+        match group.service_statuses() {
+            Ok(children) => rows.extend(children.into_iter().map(|child| ProcessRow::new(group, child))),
             Err(failure) => {
-                let pid = group.record.process.to_string();
-                rows.push([group.name(), "-", &pid, "-", "unreachable", ""].map(String::from));
+                rows.push(ProcessRow {
+                    command: group.name().into(),
+                    pid: group.record.process.try_into().ok(),
+                    state: "unreachable".into(),
+                    ..ProcessRow::default()
+                });
                 first_failure.get_or_insert(failure);
-                continue;
             }
-        };
-        rows.extend(children.map(|mut child| {
-            if group.record.single {
-                child.name = "-".into();
-            }
-            row(group, child)
-        }));
+        }
     }
-    if rows.len() == 1 {
+    let text = if parsed.has(JSON.key) {
+        format!("{:#}\n", serde_json::json!(rows))
+    } else if rows.is_empty() {
         output::err("vagga: no commands or services are running in this project\n");
         return Ok(0);
-    }
-    let status = output::out(&sanitize_for_terminal(&table(&rows)))?;
+    } else {
+        let header = std::iter::once(TABLE_HEADER.map(String::from));
+        table(&Vec::from_iter(
+            header.chain(rows.into_iter().map(ProcessRow::into_cells)),
+        ))
+    };
+    let status = output::out(&sanitize_for_terminal(&text))?;
     first_failure.map_or(Ok(status), Err)
 }
 
-fn row(group: &RegisteredServiceGroup, child: ServiceStatusResponse) -> [String; 6] {
-    let since = |time: UnixTime| clock::time_of_day(UNIX_EPOCH + Duration::from_secs(time.as_secs()));
-    let state = match child.restarts {
-        0 => child.state,
-        n => format!("{}, restarts {n}", child.state),
-    };
-    let published = group
-        .record
-        .children
-        .get(&child.name)
-        .and_then(|service| service.published.as_ref());
-    let ports = |pid| match published {
-        Some(ports) => Vec::from_iter(
-            ports
+impl ProcessRow {
+    fn new(group: &RegisteredServiceGroup, child: ServiceStatusResponse) -> ProcessRow {
+        let claimed = group.record.children.get(&child.name);
+        let ports = |pid| match claimed
+            .and_then(|claimed| Some((claimed.published.as_ref()?, &claimed.public_ports)))
+        {
+            Some((ports, public)) => ports
                 .iter()
-                .map(|(host, inner)| format!("127.0.0.1:{host}->{inner}")),
-        )
-        .join(" "),
-        None => listening_ports(pid),
-    };
-    [
-        group.name().to_string(),
-        child.name,
-        child.pid.map_or("-".into(), |pid| pid.to_string()),
-        child.since.map_or("-".into(), since),
-        state,
-        child.pid.map(ports).unwrap_or_default(),
-    ]
+                .map(|(host, target)| PortRow {
+                    address: listen_address(public, *host).to_string(),
+                    target: Some(*target),
+                })
+                .collect(),
+            None => listening_ports(pid)
+                .into_iter()
+                .map(|address| PortRow {
+                    address,
+                    target: None,
+                })
+                .collect(),
+        };
+        ProcessRow {
+            command: group.name().into(),
+            service: (!group.record.single).then_some(child.name),
+            pid: child.pid,
+            since: child.since.map(UnixTime::as_secs),
+            state: child.state,
+            exit_code: child.exit_code,
+            restarts: child.restarts,
+            ports: child.pid.map(ports).unwrap_or_default(),
+        }
+    }
+
+    fn into_cells(self) -> [String; 6] {
+        let ports = self.ports.into_iter().map(|port| match port.target {
+            Some(target) => format!("{}->{target}", port.address),
+            None => port.address,
+        });
+        [
+            self.command,
+            self.service.unwrap_or("-".into()),
+            self.pid.map_or("-".into(), |pid| pid.to_string()),
+            self.since.map_or("-".into(), |seconds| {
+                clock::time_of_day(UNIX_EPOCH + Duration::from_secs(seconds))
+            }),
+            match self.restarts {
+                0 => self.state,
+                n => format!("{}, restarts {n}", self.state),
+            },
+            Vec::from_iter(ports).join(" "),
+        ]
+    }
 }
 
 /// Returns the listening ports of the container whose init process is `init_pid`. Ports that the user has no
 /// permission to see are omitted.
-fn listening_ports(init_pid: i32) -> String {
+fn listening_ports(init_pid: i32) -> Vec<String> {
     let sockets = ProcfsReader::open(Path::new("/proc")).and_then(|mut proc| {
         let pids = process_tree(&mut proc, init_pid.unsigned_abs())?;
         listeners::addresses_of_processes(&proc, &pids)
@@ -99,7 +151,7 @@ fn listening_ports(init_pid: i32) -> String {
         .collect();
     ports.sort();
     ports.dedup();
-    ports.join(" ")
+    ports
 }
 
 /// Returns `init_pid` and the PIDs of all its descendants.

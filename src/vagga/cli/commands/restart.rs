@@ -5,9 +5,10 @@ use super::{
 };
 use crate::cli::{PositionalArg, PositionalArgArity};
 use crate::vagga::cli::prerequisites::{self, ProjectCommandInvocation};
-use crate::vagga::cli::run::ensure_containers;
 use crate::vagga::cli::table::RUNNING;
+use crate::vagga::cli::task_images;
 use crate::vagga::config::ProjectCommandConfig;
+use crate::vagga::run::planning::addresses;
 use crate::vagga::run::running_groups::RunningServiceGroups;
 use crate::vagga::run::setup::registry::RegisteredServiceGroup;
 use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
@@ -79,6 +80,7 @@ fn rebuild(
     services: &[&str],
 ) -> Result<(), VaggaError> {
     let name = group.name().to_string();
+    let project = &addresses::keep_assigned(project, &name, Some(&group.record));
     let Some(ProjectCommandConfig::Supervise(config)) = project.config.commands.get(&name) else {
         return Ok(());
     };
@@ -91,12 +93,10 @@ fn rebuild(
             log::warn!("{service} restarts with its previous settings; run `vagga {name}` again to apply the changes");
         }
     }
-    let containers =
-        prerequisites::containers(&project.config, &ProjectCommandInvocation { name, arguments })?;
-    ensure_containers(
+    task_images::ensure(
         project,
         &ProjectStorage::open(project)?,
-        &containers,
+        &[ProjectCommandInvocation { name, arguments }],
         globals.build_mode,
     )
 }

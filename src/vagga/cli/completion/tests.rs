@@ -65,7 +65,7 @@ fn matches_the_completion_table_in_the_manual() {
         ("", "y", "yes"),
         ("", "d", "dont_care"),
         ("", "does", ""),
-        ("", "--e", "--env --environ"),
+        ("", "--e", "--env --environ --env-file"),
         ("yes", "", ""),
         ("--unknown-option", "", "dont_care no yes"),
         ("-E test=123", "", "dont_care no yes"),

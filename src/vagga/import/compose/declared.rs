@@ -1,6 +1,6 @@
 //! Reads the settings of Compose services that only a deployment uses, with their source locations.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::service::{string_list, TranslatedComposeService};
@@ -30,8 +30,7 @@ pub struct DeclaredService {
     pub skip_reason: Option<String>,
     /// The entries of `volumes` by mount point.
     pub mounts: BTreeMap<PathBuf, DeclaredMount>,
-    /// The mount points that stand in for `develop.watch`.
-    pub watched_paths: BTreeSet<PathBuf>,
+
     /// The TCP ports under `expose`.
     pub exposed_ports: Vec<u16>,
     /// The location of `ports`, if all of them are published only on the host's loopback address.
@@ -241,14 +240,6 @@ impl DeclaredService {
             };
             self.mounts.insert(mount.target.into(), declared);
         }
-        let watched = item
-            .get("develop")
-            .into_iter()
-            .flat_map(|develop| volumes::watch_volumes(develop, ""));
-        self.watched_paths = watched
-            .map(|entry| entry.key.into())
-            .filter(|path| !self.mounts.contains_key(path))
-            .collect();
     }
 }
 

@@ -103,8 +103,6 @@ const PARTLY_SUPPORTED: &[(&str, &str, &str)] = &[
     ("entrypoint", "/proc/1/fd", INIT_OUTPUT_NOTE),
     ("deploy", "max_attempts", "restarts are not limited"),
     ("restart", "on-failure:", "restarts are not limited"),
-    ("develop", "rebuild", "to rebuild, run `vagga _restart`"),
-    ("develop", "restart", "to restart, run `vagga _restart`"),
     ("networks", "_address", "fixed addresses are ignored"),
     ("pull_policy", "always", "to pull, run `vagga _build --force`"),
     ("tmpfs", ":", "mount options are ignored"),

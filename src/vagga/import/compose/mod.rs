@@ -16,6 +16,7 @@ mod service;
 mod tree;
 pub mod usage;
 mod volumes;
+mod watch;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -91,7 +92,19 @@ pub fn project_variables<'a>(
     variables
         .overrides
         .insert("PWD".into(), project.path().to_string_lossy().into());
-    variables.add_file(project, &dotenv_path(project, first, &context.host), notes)?;
+    if context.host.dotenv_files.is_empty() {
+        variables.add_file(project, &dotenv_path(project, first, &context.host), notes)?;
+    }
+    for path in &context.host.dotenv_files {
+        let relative = path
+            .strip_prefix(project.path())
+            .unwrap_or(path)
+            .to_string_lossy();
+        let file = volumes::project_relative(&relative)
+            .filter(|file| project.exists(file) && project.open_dir(file).is_err());
+        let file = file.ok_or_else(|| format!("the environment file {relative:?} is not a file in this project; create it, or correct its path"))?;
+        variables.add_file(project, &file.to_string_lossy(), notes)?;
+    }
     Ok(variables)
 }
 
@@ -259,7 +272,10 @@ fn translate_files(
     notes.extend(top_level_warnings(&config));
     notes.extend(network::isolation_warning(&config));
     let env_path = load::join(dir, ".env").unwrap_or_default();
-    if !project.exists(&env_path) && !context.host.env_files.contains_key(&env_path) {
+    if context.host.dotenv_files.is_empty()
+        && !project.exists(&env_path)
+        && !context.host.env_files.contains_key(&env_path)
+    {
         notes.extend(environment::find_template(project, &env_path).map(|example| {
             ConfigImportWarning::new(
                 &env_path,

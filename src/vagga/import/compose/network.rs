@@ -74,7 +74,7 @@ impl ComposeServiceTranslator<'_> {
             ));
         }
         if let Some(list) = item.get("ports") {
-            let ports = ports::translate(list, &mut self.host_ports, notes);
+            let (ports, public) = ports::translate(list, &mut self.host_ports, notes);
             if !ports.is_empty() {
                 let pairs = ports
                     .into_iter()
@@ -82,6 +82,12 @@ impl ComposeServiceTranslator<'_> {
                 keys.push(GeneratedYamlMappingEntry::new(
                     "ports",
                     GeneratedYamlValue::pairs(pairs),
+                ));
+            }
+            if !public.is_empty() {
+                keys.push(GeneratedYamlMappingEntry::new(
+                    "public-ports",
+                    GeneratedYamlValue::texts(public.iter().map(u16::to_string)),
                 ));
             }
         }

@@ -75,13 +75,14 @@ impl ComposeHostPorts {
     }
 }
 
-/// Translates a `ports` list into pairs of host port and container port.
+/// Translates a `ports` list into pairs of host port and container port. Also returns the host ports that are
+/// explicitly published on all addresses.
 pub fn translate(
     list: &ComposeYamlNode,
     host_ports: &mut ComposeHostPorts,
     notes: &mut Vec<ConfigImportWarning>,
-) -> Vec<(u16, u16)> {
-    let mut mappings = Vec::new();
+) -> (Vec<(u16, u16)>, Vec<u16>) {
+    let (mut mappings, mut public) = (Vec::new(), Vec::new());
     for item in list.list() {
         let label = item.text().unwrap_or("port").to_string();
         let mut note =
@@ -96,9 +97,10 @@ pub fn translate(
             note(format!("{label:?} was skipped: only TCP ports can be forwarded"));
             continue;
         }
+        let is_public = port.host_ip.as_deref() == Some("0.0.0.0");
         if let Some(host) = port
             .host_ip
-            .filter(|host| !host.is_empty() && !LOOPBACK_HOSTS.contains(&host.as_str()))
+            .filter(|host| !is_public && !host.is_empty() && !LOOPBACK_HOSTS.contains(&host.as_str()))
         {
             note(format!("{label:?} is published on 127.0.0.1 instead of {host}"));
         }
@@ -132,9 +134,10 @@ pub fn translate(
                 ));
             }
             mappings.push((assigned, target));
+            public.extend(is_public.then_some(assigned));
         }
     }
-    mappings
+    (mappings, public)
 }
 
 fn parse(item: &ComposeYamlNode) -> Option<ComposePortMapping> {

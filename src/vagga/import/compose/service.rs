@@ -168,7 +168,7 @@ impl ComposeServiceTranslator<'_> {
                 GeneratedYamlValue::pairs(pairs),
             ));
         }
-        let mounted = self.volumes(name, item, &container, files.volumes, notes);
+        let mounted = self.volumes(name, item, files.volumes, notes);
         if !mounted.is_empty() {
             entries.push(GeneratedYamlMappingEntry::new(
                 "volumes",
@@ -223,6 +223,7 @@ impl ComposeServiceTranslator<'_> {
             ),
             ("tty", flag(is_true("tty"))),
             ("stdin-open", flag(is_true("stdin_open"))),
+            ("watch", super::watch::translate(item, notes)),
         ];
         keys.into_iter()
             .filter_map(|(key, value)| Some(GeneratedYamlMappingEntry::new(key, value?)))
@@ -286,13 +287,12 @@ impl ComposeServiceTranslator<'_> {
         }
     }
 
-    /// Builds the service's volumes from `volumes`, `develop.watch`, `files` (secrets and configs), `tmpfs`
+    /// Builds the service's volumes from `volumes`,  `files` (secrets and configs), `tmpfs`
     /// and `shm_size`.
     fn volumes(
         &self,
         name: &str,
         item: &ComposeYamlNode,
-        container: &str,
         files: Vec<GeneratedYamlMappingEntry>,
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Vec<GeneratedYamlMappingEntry> {
@@ -307,12 +307,6 @@ impl ComposeServiceTranslator<'_> {
             ),
             None => Vec::new(),
         };
-        let watched = item.get("develop").map(|d| volumes::watch_volumes(d, container));
-        for watched in watched.unwrap_or_default() {
-            if all.iter().all(|entry| entry.key != watched.key) {
-                all.push(watched);
-            }
-        }
         all.extend(files);
         for path in string_list(item.get("tmpfs")) {
             let path = path.split(':').next().unwrap_or_default().to_string();

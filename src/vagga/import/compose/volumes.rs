@@ -167,56 +167,6 @@ fn bind_source(source: &str, host: &ComposeHostInputs) -> Option<String> {
     })
 }
 
-/// Returns a `!Snapshot` volume, which is a writable copy of files from the image of `container`. The volume
-/// makes the image's files visible at its mount point even if another volume is mounted on a parent
-/// directory.
-fn image_snapshot(container: &str) -> GeneratedYamlValue {
-    GeneratedYamlValue::tagged(
-        "Snapshot",
-        GeneratedYamlValue::pairs([("container".to_string(), container.to_string())]),
-    )
-}
-
-/// Translates Compose's `develop.watch` into volumes. Compose copies each changed file into the container,
-/// whereas vagga bind-mounts the watched directory. Paths in a rule's `ignore` list keep the image's files.
-pub fn watch_volumes(develop: &ComposeYamlNode, container: &str) -> Vec<GeneratedYamlMappingEntry> {
-    let mut entries = Vec::new();
-    for watch in develop
-        .get("watch")
-        .map(ComposeYamlNode::list)
-        .unwrap_or_default()
-    {
-        let action = watch.get_text("action").unwrap_or_default();
-        let source = watch.get_text("path").and_then(project_relative);
-        let target = watch.get_text("target").and_then(normalize_absolute);
-        let (Some(source), Some(target), true) = (source, target, action.starts_with("sync")) else {
-            continue;
-        };
-        for item in watch.get("ignore").map(ComposeYamlNode::list).unwrap_or_default() {
-            let below = item
-                .text()
-                .and_then(project_relative)
-                .filter(|path| !path.to_string_lossy().contains('*'));
-            if let Some(below) = below.filter(|path| !path.as_os_str().is_empty()) {
-                let below = below
-                    .strip_prefix(&source)
-                    .map(Path::to_path_buf)
-                    .unwrap_or(below);
-                let path = Path::new(&target).join(below);
-                entries.push(GeneratedYamlMappingEntry::new(
-                    path.to_string_lossy(),
-                    image_snapshot(container),
-                ));
-            }
-        }
-        entries.push(GeneratedYamlMappingEntry::new(
-            target,
-            GeneratedYamlValue::tagged("BindRW", GeneratedYamlValue::text(container_path(&source))),
-        ));
-    }
-    entries
-}
-
 /// Returns the names of the `external` volumes in the file's top-level `volumes` section.
 pub fn external_names(top_level: Option<&ComposeYamlNode>) -> Vec<String> {
     let volumes = top_level.into_iter().flat_map(ComposeYamlNode::entries);

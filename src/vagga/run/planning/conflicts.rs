@@ -17,9 +17,11 @@ use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::addresses::NetworkAttachment;
 use super::volumes;
 use crate::vagga::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
 use crate::vagga::failure::VaggaError;
+use crate::vagga::storage::base_group_name;
 
 /// Describes a service group that is running or about to start, as stored in the registry of running groups.
 /// Newer vagga releases may add fields, so unknown fields are ignored.
@@ -54,6 +56,10 @@ pub struct ServiceGroupRecord {
     /// Whether the group was started with `--detach`.
     #[serde(default)]
     pub is_detached: bool,
+    /// The network settings of every service that the group has had. It is empty before vagga 0.13, whose groups
+    /// accept no updates.
+    #[serde(default)]
+    pub attachments: BTreeMap<String, NetworkAttachment>,
     /// PIDs of the vagga processes that supervise this service group's prerequisites. Sharing volumes with a
     /// prerequisite is intended and is not a conflict.
     #[serde(skip)]
@@ -75,9 +81,14 @@ pub struct ClaimedPortAndVolumes {
     /// Like `definition`, with the dependencies and without the container's build steps.
     #[serde(default)]
     pub runtime_settings: String,
+    #[serde(default)]
+    pub container: String,
     /// The service's ports by host port, or `None` if the service has no network of its own.
     #[serde(default)]
     pub published: Option<BTreeMap<u16, u16>>,
+    /// The host ports that listen on all addresses.
+    #[serde(default)]
+    pub public_ports: Vec<u16>,
 }
 
 impl ClaimedPortAndVolumes {
@@ -113,7 +124,13 @@ impl ServiceGroupRecord {
                 port: port.filter(|_| uses_host_network),
                 definition: definition_hash(&project.config, info),
                 runtime_settings: runtime_settings_hash(&project.config, info),
+                container: info.container.clone(),
                 published: info.network.as_ref().map(|network| network.ports.clone()),
+                public_ports: info
+                    .network
+                    .iter()
+                    .flat_map(|network| network.public_ports.clone())
+                    .collect(),
             };
             (child.to_string(), resources)
         };
@@ -140,8 +157,23 @@ impl ServiceGroupRecord {
             .all(|group| group.keeps_running && !group.isolated);
         let is_exclusive = (both_on_host && self.project == requested.project)
             || (requested.keeps_running && self.accepts_services_of(requested));
-        let (child, _) = self.find_conflict(requested, |_, _| is_exclusive.then(String::new))?;
-        Some(child)
+        // The definitions in a running group can differ by their assigned addresses.
+        let are_profiles = base_group_name(&self.command) == base_group_name(&requested.command);
+        let has_same_name = || {
+            self.children.iter().find(|(name, own)| {
+                is_exclusive
+                    && are_profiles
+                    && !own.volumes.is_empty()
+                    && requested
+                        .children
+                        .get(*name)
+                        .is_some_and(|other| other.volumes == own.volumes)
+            })
+        };
+        let conflict = self.find_conflict(requested, |_, _| is_exclusive.then(String::new));
+        conflict
+            .map(|(child, _)| child)
+            .or_else(|| has_same_name().map(|(child, _)| child.as_str()))
     }
 
     /// Returns whether this group would run `service` with the settings in `info`.
@@ -339,6 +371,12 @@ fn definition_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> Str
 fn runtime_settings_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> String {
     let mut container = config.containers.get(&info.container).cloned();
     container.iter_mut().for_each(|container| container.setup.clear());
+    // A shared container is named after its first Compose service. The supervisor compares the images instead.
+    let info = ContainerCommandConfig {
+        container: String::new(),
+        watch: Vec::new(),
+        ..info.clone()
+    };
     hash_text(&format!("{info:?} {container:?}"))
 }
 

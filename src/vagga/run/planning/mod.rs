@@ -1,6 +1,7 @@
 //! Determines the environment, mounts and user IDs of a container process before anything is started. The
 //! [`spec`] module combines the results of the other modules.
 
+pub mod addresses;
 pub mod build_shell;
 pub mod capsule;
 pub mod conflicts;

@@ -4,20 +4,22 @@
 
 use std::borrow::Cow;
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use crate::container::plan::FileOwnerOverride;
 use crate::container::{BindMountSource, MountOperation};
 use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig};
-use crate::vagga::failure::VaggaError;
+use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::network::dns_server::{ServiceDnsServer, DNS_ADDRESS};
 use crate::vagga::network::forward::PublishedPorts;
 use crate::vagga::network::gateway::{GatewayNamespaces, NetworkGateway};
 use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 use crate::vagga::network::outbound::{UserModeNetworkProgram, DNS_FORWARDER, HOST_LOOPBACK_ALIAS};
 use crate::vagga::network::setup::ServiceGroupNamespaces;
 use crate::vagga::network::steps::HOST_ADDRESS;
-use crate::vagga::network::topology::ServiceNetworkTopology;
+use crate::vagga::network::topology::{validate_service, ServiceNetworkTopology};
 use crate::vagga::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 
 use crate::vagga::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
@@ -63,6 +65,10 @@ pub struct ServiceGroupNetwork {
     gateway: Option<GatewayNamespaces>,
     /// Whether slirp4netns or pasta provides outbound connections instead of the gateway.
     uses_user_mode_network: bool,
+    /// The line for `host.docker.internal` in the hosts file, or an empty string.
+    host_entry: String,
+    /// The servers to which the group's DNS server forwards queries.
+    name_servers: Vec<IpAddr>,
 }
 
 impl ServiceGroupNetwork {
@@ -97,11 +103,12 @@ impl ServiceGroupNetwork {
                  --isolate-network or --no-net",
             ));
         }
-        let topology = ServiceNetworkTopology::new(
+        let mut topology = ServiceNetworkTopology::new(
             children
                 .iter()
                 .filter_map(|(name, c)| Some((*name, c.info().network.as_ref()?))),
         )?;
+        topology.has_dns_server = needs_outbound;
         let gateway = NetworkGateway::for_current_user().open();
         let (host_address, resolv_conf) = if gateway.is_some() {
             (Some(HOST_ADDRESS), dns::resolv_conf())
@@ -118,13 +125,22 @@ impl ServiceGroupNetwork {
         let host_entry = host_address
             .filter(|_| needs_outbound)
             .map(|address| format!("{address}\thost.docker.internal\n"));
-        let hosts = host_entry.unwrap_or_default() + &hosts::contents();
+        let host_entry = host_entry.unwrap_or_default();
+        let hosts = host_entry.clone() + &hosts::contents();
+        let name_servers = dns::name_servers(resolv_conf.as_deref());
+        let resolv_conf = if topology.has_dns_server {
+            Some(dns::resolv_conf_with_forwarder(DNS_ADDRESS))
+        } else {
+            resolv_conf
+        };
         Ok(Some(ServiceGroupNetwork {
             name_resolution: GeneratedDnsFileContents {
                 hosts: topology.hosts(&hosts).into_bytes(),
                 resolv_conf,
             },
             uses_user_mode_network: needs_outbound && gateway.is_none(),
+            host_entry,
+            name_servers,
             gateway,
             topology,
             roles,
@@ -172,7 +188,55 @@ impl ServiceGroupNetwork {
             let started = UserModeNetworkProgram::find().and_then(|program| program.start(&namespaces));
             namespaces.outbound = started.inspect_err(|e| log::error!("{}", e.report())).ok();
         }
+        if self.topology.has_dns_server {
+            let hosts = self.topology.hosts(&self.host_entry);
+            namespaces.dns_server = Some(ServiceDnsServer::start(&namespaces, &hosts, &self.name_servers)?);
+        }
         Ok(namespaces)
+    }
+
+    /// Applies the settings of the service at `index`, which may be the next new one, to the running network.
+    pub fn update_service(
+        &mut self,
+        index: usize,
+        (name, command): (&str, &ServiceCommandConfig),
+        maps: &ContainerIdMaps,
+        namespaces: &mut ServiceGroupNamespaces,
+    ) -> Result<(), VaggaError> {
+        let node = command
+            .info()
+            .network
+            .as_ref()
+            .map(|network| validate_service(name, network))
+            .transpose()?;
+        let nodes = &mut self.topology.nodes;
+        match (self.roles.get(index), node) {
+            (Some(ServiceNetworkAttachment::Node(position)), Some(node)) => {
+                if let Some(slot) = nodes.get_mut(*position) {
+                    *slot = node;
+                }
+            }
+            (Some(_), _) => {}
+            (None, None) => self.roles.push(ServiceNetworkAttachment::Host),
+            (None, Some(node)) => {
+                let position = nodes.len();
+                nodes.push(node);
+                namespaces
+                    .add_service(&self.topology, maps)
+                    .inspect_err(|_| self.topology.nodes.truncate(position))?;
+                self.roles.push(ServiceNetworkAttachment::Node(position));
+            }
+        }
+        self.name_resolution.hosts = self
+            .topology
+            .hosts(&(self.host_entry.clone() + &hosts::contents()))
+            .into_bytes();
+        let names = self.topology.hosts(&self.host_entry);
+        namespaces
+            .dns_server
+            .iter()
+            .try_for_each(|server| server.set_hosts(&names))
+            .with_action("update the names of the services")
     }
 
     /// Returns the namespaces of the service at `index`, or `None` for the host's network. Gives a

@@ -7,6 +7,7 @@ use crate::sys::fs::{lock, lock_waiting, FileKind, FileLock};
 use crate::vagga::config::volume::PersistentVolumeOptions;
 use crate::vagga::config::{references, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::storage::volume_protection;
 use crate::vagga::storage::{is_real_dir, ProjectStorage};
 
 use super::storage_path::ConfinedStoragePath;
@@ -94,6 +95,9 @@ pub fn prepare(
             let mut init_commands = references::init_commands(&project.config, &volume.name);
             let is_init_command = command
                 .is_some_and(|c| volume.init_command.as_deref() == Some(c) || init_commands.any(|f| f == c));
+            if let Ok(dir) = volumes.open() {
+                volume_protection::protect_new_dir(project, storage, &dir);
+            }
             create(volumes, volume, is_init_command, seed)
         }
         Err(e) => Err(setup_error(format!("cannot read {:?}: {e}", dir.full_path()))),

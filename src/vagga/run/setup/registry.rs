@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
@@ -51,9 +51,10 @@ pub struct ServiceGroupRegistration {
     socket: PathBuf,
     /// The control socket to which other vagga commands connect, or `None` if it could not be created.
     pub listener: Option<UnixListener>,
-    _lock: FileLock,
+    record: ServiceGroupRecord,
+    lock: FileLock,
     /// Locks that prevent `vagga _clean` from removing the service group's volumes.
-    _volume_locks: Vec<FileLock>,
+    volume_locks: Vec<FileLock>,
 }
 
 impl ServiceGroupRegistry {
@@ -139,8 +140,9 @@ impl ServiceGroupRegistry {
             file,
             socket,
             listener,
-            _lock: lock,
-            _volume_locks: lock_volumes(
+            record: record.clone(),
+            lock,
+            volume_locks: lock_volumes(
                 &self.dir.with_file_name(".volumes"),
                 record.children.values().flat_map(|child| &child.volumes),
             ),
@@ -243,6 +245,26 @@ impl RegisteredServiceGroup {
     pub fn connect(&self) -> io::Result<UnixStream> {
         check_owner(self.socket.parent().unwrap_or(Path::new("/")))?;
         UnixStream::connect(&self.socket)
+    }
+}
+
+impl ServiceGroupRegistration {
+    /// Changes the record in place, because the inode of its file identifies the control socket.
+    pub fn update(&mut self, change: impl FnOnce(&mut ServiceGroupRecord)) -> io::Result<()> {
+        let _registry = lock(&self.file.with_file_name("lock"), true, true)?;
+        change(&mut self.record);
+        let volumes = self
+            .file
+            .parent()
+            .unwrap_or(&self.file)
+            .with_file_name(".volumes");
+        self.volume_locks = lock_volumes(
+            &volumes,
+            self.record.children.values().flat_map(|child| &child.volumes),
+        );
+        let text = serde_json::to_vec(&self.record)?;
+        self.lock.file().write_all_at(&text, 0)?;
+        self.lock.file().set_len(text.len() as u64)
     }
 }
 

@@ -92,6 +92,26 @@ pub fn run(init_pid: i32, argv: &[String], overrides: &ServiceSettingOverrides) 
     launcher.supervise(&mut group, &mut ServiceProcessTable::new(1, &mut starter))
 }
 
+/// Enters the user namespace of the container whose init process is `init_pid`, and opens its root directory. The
+/// caller cannot leave that namespace again.
+pub fn enter_root(init_pid: i32) -> io::Result<ConfinedRootDir> {
+    let target = ProcessNamespacesToJoin::open(wait_for_command(init_pid.unsigned_abs())?)?;
+    for (namespace, kind) in target
+        .namespaces
+        .iter()
+        .filter(|(_, kind)| *kind == NamespaceFlags::USER)
+    {
+        setns(namespace.as_fd(), *kind)?;
+    }
+    let root = nix::fcntl::openat(
+        &target.proc_dir,
+        "root",
+        OFlag::O_DIRECTORY | OFlag::O_CLOEXEC,
+        nix::sys::stat::Mode::empty(),
+    )?;
+    Ok(ConfinedRootDir::from_fd(root, "/".into()))
+}
+
 /// Waits until the container has executed its command, and returns the command's PID. Before that, the
 /// container's processes may still see the host's files and have all capabilities.
 fn wait_for_command(init_pid: u32) -> io::Result<u32> {

@@ -5,7 +5,7 @@
 //! fields and requests, so unknown fields are ignored.
 
 use std::io::{self, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,11 @@ pub enum ServiceGroupControlRequest {
     Start {
         services: Vec<String>,
         until_ready: bool,
+        #[serde(default)]
+        no_deps: bool,
     },
+    /// Changes the configuration of a `keep-running` group. The message carries a file with a `GroupUpdate`.
+    Update,
     /// Stops the whole service group. There is no response. The connection closes when the group exits.
     End,
 }
@@ -75,6 +79,8 @@ pub struct ServiceStatusResponse {
     pub restarts: u32,
     /// Whether the service belongs to a `keep-running` group and has never been requested.
     pub is_unselected: bool,
+    /// The exit code of the service's last process, unless it is running.
+    pub exit_code: Option<u8>,
 }
 
 /// Represents an optional time as whole seconds since the Unix epoch, which is the unit of the control
@@ -98,6 +104,7 @@ mod unix_seconds {
 pub struct PendingControlRequest {
     stream: UnixStream,
     request: Option<ServiceGroupControlRequest>,
+    attachment: Option<OwnedFd>,
     /// Whether the stop or restart that the client requested has already been triggered.
     triggered: bool,
 }
@@ -112,15 +119,22 @@ pub enum ControlRequestAction {
     /// Stop or restart the service with this index.
     ControlService(usize, ServiceControlRequest),
     /// Start the services with these indices.
-    StartServices(Vec<usize>),
+    StartServices { services: Vec<usize>, no_deps: bool },
+    /// Apply the `GroupUpdate` in this file.
+    Update(OwnedFd),
     /// Stop the whole service group.
     StopGroup,
 }
 
 impl PendingControlRequest {
     /// Parses the request `text` that a client sent on `connection`.
-    pub fn new(connection: FdPassingSocket, text: &[u8]) -> PendingControlRequest {
+    pub fn new(
+        connection: FdPassingSocket,
+        text: &[u8],
+        attachment: Option<OwnedFd>,
+    ) -> PendingControlRequest {
         PendingControlRequest {
+            attachment,
             stream: OwnedFd::from(connection).into(),
             request: serde_json::from_slice(text).ok(),
             triggered: false,
@@ -181,6 +195,7 @@ impl PendingControlRequest {
                 Some(lines)
                     if lines.is_empty()
                         && query.wait
+                        && !query.until_any_exit.chunks(1).any(have_exited)
                         && !(query.until_exit && have_exited(&query.children)) =>
                 {
                     ControlRequestAction::Wait
@@ -204,10 +219,18 @@ impl PendingControlRequest {
             Some(ServiceGroupControlRequest::Start {
                 services,
                 until_ready,
+                no_deps,
             }) => match services.iter().map(|name| find_service(name)).collect() {
                 Err(response) => ControlRequestAction::Respond(response),
-                Ok(services) if !triggered => ControlRequestAction::StartServices(services),
+                Ok(services) if !triggered => ControlRequestAction::StartServices {
+                    services,
+                    no_deps: *no_deps,
+                },
                 Ok(services) => start_outcome(group, &services, *until_ready),
+            },
+            Some(ServiceGroupControlRequest::Update) => match self.attachment.take() {
+                Some(file) => ControlRequestAction::Update(file),
+                None => ControlRequestAction::Respond(status_response(group)),
             },
             Some(ServiceGroupControlRequest::End) if triggered => ControlRequestAction::Wait,
             Some(ServiceGroupControlRequest::End) => ControlRequestAction::StopGroup,
@@ -244,7 +267,7 @@ fn start_outcome(
     })
 }
 
-fn error_response(error: String) -> ServiceGroupControlResponse {
+pub(super) fn error_response(error: String) -> ServiceGroupControlResponse {
     ServiceGroupControlResponse {
         error: Some(error),
         ..ServiceGroupControlResponse::default()
@@ -258,6 +281,7 @@ fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlRespo
         .statuses()
         .into_iter()
         .enumerate()
+        .filter(|(index, _)| !group.is_removed(*index))
         .map(|(index, status)| ServiceStatusResponse {
             name: status.name.to_string(),
             state: status.state,
@@ -266,6 +290,7 @@ fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlRespo
             since: status.since.map(to_wall_clock),
             restarts: status.restarts,
             is_unselected: !group.is_selected(index),
+            exit_code: group.service_exit_code(index),
         });
     ServiceGroupControlResponse {
         children: children.collect(),
@@ -276,6 +301,20 @@ fn status_response(group: &ServiceGroupStateMachine) -> ServiceGroupControlRespo
 /// Sends `request` to a running service group.
 pub fn send(mut stream: &UnixStream, request: &ServiceGroupControlRequest) -> io::Result<()> {
     stream.write_all(&serde_json::to_vec(request)?)
+}
+
+/// Consumes the readiness message that can precede a response. Returns whether there was one.
+pub fn skip_ready_message(mut stream: &UnixStream) -> bool {
+    use nix::sys::socket::{recv, MsgFlags};
+    let mut byte = [0];
+    recv(
+        stream.as_raw_fd(),
+        &mut byte,
+        MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT,
+    )
+    .is_ok()
+        && byte == [super::control_socket::READY_MESSAGE]
+        && stream.read_exact(&mut byte).is_ok()
 }
 
 /// Waits for the response to a control request. Returns `None` if the service group exited without

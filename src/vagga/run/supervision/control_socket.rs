@@ -36,7 +36,7 @@ pub const NETWORK_MESSAGE: u8 = b'n';
 pub struct ServiceGroupControlSocket {
     /// The service group's entry in the registry of running groups. This field is dropped first, so that a
     /// client whose connection closes no longer finds the group in the registry.
-    registration: Option<ServiceGroupRegistration>,
+    pub registration: Option<ServiceGroupRegistration>,
     clients: Vec<DependentCommandConnection>,
     /// Control requests that have not been answered yet.
     pub pending_requests: Vec<PendingControlRequest>,
@@ -151,9 +151,11 @@ impl ServiceGroupControlSocket {
                     // An error means that the client has disconnected.
                     let _ = client.connection.send(&text, &fds);
                 }
-                Ok(Some((text, _))) => self
-                    .pending_requests
-                    .push(PendingControlRequest::new(client.connection, &text)),
+                Ok(Some((text, mut files))) => self.pending_requests.push(PendingControlRequest::new(
+                    client.connection,
+                    &text,
+                    files.pop(),
+                )),
                 _ => disconnected.push(client),
             }
         }

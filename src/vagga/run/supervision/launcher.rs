@@ -13,11 +13,11 @@ use crate::sys::poll::{self, FdPollCondition, SignalReceiver};
 use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 use crate::sys::tty;
 use crate::vagga::config::command::Pid1Mode;
-use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::vagga::sandbox::namespaces_refused;
 
 use super::background::BackgroundServiceGroupHandle;
-use super::control::ControlRequestAction;
+use super::control::{error_response, ControlRequestAction};
 use super::control_socket::ServiceGroupControlSocket;
 use super::group::{ServiceGroupAction, ServiceGroupEvent, ServiceGroupStateMachine};
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
@@ -27,6 +27,7 @@ pub use super::process_handle::ContainerProcessHandle;
 use super::relay::ReplacementOutputStreams;
 use super::status::TerminalStatusBlock;
 use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
+use super::update::GroupUpdate;
 use crate::vagga::run::planning::spec::VaggaProcessSpec;
 use crate::vagga::run::setup::init_process;
 
@@ -37,12 +38,17 @@ const FATAL_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
 pub type ServiceStartCallback<'a> =
     dyn FnMut(&RunningCommandEventLoop, usize) -> Result<ContainerProcessHandle, VaggaError> + 'a;
 
+/// A callback that applies a new configuration to the group and to its output.
+pub type GroupUpdateCallback<'a> = dyn Fn(&GroupUpdate, &mut ServiceGroupStateMachine, &mut ServiceOutputForwarder) -> Result<(), VaggaError>
+    + 'a;
+
 /// The processes of a service group's services, by service index, and the callback that starts them.
 pub struct ServiceProcessTable<'a> {
     starter: &'a mut ServiceStartCallback<'a>,
     running: Vec<ContainerProcessHandle>,
-    /// Returns whether a service's container has been rebuilt since the service started.
+    /// Returns whether a service's image or settings have changed since the service started.
     pub is_outdated: &'a dyn Fn(usize) -> bool,
+    pub update: Option<&'a GroupUpdateCallback<'a>>,
 }
 
 impl<'a> ServiceProcessTable<'a> {
@@ -51,6 +57,7 @@ impl<'a> ServiceProcessTable<'a> {
         ServiceProcessTable {
             starter,
             is_outdated: &|_| false,
+            update: None,
             running: (0..count)
                 .map(|_| ContainerProcessHandle::not_started())
                 .collect(),
@@ -346,7 +353,15 @@ impl RunningCommandEventLoop {
                         processes,
                         ServiceGroupEvent::Requested(child, service_request),
                     ),
-                    ControlRequestAction::StartServices(services) => {
+                    ControlRequestAction::Update(file) => {
+                        if let Err(e) = self.update(group, processes, file) {
+                            break Some(error_response(format!(
+                                "{e}; run `vagga _stop`, and start the group again"
+                            )));
+                        }
+                    }
+                    ControlRequestAction::StartServices { services, no_deps } => {
+                        group.skip_dependencies(&services, no_deps);
                         let actions = group.start_services(&services, processes.is_outdated, Instant::now());
                         self.execute(group, processes, actions);
                     }
@@ -362,6 +377,34 @@ impl RunningCommandEventLoop {
                 (response, _) => request.response(&response.unwrap_or_default()),
             }
         }
+    }
+
+    fn update(
+        &mut self,
+        group: &mut ServiceGroupStateMachine,
+        processes: &mut ServiceProcessTable<'_>,
+        file: OwnedFd,
+    ) -> Result<(), VaggaError> {
+        // The number of status lines may change.
+        self.hide_status_block();
+        let registration = self
+            .control_socket
+            .as_mut()
+            .and_then(|socket| socket.registration.as_mut());
+        let (Some(apply), Some(output), Some(registration)) =
+            (processes.update, self.output.get_mut(), registration)
+        else {
+            return Err(VaggaError::new("this command cannot be reconfigured"));
+        };
+        let update = GroupUpdate::read(file)?;
+        let result = apply(&update, group, output);
+        processes
+            .running
+            .resize_with(group.statuses().len(), ContainerProcessHandle::not_started);
+        result?;
+        registration
+            .update(|record| update.apply_to_record(record))
+            .with_action("record the new configuration")
     }
 
     fn report_exited_prerequisites(&mut self) {

@@ -28,6 +28,8 @@ pub struct ServiceLogQuery {
     pub wait: bool,
     /// Whether the wait also ends once the named services have exited.
     pub until_exit: bool,
+    /// The wait also ends once one of these services has exited.
+    pub until_any_exit: Vec<String>,
 }
 
 /// One line of a service's output.
@@ -68,6 +70,15 @@ impl ServiceGroupLog {
             children: children.iter().map(new_buffer).collect(),
             next_number: 1,
         }
+    }
+
+    /// Adds the services at the end of `children` that have no buffer yet.
+    pub fn extend(&mut self, children: &[&str]) {
+        let added = ServiceGroupLog::new(children)
+            .children
+            .into_iter()
+            .skip(self.children.len());
+        self.children.extend(added);
     }
 
     /// Appends output that the service `child` wrote to `stream`.

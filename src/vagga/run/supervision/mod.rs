@@ -26,3 +26,4 @@ pub mod single;
 mod status;
 pub mod supervise;
 pub mod terminal;
+pub mod update;

@@ -67,6 +67,13 @@ impl ServiceOutputForwarder {
         }
     }
 
+    /// Applies a changed configuration, in which the existing services have kept their indices.
+    pub fn set_services(&mut self, children: &[&str], stdin_sources: Vec<ServiceStdinSource>) {
+        self.stdin_sources = stdin_sources;
+        self.prefixer = ServiceLinePrefixer::new(children, true);
+        self.log.extend(children);
+    }
+
     /// Creates the standard streams for a service that is about to start.
     pub fn open(&mut self, child: usize) -> io::Result<ReplacementOutputStreams> {
         self.finish(child, None);

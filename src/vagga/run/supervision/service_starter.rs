@@ -1,27 +1,33 @@
 //! Plans and starts the processes of a service group.
 //!
-//! A `keep-running` group plans a service when it is first needed, and again after its container has been
-//! rebuilt. It also publishes a service's ports only while that service runs.
+//! A `keep-running` group plans a service when it is first needed, and again after its image or settings have
+//! changed. It also publishes a service's ports only while that service runs.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
 use super::output::ServiceStdinSource;
+use super::update::GroupUpdate;
 use crate::sys::fs::FileLock;
 use crate::sys::process::signal_by_name;
 use crate::vagga::config::command::ServiceRestartPolicy;
+use crate::vagga::config::{settings_files, VaggaProject};
 use crate::vagga::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig,
 };
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::vagga::ids;
 use crate::vagga::network::forward::PublishedPorts;
 use crate::vagga::network::helper_process::NetworkHelperProcess;
 use crate::vagga::network::hosts;
 use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
 use crate::vagga::network::setup::ServiceGroupNamespaces;
 use crate::vagga::network::topology::shared_hosts;
+use crate::vagga::options::VaggaGlobalOptions;
 use crate::vagga::run::planning::environ::LOOPBACK_HOSTS;
 use crate::vagga::run::planning::spec::{
     GeneratedDnsFileContents, InvocationWideSettings, ServiceProcessOptions, VaggaProcessSpec,
@@ -29,7 +35,7 @@ use crate::vagga::run::planning::spec::{
 use crate::vagga::run::planning::{image_volumes, service_defaults};
 use crate::vagga::run::setup::group_network::{effective_config, ServiceGroupNetwork};
 use crate::vagga::run::setup::{registry, socket, spawner};
-use crate::vagga::storage::AnonymousVolumeOwner;
+use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
 
 /// The inputs for planning the services of one group.
 pub struct ServiceGroupPlanner<'a> {
@@ -65,17 +71,7 @@ impl<'a> ServiceGroupPlanner<'a> {
 
     fn service(&self, index: usize) -> Result<(&'a str, &'a ServiceCommandConfig), VaggaError> {
         let service = self.children.get(index).copied();
-        service.ok_or_else(|| VaggaError::new("internal error: no such service; please report this bug"))
-    }
-
-    /// Identifies the current image of a service. A forced rebuild changes only the inode.
-    fn image_identity(&self, index: usize) -> Option<(PathBuf, u64)> {
-        let image = self
-            .context
-            .storage
-            .current_image(&self.children.get(index)?.1.info().container)?;
-        let inode = image.dir.metadata().ok()?.ino();
-        Some((image.dir, inode))
+        service.ok_or_else(no_such_service)
     }
 }
 
@@ -84,25 +80,147 @@ pub struct PlannedGroupService {
     pub process: VaggaProcessSpec,
     namespaces: Option<JoinableNetworkNamespaces>,
     image_identity: Option<(PathBuf, u64)>,
+    /// Whether the service has received other settings since.
+    is_replaced: bool,
     _volume_locks: Vec<FileLock>,
+}
+
+/// The configuration and environment of the command that last changed a service.
+pub struct ServiceOrigin {
+    pub project: VaggaProject,
+    pub group: ServiceGroupConfig,
+    pub globals: VaggaGlobalOptions,
+    pub caller_env: Vec<(OsString, OsString)>,
+}
+
+pub struct GroupService {
+    pub name: String,
+    pub command: ServiceCommandConfig,
+    pub origin: Rc<ServiceOrigin>,
 }
 
 /// Starts and restarts the services of one group.
 pub struct GroupServiceStarter<'a> {
-    pub planner: ServiceGroupPlanner<'a>,
-    pub group: &'a ServiceGroupConfig,
-    /// The namespaces of the planner's network.
-    pub namespaces: Option<&'a ServiceGroupNamespaces>,
+    pub name: &'a str,
+    pub storage: &'a ProjectStorage,
+    /// The environment variables for the group's command-line options.
+    pub variables: &'a [(String, String)],
+    pub services: Vec<GroupService>,
+    pub network: Option<(ServiceGroupNetwork, ServiceGroupNamespaces)>,
     /// The isolated network that all services share.
     pub shared_network: Option<&'a JoinableNetworkNamespaces>,
     pub planned: BTreeMap<usize, PlannedGroupService>,
 }
 
 impl GroupServiceStarter<'_> {
+    pub fn children(&self) -> Vec<(&str, &ServiceCommandConfig)> {
+        self.services
+            .iter()
+            .map(|service| (service.name.as_str(), &service.command))
+            .collect()
+    }
+
+    fn service(&self, index: usize) -> Result<&GroupService, VaggaError> {
+        self.services.get(index).ok_or_else(no_such_service)
+    }
+
+    /// Identifies the current image of a service. A forced rebuild changes only the inode.
+    fn image_identity(&self, index: usize) -> Option<(PathBuf, u64)> {
+        let image = self
+            .storage
+            .current_image(&self.services.get(index)?.command.info().container)?;
+        let inode = image.dir.metadata().ok()?.ino();
+        Some((image.dir, inode))
+    }
+
     pub fn is_outdated(&self, index: usize) -> bool {
-        let has_changed =
-            |service: &PlannedGroupService| service.image_identity != self.planner.image_identity(index);
-        self.group.keeps_running() && self.planned.get(&index).is_some_and(has_changed)
+        let has_changed = |plan: &PlannedGroupService| {
+            plan.is_replaced || plan.image_identity != self.image_identity(index)
+        };
+        self.service(index)
+            .is_ok_and(|service| service.origin.group.keeps_running())
+            && self.planned.get(&index).is_some_and(has_changed)
+    }
+
+    /// Stores new settings, which take effect at the next start of each service. `project` is the group's project.
+    pub fn update(&mut self, project: &VaggaProject, update: &GroupUpdate) -> Result<(), VaggaError> {
+        let variable = |name: &str| {
+            let (_, value) = update.caller_env.iter().find(|(other, _)| other == name)?;
+            value.to_str().map(String::from)
+        };
+        let origin = Rc::new(ServiceOrigin {
+            project: VaggaProject {
+                config: update.config.clone(),
+                work_dir: update.work_dir.clone(),
+                settings: settings_files::read(&project.root, &variable)?,
+                ..project.clone()
+            },
+            group: update.group.clone(),
+            globals: VaggaGlobalOptions {
+                environ: update.environ.clone(),
+                use_env: update.use_env.clone(),
+                ..VaggaGlobalOptions::default()
+            },
+            caller_env: update.caller_env.clone(),
+        });
+        for (name, recreates) in &update.services {
+            let command = update
+                .group
+                .children
+                .get(name)
+                .ok_or_else(no_such_service)?
+                .clone();
+            self.set_service(
+                GroupService {
+                    name: name.clone(),
+                    command,
+                    origin: origin.clone(),
+                },
+                *recreates,
+            )?;
+        }
+        Ok(())
+    }
+
+    fn set_service(&mut self, service: GroupService, recreates: bool) -> Result<(), VaggaError> {
+        let index = self
+            .services
+            .iter()
+            .take_while(|other| other.name != service.name)
+            .count();
+        if let Some((network, namespaces)) = &mut self.network {
+            let container = service
+                .origin
+                .project
+                .config
+                .containers
+                .get(&service.command.info().container)
+                .ok_or_else(no_such_service)?;
+            network.update_service(
+                index,
+                (&service.name, &service.command),
+                &ids::maps_for(&container.uids, &container.gids)?,
+                namespaces,
+            )?;
+        }
+        match self.services.get_mut(index) {
+            Some(slot) => *slot = service,
+            None => self.services.push(service),
+        }
+        let image = self.image_identity(index);
+        // The plan stays until the next start, because it owns the files of the running container.
+        if let Some(plan) = self.planned.get_mut(&index) {
+            plan.is_replaced |= recreates;
+            let is_renamed = plan
+                .image_identity
+                .as_ref()
+                .zip(image.as_ref())
+                .is_some_and(|((old, _), (new, _))| old != new && old.extension() == new.extension());
+            if is_renamed {
+                plan.image_identity = image;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the plan of a service, which is created if it is missing or outdated.
@@ -116,16 +234,35 @@ impl GroupServiceStarter<'_> {
     }
 
     fn plan(&self, index: usize) -> Result<PlannedGroupService, VaggaError> {
-        let (child, command) = self.planner.service(index)?;
+        let GroupService {
+            name: child,
+            command,
+            origin,
+        } = self.service(index)?;
+        let context = InvocationWideSettings {
+            project: &origin.project,
+            storage: self.storage,
+            globals: &origin.globals,
+            caller_env: &origin.caller_env,
+            command: Some(self.name),
+            service: None,
+            name_resolution: None,
+        };
+        let planner = ServiceGroupPlanner {
+            context: &context,
+            name: self.name,
+            children: &self.children(),
+            network: self.network.as_ref().map(|(network, _)| network),
+            variables: self.variables,
+        };
         let mut info = effective_config(command).into_owned();
         let (mut image_identity, mut volume_locks) = (None, Vec::new());
-        if self.group.keeps_running() {
-            let context = self.planner.context;
+        if origin.group.keeps_running() {
             let image = context.image(&info.container)?;
-            image_identity = self.planner.image_identity(index);
+            image_identity = self.image_identity(index);
             info = service_defaults::apply(&info, &image)?;
             // The group's registration lacks the volumes of images that were built after the group started.
-            let owner = AnonymousVolumeOwner::service(self.planner.name, child);
+            let owner = AnonymousVolumeOwner::service(self.name, child);
             let volumes =
                 image_volumes::find(owner, context.find_container(&info.container)?, &info, &image)?;
             volume_locks = registry::lock_volumes(
@@ -133,14 +270,14 @@ impl GroupServiceStarter<'_> {
                 volumes.values().map(|volume| &volume.name),
             );
         }
-        let mut process = self.planner.plan(index, &info)?;
-        process.grace = self.group.stop_timeout(&info);
+        let mut process = planner.plan(index, &info)?;
+        process.grace = origin.group.stop_timeout(&info);
         process.service = ServiceProcessOptions {
             stop_signal: info.stop_signal.as_deref().and_then(signal_by_name),
-            reports_exec: self.group.keeps_running(),
-            has_own_session: stdin_source(self.group, &info) != ServiceStdinSource::Inherited,
+            reports_exec: origin.group.keeps_running(),
+            has_own_session: stdin_source(&origin.group, &info) != ServiceStdinSource::Inherited,
         };
-        let namespaces = match self.planner.network.zip(self.namespaces) {
+        let namespaces = match &self.network {
             Some((network, all)) => network
                 .attach(index, &mut process, all)
                 .with_action("join the network of the services")?,
@@ -150,6 +287,7 @@ impl GroupServiceStarter<'_> {
             process,
             namespaces,
             image_identity,
+            is_replaced: false,
             _volume_locks: volume_locks,
         })
     }
@@ -159,9 +297,10 @@ impl GroupServiceStarter<'_> {
         launcher: &RunningCommandEventLoop,
         index: usize,
     ) -> Result<ContainerProcessHandle, VaggaError> {
-        let (info, shared_network) = (self.planner.service(index)?.1.info(), self.shared_network);
-        let port_forwarder = match self.planner.network.zip(self.namespaces) {
-            Some((network, all)) if self.group.keeps_running() => {
+        let GroupService { command, origin, .. } = self.service(index)?;
+        let (info, shared_network) = (command.info().clone(), self.shared_network);
+        let port_forwarder = match &self.network {
+            Some((network, all)) if origin.group.keeps_running() => {
                 forward_ports(network.open_service_ports(index)?, all)?
             }
             _ => None,
@@ -187,6 +326,10 @@ impl GroupServiceStarter<'_> {
         running.port_forwarder = port_forwarder;
         Ok(running)
     }
+}
+
+fn no_such_service() -> VaggaError {
+    VaggaError::new("internal error: no such service; please report this bug")
 }
 
 pub(super) fn forward_ports(

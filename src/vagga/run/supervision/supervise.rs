@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use crate::vagga::config::command::ServiceGroupStopMode;
 use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
@@ -12,9 +13,10 @@ use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{RunningCommandEventLoop, ServiceProcessTable};
 use super::output::ServiceOutputForwarder;
-use super::service_starter::{forward_ports, stdin_source, GroupServiceStarter, ServiceGroupPlanner};
+use super::service_starter::{forward_ports, stdin_source, GroupService, GroupServiceStarter, ServiceOrigin};
 use super::single::{finish, set_banner};
 use super::status::TerminalStatusBlock;
+use super::update::GroupUpdate;
 use crate::vagga::ids;
 use crate::vagga::run::planning::spec::InvocationWideSettings;
 use crate::vagga::run::setup::group_network::ServiceGroupNetwork;
@@ -76,16 +78,23 @@ pub fn run(
             _port_forwarder = forward_ports(network.open_ports(), created)?;
         }
     }
+    let origin = Rc::new(ServiceOrigin {
+        project: context.project.clone(),
+        group: info.clone(),
+        globals: context.globals.clone(),
+        caller_env: context.caller_env.to_vec(),
+    });
+    let services = children.iter().map(|&(child, command)| GroupService {
+        name: child.into(),
+        command: command.clone(),
+        origin: origin.clone(),
+    });
     let mut starter = GroupServiceStarter {
-        planner: ServiceGroupPlanner {
-            context,
-            name,
-            children: &children,
-            network: network.as_ref(),
-            variables: &args.variables,
-        },
-        group: info,
-        namespaces: namespaces.as_ref(),
+        name,
+        storage: context.storage,
+        variables: &args.variables,
+        services: services.collect(),
+        network: network.zip(namespaces),
         shared_network: shared,
         planned: BTreeMap::new(),
     };
@@ -133,8 +142,17 @@ pub fn run(
     let starter = RefCell::new(starter);
     let mut start = |launcher: &RunningCommandEventLoop, index| starter.borrow_mut().start(launcher, index);
     let is_outdated = |index| starter.borrow().is_outdated(index);
+    let update =
+        |update: &GroupUpdate, group: &mut ServiceGroupStateMachine, output: &mut ServiceOutputForwarder| {
+            let mut starter = starter.borrow_mut();
+            // After an error, the services that were already added still need their index everywhere.
+            let result = starter.update(context.project, update);
+            propagate_update(&mut starter, update, group, output);
+            result
+        };
     let mut process_table = ServiceProcessTable::new(children.len(), &mut start);
     process_table.is_outdated = &is_outdated;
+    process_table.update = Some(&update);
     let result = launcher.supervise(&mut group, &mut process_table);
     let planned = starter.into_inner().planned.into_values();
     finish(
@@ -142,6 +160,29 @@ pub fn run(
         planned.map(|service| service.process).collect(),
         result,
     )
+}
+
+/// Passes the updated services of `starter` on to the state machine and the output.
+fn propagate_update(
+    starter: &mut GroupServiceStarter<'_>,
+    update: &GroupUpdate,
+    group: &mut ServiceGroupStateMachine,
+    output: &mut ServiceOutputForwarder,
+) {
+    let children = starter.children();
+    for (name, command) in children
+        .iter()
+        .filter(|(name, _)| update.services.contains_key(*name))
+    {
+        group.configure(name, supervision_rules(&update.group, command.info(), &children));
+    }
+    update.removed.iter().for_each(|name| group.remove(name));
+    let (names, stdin_sources): (Vec<_>, _) = children
+        .iter()
+        .map(|(name, command)| (*name, stdin_source(&update.group, command.info())))
+        .unzip();
+    output.set_services(&names, stdin_sources);
+    starter.planned.retain(|index, _| !group.is_removed(*index));
 }
 
 /// Returns the services that `args` selects. Fails with exit code 127 if there are none.

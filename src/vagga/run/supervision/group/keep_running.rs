@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use super::lifecycle::note;
-use super::member::{ServiceHealthcheckState, ServiceLifecyclePhase};
+use super::member::{ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules};
 use super::{
     signal_name, LauncherSupervisionMode, ServiceControlRequest, ServiceGroupAction, ServiceGroupStateMachine,
 };
@@ -51,6 +51,48 @@ impl ServiceGroupStateMachine {
         if let Some(member) = self.members.get_mut(child) {
             member.is_selected = false;
             member.mark_exited(false);
+        }
+    }
+
+    /// Replaces the rules of a service, or adds the service without starting it.
+    pub fn configure(&mut self, name: &str, rules: ServiceSupervisionRules) {
+        match self.members.iter_mut().find(|member| member.name == name) {
+            Some(member) => (member.rules, member.is_removed) = (rules, false),
+            None => {
+                let child = self.add(name, rules);
+                self.deselect(child);
+            }
+        }
+    }
+
+    /// Removes a service that has no process.
+    pub fn remove(&mut self, name: &str) {
+        if let Some(member) = self
+            .members
+            .iter_mut()
+            .find(|m| m.name == name && !m.is_running())
+        {
+            (member.is_removed, member.is_selected, member.failure_code) = (true, false, None);
+            member.mark_exited(false);
+        }
+    }
+
+    pub fn is_removed(&self, child: usize) -> bool {
+        self.members.get(child).is_none_or(|m| m.is_removed)
+    }
+
+    pub fn service_exit_code(&self, child: usize) -> Option<u8> {
+        self.members.get(child)?.exit_code
+    }
+
+    /// Sets whether `services` start without waiting for any other service.
+    pub fn skip_dependencies(&mut self, services: &[usize], skips: bool) {
+        let others =
+            Vec::from_iter((0..self.members.len()).filter(|other| skips && !services.contains(other)));
+        for child in services {
+            if let Some(member) = self.members.get_mut(*child) {
+                member.skipped_dependencies.clone_from(&others);
+            }
         }
     }
 

@@ -127,7 +127,10 @@ impl ServiceGroupStateMachine {
                 .after_start
                 .iter()
                 .filter(unless(ServiceGroupMember::has_started));
-            not_ready.chain(not_started).copied()
+            not_ready
+                .chain(not_started)
+                .copied()
+                .filter(|other| !m.skipped_dependencies.contains(other))
         })
     }
 
@@ -197,6 +200,7 @@ impl ServiceGroupStateMachine {
             member.should_restart(status, member.state == ServiceLifecyclePhase::Terminating);
         if let Some(member) = self.members.get_mut(child) {
             member.last_exit = Some(describe_exit(status));
+            member.exit_code = Some(status.exit_code());
         }
         let mut actions = self.free_terminal(child);
         let code = status.exit_code();

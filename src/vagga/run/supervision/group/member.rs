@@ -98,6 +98,12 @@ pub struct ServiceGroupMember {
     pub health: Option<ServiceHealthcheckState>,
     /// The exit code of the most recent start, if it failed in a `keep-running` group.
     pub failure_code: Option<u8>,
+    /// The exit code of the most recent process, once it has exited.
+    pub exit_code: Option<u8>,
+    /// The dependencies that `--no-deps` has left out of the most recent start request.
+    pub skipped_dependencies: Vec<usize>,
+    /// Whether the service has left the configuration. It keeps its index.
+    pub is_removed: bool,
     started_at: Option<Instant>,
 }
 
@@ -119,6 +125,9 @@ impl ServiceGroupMember {
             has_executed: false,
             health: None,
             failure_code: None,
+            exit_code: None,
+            skipped_dependencies: Vec::new(),
+            is_removed: false,
             started_at: None,
         }
     }
@@ -169,6 +178,7 @@ impl ServiceGroupMember {
         self.pid = pid;
         self.has_executed = !self.rules.reports_exec;
         self.failure_code = None;
+        self.exit_code = None;
         self.start_count = self.start_count.saturating_add(1);
         self.started_at = Some(now);
         self.waits_for_terminal = false;

@@ -1,0 +1,66 @@
+//! Brings the images of project commands up to date, except where a service could not see the change.
+
+use super::prerequisites::{self, ProjectCommandInvocation};
+use super::run::ensure_containers;
+use crate::vagga::build::mounted_sources::ServiceInputs;
+use crate::vagga::config::{ProjectCommandConfig, VaggaProject};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::options::ContainerRebuildPolicy;
+use crate::vagga::run::planning::volumes::DefaultMountConvention;
+use crate::vagga::storage::ProjectStorage;
+
+pub fn ensure(
+    project: &VaggaProject,
+    storage: &ProjectStorage,
+    tasks: &[ProjectCommandInvocation],
+    mode: ContainerRebuildPolicy,
+) -> Result<(), VaggaError> {
+    let checks_versions = project.settings.version_check
+        && matches!(
+            mode,
+            ContainerRebuildPolicy::Normal | ContainerRebuildPolicy::NoImageDownload
+        );
+    let (mut containers, mut unrecorded) = (Vec::new(), Vec::new());
+    for task in tasks {
+        let group = match project.config.commands.get(&task.name) {
+            Some(ProjectCommandConfig::Supervise(group)) if group.keeps_running() && checks_versions => group,
+            _ => {
+                containers.extend(prerequisites::containers(&project.config, task)?);
+                continue;
+            }
+        };
+        for (_, service) in prerequisites::selected_services(group, &task.arguments) {
+            let follows_compose = DefaultMountConvention::of(service).hides_project();
+            let inputs = follows_compose
+                .then(|| ServiceInputs::read(project, storage, group, service))
+                .flatten();
+            containers.extend(prerequisites::mounted_containers(&project.config, service).cloned());
+            if task.arguments.up.build
+                || !inputs
+                    .as_ref()
+                    .is_some_and(|inputs| inputs.match_current_image(storage))
+            {
+                containers.push(service.container.clone());
+            }
+            unrecorded.extend(inputs.map(|inputs| (group, service, inputs)));
+        }
+    }
+    containers
+        .iter()
+        .try_for_each(|name| super::names::check_container(&project.config, name).map(drop))?;
+    ensure_containers(project, storage, &containers, mode)?;
+    for (group, service, before) in unrecorded {
+        // The image may lack an edit that was made during its build.
+        if containers.contains(&service.container)
+            && ServiceInputs::read(project, storage, group, service).as_ref() == Some(&before)
+        {
+            if let Err(e) = before.record(storage) {
+                log::info!(
+                    "cannot record the inputs of container {:?}: {e}",
+                    service.container
+                );
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! Implements `vagga GROUP --watch`: copies changed files into services, and restarts or rebuilds them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::fd::BorrowedFd;
+
+use super::prerequisites::{selected_services, ProjectCommandInvocation};
+use super::run::{run_commands, RequestedProjectCommand};
+use crate::vagga::config::{ContainerCommandConfig, VaggaProject};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::run::attach::FileChangeHandler;
+use crate::vagga::run::keep_running::{self, group_config};
+use crate::vagga::run::setup::registry::RegisteredServiceGroup;
+use crate::vagga::run::supervision::background::PrerequisiteServices;
+use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
+use crate::vagga::run::watch::{sync, SourceWatcher};
+
+/// Starts to watch the project if `task` has `--watch`.
+pub fn prepare(
+    project: &VaggaProject,
+    task: &ProjectCommandInvocation,
+) -> Result<Option<SourceWatcher>, VaggaError> {
+    let Ok(group) = group_config(project, &task.name) else {
+        return Ok(None);
+    };
+    let services = selected_services(group, &task.arguments);
+    let has_rules = services.iter().any(|(_, service)| !service.watch.is_empty());
+    match (task.arguments.up.watch, has_rules) {
+        (true, true) => SourceWatcher::new(project, &services).map(Some),
+        (true, false) => Err(
+            VaggaError::new("--watch: none of the selected services has a watch rule")
+                .with_hint("add `develop.watch` to a Compose service, or `watch` to a service in vagga.yaml"),
+        ),
+        (false, true) if !task.arguments.up.no_deps => {
+            crate::report!(
+                "vagga: to apply your edits while the services run, use `vagga {} --watch`",
+                task.name
+            );
+            Ok(None)
+        }
+        (false, _) => Ok(None),
+    }
+}
+
+pub fn run(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    task: &ProjectCommandInvocation,
+    prerequisites: &PrerequisiteServices<'_>,
+    watcher: SourceWatcher,
+) -> Result<u8, VaggaError> {
+    let services = selected_services(group_config(project, &task.name)?, &task.arguments)
+        .into_iter()
+        .collect();
+    let mut session = WatchSession {
+        project,
+        globals,
+        services,
+        watcher,
+    };
+    keep_running::run(
+        project,
+        globals,
+        &task.name,
+        &task.arguments,
+        prerequisites,
+        Some(&mut session),
+    )
+}
+
+struct WatchSession<'a> {
+    project: &'a VaggaProject,
+    globals: &'a VaggaGlobalOptions,
+    services: BTreeMap<&'a str, &'a ContainerCommandConfig>,
+    watcher: SourceWatcher,
+}
+
+impl<'a> WatchSession<'a> {
+    /// Copies the changed files and restarts services. Returns the services that need a rebuild.
+    fn sync(&mut self, group: &RegisteredServiceGroup) -> Result<BTreeSet<&'a str>, VaggaError> {
+        let (all_changes, statuses) = (self.watcher.changes()?, group.service_statuses()?);
+        let pid_of = |name: &str| statuses.iter().find(|status| status.name == name)?.pid;
+        let (mut to_rebuild, mut to_restart) = (BTreeSet::new(), BTreeSet::new());
+        for changes in &all_changes {
+            let Some((&name, service)) = self.services.get_key_value(changes.service.as_str()) else {
+                continue;
+            };
+            // A service that has exited gets the files through its image.
+            let Some(pid) = pid_of(name).filter(|_| !changes.rule.rebuild) else {
+                // Other users of the image would lose their copied files at their next restart.
+                let users = self.services.iter().filter(|(other, info)| {
+                    info.container == service.container && !info.watch.is_empty() && pid_of(other).is_some()
+                });
+                to_rebuild.extend(users.map(|(other, _)| *other).chain([name]));
+                continue;
+            };
+            match (
+                sync::apply(self.project, service, pid, changes),
+                &changes.rule.target,
+            ) {
+                (Ok(()), Some(target)) => crate::report!("vagga: {name}: updated {}", target.display()),
+                (Ok(()), None) => {}
+                (Err(failure), _) => crate::report!("vagga: {name}: {failure}"),
+            }
+            to_restart.extend(changes.rule.restart.then_some(name));
+        }
+        for name in to_restart {
+            crate::report!("vagga: restarting {name}");
+            group.call(&ServiceGroupControlRequest::Restart(name.into()))?;
+        }
+        Ok(to_rebuild)
+    }
+
+    fn rebuild(&self, group: &str, services: &BTreeSet<&str>) -> Result<u8, VaggaError> {
+        let args = ["--detach", "--build", "--no-deps"]
+            .iter()
+            .chain(services)
+            .map(ToString::to_string)
+            .collect();
+        let globals = VaggaGlobalOptions {
+            no_prerequisites: true,
+            ..self.globals.clone()
+        };
+        // The changed file may be a Dockerfile, which is read with the project.
+        run_commands(
+            &super::dispatch::checked_project(&globals)?,
+            globals,
+            vec![RequestedProjectCommand {
+                name_or_alias: group.into(),
+                args,
+            }],
+        )
+    }
+}
+
+impl FileChangeHandler for WatchSession<'_> {
+    fn fd(&self) -> BorrowedFd<'_> {
+        self.watcher.fd()
+    }
+
+    fn apply_changes(&mut self, group: &RegisteredServiceGroup) -> Result<(), VaggaError> {
+        let mut is_first_round = true;
+        loop {
+            let services = self.sync(group)?;
+            if services.is_empty() {
+                return Ok(());
+            }
+            match self.rebuild(group.name(), &services) {
+                Err(interruption) if interruption.exit > 128 => return Err(interruption),
+                Err(failure) => crate::report!("vagga: {}", failure.report()),
+                // In later rounds, a service that exits at once would cause endless rebuilds.
+                Ok(_) if is_first_round => services
+                    .iter()
+                    .for_each(|name| self.watcher.repeat_initial_sync(name)),
+                Ok(_) => {}
+            }
+            is_first_round = false;
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Applies the current configuration to a running `keep-running` group, without touching unchanged services.
+
+use std::collections::BTreeMap;
+
+use super::planning::conflicts::ServiceGroupRecord;
+use super::setup::group_network::ServiceGroupNetwork;
+use super::setup::registry::RegisteredServiceGroup;
+use super::supervision::control::ServiceGroupControlRequest;
+use super::supervision::supervise::select_services;
+use super::supervision::update::GroupUpdate;
+use super::UserCommandArguments;
+use crate::vagga::clean;
+use crate::vagga::config::{ServiceGroupConfig, VaggaProject};
+use crate::vagga::failure::VaggaError;
+use crate::vagga::network::gateway::NetworkGateway;
+use crate::vagga::options::VaggaGlobalOptions;
+use crate::vagga::storage::AnonymousVolumeOwner;
+
+/// The state that one `vagga GROUP` command requests.
+pub struct DesiredGroup<'a> {
+    pub project: &'a VaggaProject,
+    pub globals: &'a VaggaGlobalOptions,
+    pub config: &'a ServiceGroupConfig,
+    pub record: &'a ServiceGroupRecord,
+    pub args: &'a UserCommandArguments,
+}
+
+impl DesiredGroup<'_> {
+    /// Returns the services that the command line names, without their dependencies.
+    fn named_services(&self) -> impl Iterator<Item = &str> {
+        select_services(&self.config.children, &self.args.up.named, &self.args.exclude)
+            .into_iter()
+            .map(|(name, _)| name)
+    }
+
+    /// Returns the value for [`GroupUpdate::services`].
+    fn changes(&self, running: &ServiceGroupRecord) -> BTreeMap<String, bool> {
+        let mut changes = BTreeMap::new();
+        for (name, command) in select_services(&self.config.children, &self.args.only, &self.args.exclude) {
+            let is_changed = !running.has_settings(&self.project.config, name, command.info());
+            if is_changed
+                || running
+                    .children
+                    .get(name)
+                    .is_some_and(|old| old.container != command.info().container)
+            {
+                changes.insert(name.into(), is_changed);
+            }
+        }
+        if self.args.up.force_recreate || self.args.up.renew_anonymous_volumes {
+            changes.extend(self.named_services().map(|name| (name.into(), true)));
+        }
+        // New services get their addresses at once, even if they do not start yet.
+        let added = self
+            .record
+            .attachments
+            .iter()
+            .filter(|(name, new)| !running.children.contains_key(*name) && new.fits(name, running));
+        changes.extend(added.map(|(name, _)| (name.clone(), true)));
+        changes
+    }
+
+    /// Returns a service whose new settings need a new network. Fails if the network settings are invalid.
+    pub fn find_incompatible(&self, running: &ServiceGroupRecord) -> Result<Option<String>, VaggaError> {
+        let changes = self.changes(running);
+        if changes.is_empty() {
+            return Ok(None);
+        }
+        ServiceGroupNetwork::new(&select_services(&self.config.children, &[], &[]), false, true)?;
+        // The forwarding rules in the gateway are installed only once.
+        let has_gateway = NetworkGateway::for_current_user().open().is_some();
+        Ok(changes.into_keys().find(|name| {
+            let ports = |record: &ServiceGroupRecord| {
+                record
+                    .children
+                    .get(name)
+                    .and_then(|child| child.published.clone())
+                    .unwrap_or_default()
+            };
+            has_gateway && ports(running) != ports(self.record)
+                || !self
+                    .record
+                    .attachments
+                    .get(name)
+                    .is_some_and(|new| new.fits(name, running))
+        }))
+    }
+
+    /// Sends the changed settings to `group`. They take effect with the next start request.
+    pub fn apply(&self, group: &RegisteredServiceGroup) -> Result<(), VaggaError> {
+        let (services, removed) = (self.changes(&group.record), self.handle_orphans(group)?);
+        if services.is_empty() && removed.is_empty() || group.record.attachments.is_empty() {
+            return Ok(());
+        }
+        for status in group.service_statuses()? {
+            if status.pid.is_some() && services.get(&status.name) == Some(&true) {
+                crate::report!("vagga: recreating {}", status.name);
+            }
+        }
+        if self.args.up.renew_anonymous_volumes {
+            // The removal of the services releases the locks on their volumes.
+            let renewed = Vec::from_iter(
+                self.named_services()
+                    .filter(|name| group.record.children.contains_key(*name))
+                    .map(String::from),
+            );
+            for name in &renewed {
+                group.call(&ServiceGroupControlRequest::Stop(name.clone()))?;
+            }
+            self.update(BTreeMap::new(), renewed).send(group)?;
+        }
+        let renewal = self.renew_volumes();
+        self.update(services, removed).send(group).and(renewal)
+    }
+
+    /// Implements `--renew-anon-volumes` for stopped services.
+    pub fn renew_volumes(&self) -> Result<(), VaggaError> {
+        if !self.args.up.renew_anonymous_volumes {
+            return Ok(());
+        }
+        let owners = Vec::from_iter(
+            self.named_services()
+                .map(|name| AnonymousVolumeOwner::service(&self.record.command, name)),
+        );
+        clean::remove_volumes(self.project, &|volume| {
+            owners.iter().any(|owner| owner.owns(volume))
+        })
+    }
+
+    /// Reports or stops the services that have left the configuration. Returns those that the group can drop.
+    fn handle_orphans(&self, group: &RegisteredServiceGroup) -> Result<Vec<String>, VaggaError> {
+        let mut removed = Vec::new();
+        for status in group.service_statuses()? {
+            let name = status.name;
+            let is_in_other_profile = self.project.is_compose_group(group.name())
+                && self.project.compose.services.contains_key(&name);
+            if self.config.children.contains_key(&name) || is_in_other_profile {
+                continue;
+            }
+            if status.is_unselected {
+                removed.push(name);
+            } else if self.args.up.remove_orphans {
+                crate::report!("vagga: removing the orphan service {name}");
+                group.call(&ServiceGroupControlRequest::Stop(name.clone()))?;
+                removed.push(name);
+            } else {
+                log::warn!("the orphan service {name:?} ({}) is no longer in the configuration; to remove it, add --remove-orphans", status.state);
+            }
+        }
+        Ok(removed)
+    }
+
+    fn update(&self, services: BTreeMap<String, bool>, removed: Vec<String>) -> GroupUpdate {
+        let mut config = self.project.config.clone();
+        config
+            .containers
+            .values_mut()
+            .for_each(|container| container.setup.clear());
+        GroupUpdate {
+            config,
+            group: self.config.clone(),
+            record: self.record.clone(),
+            caller_env: std::env::vars_os().collect(),
+            environ: self.globals.environ.clone(),
+            use_env: self.globals.use_env.clone(),
+            work_dir: self.project.work_dir.clone(),
+            services,
+            removed,
+        }
+    }
+}
