@@ -46,6 +46,7 @@ members() { member_list "$1" '[.members[].name] | join(" ")'; }
 set_up() { workstation verwalter setup --yes "$@"; }
 
 mesh_teardown() {
+    [ -n "${CLUSTER:-}" ] || return 0
     [ ! -e "$CLUSTER/capture" ] || capture_stop
     shop_report
     cluster_destroy

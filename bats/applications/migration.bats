@@ -37,6 +37,21 @@ read_token() { on alpha cantal read-token; }
     serves two
 }
 
+@test "an upgraded cluster keeps its ports for old clients and Prometheus" {
+    [ -x "${RELEASE_0_11:-}/bin/vagga" ] || skip 'needs RELEASE_0_11, the directory that `bats/fixtures/previous-release 0.11.0` prints'
+    PATH=$RELEASE_0_11/bin:$PATH shop_create alpha beta
+    token=$(read_token)
+    # Only this command uses the new programs. The workstation keeps the old ones.
+    workstation "$(command -v verwalter)" setup --yes
+    cmp "$(command -v verwalter)" "$CLUSTER/beta/local/bin/verwalter"
+    has_open_ports
+    scrape "$token"
+    release two
+    serves two
+    prints 'worker two started' shop _logs worker
+    workstation verwalter new blog
+}
+
 # interrupt TRANSPORT LINE: kills the migration a second after it has printed the line.
 interrupt() {
     background verwalter setup --yes --transport "$1"

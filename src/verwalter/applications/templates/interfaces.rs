@@ -11,6 +11,9 @@ use crate::verwalter::applications::node::wireguard_key;
 pub(super) use crate::verwalter::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
 use crate::verwalter::mesh::wireguard::{self, MTU as WIREGUARD_MTU, PORT as WIREGUARD_PORT};
 
+/// The routes with this metric take over when the tunnel is gone. The default route would send clear text.
+pub(super) const FALLBACK_METRIC: u32 = 1000;
+
 pub(super) fn exists(interface: &str) -> bool {
     NetlinkSocket::route()
         .and_then(|mut socket| socket.link(interface))
@@ -120,6 +123,10 @@ pub(super) fn setup_commands(topology: &NetworkTopology) -> String {
              link set dev {bridge} up\n\
              route replace {subnet} dev {remote_interface} src {own_address}\n"
         );
+        if remote_interface == WIREGUARD_INTERFACE {
+            commands +=
+                &format!("route replace unreachable {subnet} src {own_address} metric {FALLBACK_METRIC}\n");
+        }
     }
     commands
 }

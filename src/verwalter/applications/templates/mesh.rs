@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use super::interfaces::FALLBACK_METRIC;
 use super::network::run_ip;
 use super::ruleset::CLUSTER_PORTS;
 use super::topology::NetworkTopology;
@@ -19,8 +20,6 @@ use crate::verwalter::remote::source_address;
 
 const TABLE_NAME: &str = "verwalter-mesh";
 const DROPPED_COUNTER: &str = "dropped";
-/// The route with this metric takes over when the tunnel is gone. The default route would send clear text.
-const FALLBACK_METRIC: u32 = 1000;
 
 /// Returns whether the address, the firewall rules and the route through the tunnel exist.
 pub fn is_intact(mesh: &LocalMesh) -> bool {

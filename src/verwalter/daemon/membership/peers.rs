@@ -126,6 +126,10 @@ impl ClusterPeerTable {
     /// Drops the removed nodes, and selects the mesh addresses. During a migration, cantal reports other addresses.
     pub fn apply_member_list(&mut self, list: &MemberList) {
         self.all.retain(|id, _| !list.is_removed(*id));
+        // cantal keeps the address of a removed node in its options and in its saved peers.
+        let is_member = |seed: SocketAddr| list.members.iter().any(|member| seed.ip() == member.address);
+        self.pending_joins
+            .retain(|seed| !list.is_encrypted() || seed.parse().is_ok_and(is_member));
         for member in list.members.iter().filter(|_| list.is_encrypted()) {
             if let Some(peer) = self.all.get_mut(&member.machine_id) {
                 for address in peer.address.iter_mut().chain(&mut peer.agent) {
