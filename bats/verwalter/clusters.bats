@@ -25,7 +25,8 @@ setup() {
     run -1 verwalter new --no-apply shop
     [[ $output == *'one of these names: production, staging'* ]]
     verwalter clusters use production
-    verwalter new --no-apply shop
+    run -0 verwalter new --no-apply shop
+    [ "${lines[0]}" = 'using the cluster production' ]
     verwalter new --no-apply --cluster staging blog
     env -C git/staging/sandboxes verwalter new --no-apply wiki
     [ "$(cd git && echo */sandboxes/*)" = 'production/sandboxes/shop.yaml staging/sandboxes/blog.yaml staging/sandboxes/wiki.yaml' ]

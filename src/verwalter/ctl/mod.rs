@@ -86,7 +86,14 @@ pub fn run_with_client(
         }
         ["events", ref word @ ..] => events::print(&mut client, word.first().copied(), is_json),
         ["nodes"] => {
-            let nodes = show::nodes(&client.schedule()?, &client.nodes()?);
+            // A cluster has no schedule until its first application exists.
+            let has_schedule = !client.get("/v1/status")?["schedule_id"].is_null();
+            let schedule = if has_schedule {
+                client.schedule()?
+            } else {
+                Map::new()
+            };
+            let nodes = show::nodes(&schedule, &client.nodes()?);
             print_value(is_json, &nodes, show::nodes_text)
         }
         ["images", ref application @ ..] => print_value(

@@ -42,6 +42,10 @@ impl OwnedCluster {
     pub fn select(value: Option<&str>) -> Result<OwnedCluster, String> {
         let directory = clusters::select(value)?;
         let inventory = ClusterInventory::read(&directory)?;
+        if value.is_none() && clusters::known().len() > 1 {
+            let name = clusters::name_of(&directory).unwrap_or_else(|| directory.display().to_string());
+            print_stderr(&format!("using the cluster {name}\n"));
+        }
         Ok(OwnedCluster {
             destinations: inventory.addresses(),
             connection: OnceCell::new(),

@@ -20,6 +20,8 @@ pub const DEFAULT_DIRECTORY: &str = "cluster";
 const NODES_FILE: &str = "nodes.yaml";
 const DEFAULT_OWNER_KEY: &str = "~/.config/verwalter/owner";
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A relayed request first starts a session on the node, and SSH itself detects a dead node.
+const RELAYED_PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
 
 keys! {
     /// The content of `nodes.yaml`.
@@ -149,13 +151,16 @@ pub fn fetch_configuration(
     connection: &ClusterConnection,
     key: &Ed25519PrivateKey,
 ) -> Result<DeployPreflightResponse, String> {
-    let mut client = connection.client(PREFLIGHT_TIMEOUT)?;
+    let timeout = connection
+        .ssh()
+        .map_or(PREFLIGHT_TIMEOUT, |_| RELAYED_PREFLIGHT_TIMEOUT);
+    let mut client = connection.client(timeout)?;
     let path = format!("/v1/terms/{CONFIGURATION}");
     let mut request = |address| {
         let authorization = auth::sign_request(key, "GET", &path, &[], UnixTime::now());
         let call = OutgoingHttpRequest::new(HttpMethod::Get, address, &path)
             .header("Authorization", &authorization.unwrap_or_default())
-            .idle_timeout(PREFLIGHT_TIMEOUT);
+            .idle_timeout(timeout);
         let response = client.send_and_wait(call).map_err(|e| match connection.ssh() {
             Some(_) => e.to_string(),
             None => format!("{e}; check that the node is up and that its TCP port 8380 is open to this host"),

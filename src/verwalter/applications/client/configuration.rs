@@ -55,7 +55,8 @@ pub fn check_configuration(
     match existing.find(|name| !is_wanted(name)) {
         Some(name) => Err(format!(
             "the cluster has the application {name}, but the directory \"{}\" does not; restore \
-             {name}.yaml, or pass `--remove {name}` to stop the application and delete its releases",
+             {name}.yaml, or stop the application and delete its releases with `verwalter apps remove {name}` \
+             or `deploy --remove {name}`",
             dir.display()
         )),
         None => Ok(()),
