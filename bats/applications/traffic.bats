@@ -121,7 +121,7 @@ logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
             --referer "$URL/?hunter2" >/dev/null
         within 30 prints '^cantal_app_proxy_responses_total\{.*application="shop".*status="3xx".*\} 7$' metrics "$node"
         prints '^cantal_app_proxy_duration_seconds_bucket\{.*application="shop".*le="\+Inf".*\} [1-9]' metrics "$node"
-        prints "$node.* $CLUSTER_NET.1 GET shop.example.com/app 301 [0-9]+ B [0-9.]+ ms" shop _logs @requests
+        within 10 prints "$node.* $CLUSTER_NET.1 GET shop.example.com/app 301 [0-9]+ B [0-9.]+ ms" shop _logs @requests
         not grep -r hunter2 "$CLUSTER/$node/log"
     done
     not prints @requests shop _logs
@@ -187,9 +187,9 @@ print(client.recv(512))' "$(machine_address "$1")"
 
 # bats test_tags=long
 @test "keep-alive applies connection reuse to all requests or to none" {
-    configure <<<'sites: {shop.example.com: {keep-alive: true}}'
+    configure <<<'sites: {shop.example.com: {keep-alive: all}}'
     for node in $NODES; do reuses_connections "$node" --data order; done
-    configure <<<'sites: {shop.example.com: {keep-alive: false}}'
+    configure <<<'sites: {shop.example.com: {keep-alive: none}}'
     for node in $NODES; do prints '^1000 ' new_connections "$node"; done
     configure </dev/null
 }
@@ -215,9 +215,9 @@ print(client.recv(512))' "$(machine_address "$1")"
         run: [etcd, --data-dir=/tmp/etcd, "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://etcd:2379"]
 YAML
     shop _deploy
-    configure </dev/null
+    workstation verwalter domains add shop live.example.com=etcd
     echo 'sites: {live.example.com: {grpc: true}}' >>cluster/sandboxes/shop.yaml
-    workstation verwalter new shop --domain live.example.com=etcd
+    workstation verwalter apply
     cp "$CLUSTER/workstation/hosts" "$BATS_TEST_TMPDIR/"
     etcdctl() { workstation etcdctl --endpoints https://live.example.com:443 --cacert "$CLUSTER/ca/root.pem" "$@"; }
     for node in $NODES; do

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::keys::keys;
+use serde_derive::{Deserialize, Serialize};
+
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::config::ConfigValueSchema;
 
 keys! {
     /// The proxy settings of one domain, including its path routes.
@@ -28,7 +31,10 @@ keys! {
         grpc: bool,
         /// Whether all requests, or none, reuse connections to the service. By default, only GET and HEAD do.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        keep_alive: Option<bool>,
+        keep_alive: Option<KeepAlive>,
+        /// Turns off the request log, and with it the request metrics and the alert on server errors.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        unlogged: bool,
         /// Your own certificate chain in PEM format, as `verwalter domains add --certificate` writes it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         certificate: Option<String>,
@@ -39,4 +45,16 @@ keys! {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         caddy: Option<String>,
     }
+}
+
+/// The requests that reuse connections. A schedule omits `false`, so an optional boolean would not work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum KeepAlive {
+    All,
+    None,
+}
+
+impl HasConfigSchema for KeepAlive {
+    const KIND: ConfigValueSchema = ConfigValueSchema::Choice(&["all", "none"]);
 }

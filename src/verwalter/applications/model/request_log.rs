@@ -1,65 +1,56 @@
-//! The request log of an application, which Caddy writes and rotates on each node.
+//! The request log of an application on one node.
+//!
+//! Caddy 2.6 encodes each request twice for every log of the server, so all applications share one log there.
+//! The daemon copies each line to the log of its application.
 
 use std::borrow::Cow;
-use std::fs;
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use serde_derive::Deserialize;
 
+use crate::lithos_config::output_log::rotated_path;
+use crate::sys::fs::try_lock_file;
 use crate::sys::time::UnixTime;
 use crate::verwalter::distribution::manifest::is_application_name;
 
-pub const DIRECTORY: &str = "/var/log/caddy";
+pub const PROXY_LOG_DIR: &str = "/var/log/caddy";
+pub const PROXY_LOG: &str = "/var/log/caddy/verwalter.log";
 /// The name under which requests appear among the processes of a log. No process can have this name.
 pub const PROCESS_NAME: &str = "@requests";
+const MAX_FILE_BYTES: u64 = 10 << 20;
+const ROTATED_FILE_COUNT: u32 = 3;
 
 /// Returns `None` if `application` cannot be part of a file name.
 pub fn path(application: &str) -> Option<PathBuf> {
-    is_application_name(application).then(|| format!("{DIRECTORY}/{application}{PROCESS_NAME}.log").into())
+    is_application_name(application).then(|| format!("/var/log/verwalter-requests/{application}.log").into())
 }
 
-/// Returns the rotated files, newest first, or `None` if `log` is not a request log.
-pub fn rotated_files(log: &Path) -> Option<Vec<PathBuf>> {
-    let stem = log
-        .file_stem()?
-        .to_str()
-        .filter(|stem| stem.ends_with(PROCESS_NAME))?;
-    // Caddy appends the time of the rotation.
-    let prefix = format!("{stem}-");
-    let entries = fs::read_dir(log.parent()?).ok()?.flatten();
-    let rotated = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix));
-    let mut paths = Vec::from_iter(rotated.map(|entry| entry.path()));
-    paths.sort_by(|a, b| b.cmp(a));
-    Some(paths)
-}
-
-/// Returns the Caddy directive that writes the log. Headers and query strings can contain credentials.
-pub fn directive(log: &Path) -> String {
-    format!(
-        "log {{
-\toutput file {} {{
-\t\troll_size 10MiB
-\t\troll_keep 3
-\t\troll_uncompressed
-\t}}
-\tformat filter {{
-\t\twrap json {{
-\t\t\tlevel_key \"\"
-\t\t\tname_key \"\"
-\t\t\tmessage_key \"\"
-\t\t}}
-\t\tfields {{
-\t\t\trequest>uri regexp \\?.* \"\"
-\t\t\trequest>headers delete
-\t\t\trequest>tls delete
-\t\t\tresp_headers delete
-\t\t\tuser_id delete
-\t\t}}
-\t}}
-}}
-",
-        log.display()
-    )
+/// Appends complete lines, and rotates the log if it is full.
+pub fn append(log: &Path, lines: &str) -> io::Result<()> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o750)
+        .create(log.parent().unwrap_or(log))?;
+    let mut file = OpenOptions::new().append(true).create(true).open(log)?;
+    file.write_all(lines.as_bytes())?;
+    if file.metadata()?.len() < MAX_FILE_BYTES {
+        return Ok(());
+    }
+    // While a reader holds the lock, the rotation is left to the next call.
+    let Some(_lock) = try_lock_file(file, true)? else {
+        return Ok(());
+    };
+    let rotated = |number: u32| rotated_path(log, &number.to_string());
+    for number in (1..ROTATED_FILE_COUNT)
+        .rev()
+        .filter(|number| rotated(*number).exists())
+    {
+        fs::rename(rotated(number), rotated(number + 1))?;
+    }
+    fs::rename(log, rotated(1))
 }
 
 #[derive(Deserialize)]
@@ -91,6 +82,16 @@ impl LoggedRequest<'_> {
         serde_json::from_str(line).ok()
     }
 
+    /// Returns the requested domain in lower case, without a port.
+    pub fn domain(&self) -> String {
+        self.request
+            .host
+            .split(':')
+            .next()
+            .unwrap_or_default()
+            .to_ascii_lowercase()
+    }
+
     pub fn time(&self) -> UnixTime {
         UnixTime::from_millis((self.unix_seconds * 1000.0) as u64)
     }
@@ -116,17 +117,15 @@ mod tests {
     use crate::sys::fs::tests::TestTempDir;
 
     #[test]
-    fn rotated_files_belong_to_one_application() {
+    fn rotation_keeps_the_newest_files() {
         let dir = TestTempDir::new();
-        let names = [
-            "shop@requests-2026-02.log",
-            "shop@requests-2026-01.log",
-            "shop@requests.log",
-            "shop-2@requests-2026-01.log",
-        ];
-        let paths = names.map(|name| dir.0.join(name));
-        paths.iter().for_each(|path| fs::write(path, "").unwrap());
-        assert_eq!(rotated_files(&paths[2]).unwrap(), paths[..2]);
-        assert_eq!(rotated_files(&dir.0.join("shop.log")), None);
+        let log = dir.0.join("shop.log");
+        for letter in ["a", "b", "c", "d"] {
+            append(&log, &letter.repeat(MAX_FILE_BYTES as usize)).unwrap();
+        }
+        append(&log, "e").unwrap();
+        let first_byte =
+            |suffix| fs::read(format!("{}{suffix}", log.display())).map_or(b'-', |bytes| bytes[0]);
+        assert_eq!(&["", ".1", ".2", ".3", ".4"].map(first_byte), b"edcb-");
     }
 }

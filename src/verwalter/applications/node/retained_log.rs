@@ -10,7 +10,6 @@ use std::{fmt, iter};
 
 use crate::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
 use crate::sys::fs::{try_lock_file, FileLock};
-use crate::verwalter::applications::model::request_log;
 
 /// The most that one read returns. It bounds memory use, and the time for which the daemon's event loop blocks.
 pub const CHUNK_BYTES: u64 = 1 << 20;
@@ -160,8 +159,7 @@ impl LockedLogFiles {
             file => Some(try_lock_file(file?, false)?.ok_or(LogReadError::Rotating)?),
         };
         let numbered = (1..).map(|number: u32| rotated_path(log, &number.to_string()));
-        let mut rotated = request_log::rotated_files(log)
-            .unwrap_or_else(|| numbered.take_while(|path| path.exists()).collect());
+        let mut rotated = Vec::from_iter(numbered.take_while(|path| path.exists()));
         if rotated.is_empty() {
             // Without rotation settings, lithos uses these names.
             rotated = vec![rotated_path(log, "previous"), rotated_path(log, "first")];

@@ -8,6 +8,7 @@ mod caddy_options;
 mod certificate;
 mod forwarding;
 mod https;
+mod proxy_log;
 pub mod responses;
 mod site_conflicts;
 mod tls_handshake;

@@ -1,12 +1,9 @@
-//! Follows the request logs, counts each application's responses, and detects sustained server errors.
+//! Assigns Caddy's requests to their applications, counts the responses, and detects sustained server errors.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::PathBuf;
 use std::time::Duration;
 
+use super::proxy_log::ProxyLogFollower;
 use super::CheckFailure;
 use crate::sys::time::MonotonicTime;
 use crate::verwalter::applications::model::request_log::{self, LoggedRequest};
@@ -42,65 +39,6 @@ impl ResponseCounts {
                 1;
             self.duration_sum_secs += request.duration_secs;
         }
-    }
-}
-
-struct LogFollower {
-    path: PathBuf,
-    file: Option<BufReader<File>>,
-    partial_line: Vec<u8>,
-}
-
-impl LogFollower {
-    /// Skips the existing lines, which an earlier run of the daemon has counted.
-    fn new(path: PathBuf) -> LogFollower {
-        let mut follower = LogFollower {
-            path,
-            file: None,
-            partial_line: Vec::new(),
-        };
-        follower.file = follower.open(SeekFrom::End(0)).ok();
-        follower
-    }
-
-    fn open(&self, start: SeekFrom) -> io::Result<BufReader<File>> {
-        // The directory belongs to Caddy's user.
-        let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
-        let mut file = OpenOptions::new()
-            .read(true)
-            .custom_flags(flags)
-            .open(&self.path)?;
-        file.seek(start)?;
-        Ok(BufReader::new(file))
-    }
-
-    fn count_new_lines(&mut self, counts: &mut ResponseCounts) -> io::Result<()> {
-        let current = fs::metadata(&self.path)?;
-        let is_same_file = match &mut self.file {
-            Some(file) => {
-                file.get_ref().metadata()?.ino() == current.ino() && file.stream_position()? <= current.len()
-            }
-            None => false,
-        };
-        if !is_same_file {
-            self.read_to_end(counts)?;
-            self.partial_line.clear();
-            self.file = Some(self.open(SeekFrom::Start(0))?);
-        }
-        self.read_to_end(counts)
-    }
-
-    fn read_to_end(&mut self, counts: &mut ResponseCounts) -> io::Result<()> {
-        let (Some(file), line) = (&mut self.file, &mut self.partial_line) else {
-            return Ok(());
-        };
-        while file.read_until(b'\n', line)? > 0 && line.ends_with(b"\n") {
-            if let Some(request) = std::str::from_utf8(line).ok().and_then(LoggedRequest::parse) {
-                counts.add(&request);
-            }
-            line.clear();
-        }
-        Ok(())
     }
 }
 
@@ -144,7 +82,8 @@ impl ErrorPeriod {
 
 #[derive(Default)]
 pub struct ResponseMonitor {
-    applications: BTreeMap<String, (LogFollower, ErrorPeriod)>,
+    log: Option<ProxyLogFollower>,
+    errors: BTreeMap<String, ErrorPeriod>,
 }
 
 impl ResponseMonitor {
@@ -154,37 +93,50 @@ impl ResponseMonitor {
         topology: &NetworkTopology,
         now: MonotonicTime,
     ) -> BTreeMap<String, ResponseCounts> {
-        let mut all_counts = BTreeMap::new();
+        let (mut owners, mut requests) = (BTreeMap::new(), BTreeMap::new());
         for (name, _, network) in topology.networks() {
-            let Some(path) = request_log::path(name).filter(|_| !network.domains.is_empty()) else {
-                continue;
+            owners.extend(network.domains.keys().map(|domain| (domain.as_str(), name)));
+        }
+        // Caddy creates the file at the first request.
+        let _ = self.log.get_or_insert_default().read_new_lines(|line| {
+            let Some(request) = LoggedRequest::parse(line) else {
+                return;
             };
-            let entry = self.applications.entry(name.into());
-            let (log, errors) = entry.or_insert_with(|| (LogFollower::new(path), ErrorPeriod::default()));
-            let mut counts = ResponseCounts::default();
-            // Caddy creates the file at the first request.
-            let _ = log.count_new_lines(&mut counts);
-            let is_closed = network.maintenance.is_some() || network.services.is_empty();
-            if is_closed {
-                *errors = ErrorPeriod::default();
-            } else {
+            let domain = request.domain();
+            let by_wildcard = || owners.get(&*format!("*.{}", domain.split_once('.')?.1));
+            if let Some(name) = owners.get(&*domain).or_else(by_wildcard) {
+                let (counts, lines): &mut (ResponseCounts, String) = requests.entry(*name).or_default();
+                counts.add(&request);
+                lines.push_str(line);
+            }
+        });
+        let (mut all_counts, mut previous) = (BTreeMap::new(), std::mem::take(&mut self.errors));
+        for (name, _, network) in topology
+            .networks()
+            .filter(|(_, _, network)| !network.domains.is_empty())
+        {
+            let (counts, lines) = requests.remove(name).unwrap_or_default();
+            if let Some(log) = request_log::path(name).filter(|_| !lines.is_empty()) {
+                // A full disk has its own alert.
+                request_log::append(&log, &lines)
+                    .unwrap_or_else(|e| log::debug!("cannot write {}: {e}", log.display()));
+            }
+            if network.maintenance.is_none() && !network.services.is_empty() {
+                let mut errors = previous.remove(name).unwrap_or_default();
                 errors.record(
                     counts.by_status_class.iter().sum(),
                     counts.by_status_class[4],
                     now,
                 );
+                self.errors.insert(name.into(), errors);
             }
             all_counts.insert(name.to_owned(), counts);
         }
-        self.applications.retain(|name, _| all_counts.contains_key(name));
         all_counts
     }
 
     pub(super) fn failures(&self) -> impl Iterator<Item = CheckFailure> + '_ {
-        let failing = self
-            .applications
-            .iter()
-            .filter(|(_, (_, errors))| errors.is_outage());
+        let failing = self.errors.iter().filter(|(_, errors)| errors.is_outage());
         failing.map(|(name, _)| CheckFailure {
             kind: ClusterProblemKind::Responses,
             subject: subject(name),
@@ -202,10 +154,7 @@ pub fn subject(application: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     /// Returns the first and the last second of the outage. `traffic` maps a second to its responses and errors.
     fn outage(traffic: impl Fn(u64) -> (u64, bool)) -> Option<(u64, u64)> {
@@ -233,31 +182,5 @@ mod tests {
             outage(|second| (u64::from(second % 60 == 0 && second <= 300), true)),
             Some((240, 598))
         );
-    }
-
-    #[test]
-    fn each_new_line_counts_once_across_rotation_and_truncation() {
-        let dir = TestTempDir::new();
-        let path = dir.0.join("log");
-        let line = |status: u16| {
-            let request = r#"{"remote_ip":"::1","method":"GET","host":"a.org","uri":"/\"x"}"#;
-            format!("{{\"ts\":1.5,\"request\":{request},\"duration\":0.25,\"size\":1,\"status\":{status}}}\n")
-        };
-        let append = |text: &str| {
-            let mut file = OpenOptions::new().append(true).create(true).open(&path).unwrap();
-            file.write_all(text.as_bytes()).unwrap();
-        };
-        append(&line(200));
-        let (mut follower, mut counts) = (LogFollower::new(path.clone()), ResponseCounts::default());
-        append(&line(200)[..30]);
-        follower.count_new_lines(&mut counts).unwrap();
-        append(&line(200)[30..]);
-        fs::rename(&path, dir.0.join("old")).unwrap();
-        append(&(line(502) + "damaged\n" + &line(0)));
-        follower.count_new_lines(&mut counts).unwrap();
-        fs::write(&path, line(404)).unwrap();
-        follower.count_new_lines(&mut counts).unwrap();
-        assert_eq!(counts.by_status_class, [1, 1, 0, 1, 1]);
-        assert_eq!((counts.by_duration[5], counts.duration_sum_secs), (3, 0.75));
     }
 }

@@ -16,7 +16,9 @@ use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use super::topology::NetworkTopology;
-use super::{caddy_files, caddy_reload, caddy_site, console_site, rollout_assets, BuiltinRenderSteps};
+use super::{
+    caddy_files, caddy_log, caddy_reload, caddy_site, console_site, rollout_assets, BuiltinRenderSteps,
+};
 use crate::verwalter::applications::model::sites::whole_domains;
 use crate::verwalter::applications::model::variables::NetworkMember;
 use crate::verwalter::applications::node::programs::CADDY;
@@ -165,12 +167,12 @@ pub(super) fn origin(text: &str) -> CaddyfileOrigin {
 }
 
 pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
-    let mut body = format!("{{\n\tadmin unix/{ADMIN_SOCKET}\n\timport {OPTIONS_DIR}/*.caddy\n}}\n");
+    let mut body = String::new();
     let mut plain_sites = Vec::new();
     let reload_directives = caddy_reload::site_directives();
-    for (application, _, network) in topology.networks() {
+    for (_, _, network) in topology.networks() {
         for domain in whole_domains(&network.domains) {
-            let directives = caddy_site::indent(&caddy_site::directives(application, network, domain));
+            let directives = caddy_site::indent(&caddy_site::directives(network, domain));
             body += &format!("\nhttps://{domain} {{\n{directives}{reload_directives}}}\n");
             plain_sites.push(format!("http://{domain}"));
         }
@@ -182,7 +184,9 @@ pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
     if !plain_sites.is_empty() {
         body += &plain_http_site(topology, &plain_sites.join(", "));
     }
-    body += &format!("\nimport {SITES_DIR}/*.caddy\n");
+    let log = caddy_log::global_option(&body);
+    let options = format!("{{\n\tadmin unix/{ADMIN_SOCKET}\n{log}\timport {OPTIONS_DIR}/*.caddy\n}}\n");
+    body = format!("{options}{body}\nimport {SITES_DIR}/*.caddy\n");
     format!("{}\n{body}", header(&body))
 }
 

@@ -36,8 +36,8 @@ pub(super) fn install(
         return Ok(());
     }
     // Caddy's package creates the directory, but /var/log may be a tmpfs.
-    if fs::create_dir(request_log::DIRECTORY).is_ok() {
-        give_to_caddy(request_log::DIRECTORY.as_ref())?;
+    if fs::create_dir(request_log::PROXY_LOG_DIR).is_ok() {
+        give_to_caddy(request_log::PROXY_LOG_DIR.as_ref())?;
     }
     for (domain, site) in sites(topology) {
         let path = certificate_path(site).filter(|path| !path.exists());

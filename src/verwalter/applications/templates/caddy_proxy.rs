@@ -7,7 +7,7 @@
 //! | POST, PUT or PATCH with a larger or streamed body | New | Fails |
 //!
 //! A server may close an idle connection just when the next request is sent. Only a GET or HEAD can be repeated
-//! safely in that case, so other methods reuse connections only with `keep-alive: true`.
+//! safely in that case, so other methods reuse connections only with `keep-alive: all`.
 //!
 //! nftables selects an instance for each new connection, so a connection must not be reused for long. Caddy has no
 //! maximum age for connections, but it keeps a pool for each spelling of an address. The upstream is therefore written
@@ -17,7 +17,7 @@ use std::net::SocketAddrV4;
 
 use super::caddy_site::{block, file_exists, matcher};
 use super::rollout_assets;
-use crate::lithos_config::sites::SiteConfig;
+use crate::lithos_config::sites::{KeepAlive, SiteConfig};
 
 /// The time for which a request waits for a ready instance.
 const RETRY_SECS: u32 = 5;
@@ -41,7 +41,8 @@ const LAST_UPSTREAM: &str = "{http.reverse_proxy.upstream.hostport}";
 /// response. The reader that enforces the limit remembers the end of the body, so it never reads the closed body.
 pub(super) fn body_directives() -> String {
     format!("@small_body {SMALL_BODY}\nvars @small_body buffered_body {{http.request.body}}\n")
-        + &block("request_body", "max_size 1TB\n")
+        + "@has_body not method GET HEAD\n"
+        + &block("request_body @has_body", "max_size 1TB\n")
 }
 
 #[derive(Clone, Copy)]
@@ -98,7 +99,7 @@ impl RouteProxy<'_> {
         let is_unbuffered = format!("{condition}method POST PUT PATCH\nnot {SMALL_BODY}\n");
         text += &self.http_proxy("unbuffered", &is_unbuffered, Connections::New, "");
         let connections = match self.site.keep_alive {
-            Some(true) => Connections::Reused,
+            Some(KeepAlive::All) => Connections::Reused,
             _ => Connections::New,
         };
         text + &self.http_proxy("route", condition, connections, &retry_options(self.retry_secs()))

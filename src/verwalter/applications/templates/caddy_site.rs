@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::net::SocketAddrV4;
 
 use super::caddy_files::certificate_path;
+use super::caddy_log;
 use super::caddy_proxy::{body_directives, RouteProxy};
 use crate::lithos_config::sites::SiteConfig;
-use crate::verwalter::applications::model::request_log;
 use crate::verwalter::applications::model::sites::split_route;
 use crate::verwalter::applications::model::variables::ApplicationNetwork;
 
@@ -21,7 +21,7 @@ pub(super) fn block(header: &str, body: &str) -> String {
     format!("{header} {{\n{}}}\n", indent(body))
 }
 
-pub(super) fn directives(application: &str, network: &ApplicationNetwork, domain: &str) -> String {
+pub(super) fn directives(network: &ApplicationNetwork, domain: &str) -> String {
     let default = SiteConfig::default();
     let site = network.sites.get(domain).unwrap_or(&default);
     let mut text = match (&site.redirect, &network.maintenance) {
@@ -33,10 +33,13 @@ pub(super) fn directives(application: &str, network: &ApplicationNetwork, domain
         text += &format!("tls {0} {0}\n", path.display());
     }
     // Caddy 2.6 supports only one log for each site.
-    let mut own_lines = site.caddy.iter().flat_map(|own| own.lines());
-    let has_own_log = own_lines.any(|line| line.split_whitespace().next() == Some("log"));
-    if let Some(log) = request_log::path(application).filter(|_| !has_own_log) {
-        text += &request_log::directive(&log);
+    if !site.unlogged
+        && site
+            .caddy
+            .as_ref()
+            .is_none_or(|own| caddy_log::count_logs(own) == 0)
+    {
+        text += &caddy_log::site_directive();
     }
     if !site.passwords.is_empty() {
         let users = Vec::from_iter(

@@ -11,6 +11,7 @@
 //! | `caddy` | the Caddyfile |
 //! | `caddy_site` | the directives of one domain: its settings and routes |
 //! | `caddy_proxy` | the proxying of one route: connection reuse and retries |
+//! | `caddy_log` | the access log |
 //! | `caddy_files` | the owner's certificates and the log directory |
 //! | `rollout_assets` | finds a page's assets while two releases run |
 //! | `port_forwarding` | the published TCP and UDP ports |
@@ -21,6 +22,7 @@
 mod application;
 mod caddy;
 mod caddy_files;
+mod caddy_log;
 mod caddy_proxy;
 mod caddy_reload;
 mod caddy_site;

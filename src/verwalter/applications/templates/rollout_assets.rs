@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use super::topology::NetworkTopology;
 use super::BuiltinRenderSteps;
 use crate::metrics::instance::ServiceInstancePhase;
+use crate::sys::fs::replace;
 use crate::verwalter::applications::model::variables::NetworkService;
 use crate::verwalter::instances::state::ReportedInstancePhase;
 use crate::verwalter::instances::ServiceInstanceStatus;
@@ -40,7 +41,7 @@ pub(super) fn update_markers(
         .filter(|path| !path.exists() && !steps.is_dry_run())
     {
         fs::create_dir_all(MARKER_DIR)
-            .and_then(|()| fs::write(path, ""))
+            .and_then(|()| replace(path, b"", 0o644))
             .map_err(|e| {
                 format!(
                     "cannot create {}: {e}; check the free space in /run",

@@ -8,10 +8,9 @@ use serde_json::{from_value, json, Value};
 use super::caddy::{self, CaddyfileOrigin};
 use super::ruleset::{self, HostFirewallFacts};
 use super::topology::{NetworkTopology, SavedNetworkState};
-use super::{application, caddy_site, interfaces, BuiltinTemplate};
+use super::{application, interfaces, BuiltinTemplate};
 use crate::config::keys::HasConfigSchema;
 use crate::config::YamlDocument;
-use crate::verwalter::applications::model::request_log;
 use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
 
 const HOSTILE_TEXTS: [&str; 10] = [
@@ -91,14 +90,11 @@ fn names_of_nodes_applications_and_services_are_not_written_to_the_network_confi
         let topology = topology(node, variables).unwrap();
         [
             table(node, variables),
-            // The first line has a checksum.
-            caddy::caddyfile(&topology).split_once('\n').unwrap().1.into(),
+            caddy::caddyfile(&topology),
             interfaces::tunnel_peers(&topology),
         ]
     };
-    // A valid name appears in the path of the request log. An application with any other name has no log.
-    let log = caddy_site::indent(&request_log::directive(&request_log::path("shop").unwrap()));
-    let expected = generate("alpha", &variables()).map(|file| file.replace(&log, ""));
+    let expected = generate("alpha", &variables());
     for text in HOSTILE_TEXTS {
         let mut renamed = variables().to_string();
         for name in ["alpha", "shop", "web"] {
