@@ -114,8 +114,8 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "mesh",
         about: "Test the WireGuard tunnels of this node",
-        tool: || super::mesh::command::TOOL.untyped(),
-        main: super::mesh::command::main,
+        tool: || provision::mesh_command::TOOL.untyped(),
+        main: provision::mesh_command::main,
     },
     MulticallSubcommand {
         name: "plan",

@@ -29,16 +29,13 @@ use crate::sys::random;
 use crate::verwalter::distribution::messages::ClusterJoinSettings;
 use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use crate::verwalter::facts::MAX_ZONE_BYTES;
+pub use crate::verwalter::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT, OPTIONS_FILE};
 use crate::verwalter::mesh::{LocalMesh, DEFAULT_STORAGE_DIR};
 use crate::verwalter::port_check::PortCheckHost;
 use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
 use crate::verwalter::secrets_key;
 
-/// The environment file of `verwalter.service`.
-pub const OPTIONS_FILE: &str = "/etc/default/verwalter";
-pub const CANTAL_OPTIONS_FILE: &str = "/etc/default/cantal";
 pub const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
-pub const CANTAL_PORT: u16 = 22682;
 /// The cluster name that the `init` command uses. The cluster key is enough to tell clusters apart, but the
 /// monitoring agent cantal also requires a name.
 const DEFAULT_CLUSTER_NAME: &str = "cluster";

@@ -10,7 +10,11 @@ use std::path::Path;
 use super::links::SavedEndpoints;
 use super::LocalMesh;
 use crate::sys::fs::replace;
-use crate::verwalter::ctl::setup::{CANTAL_OPTIONS_FILE, CANTAL_PORT, OPTIONS_FILE};
+
+/// The environment file of `verwalter.service`.
+pub const OPTIONS_FILE: &str = "/etc/default/verwalter";
+pub const CANTAL_OPTIONS_FILE: &str = "/etc/default/cantal";
+pub const CANTAL_PORT: u16 = 22682;
 
 /// An environment file with a line such as `CANTAL_OPTIONS="--host 0.0.0.0"`.
 struct OptionFile {

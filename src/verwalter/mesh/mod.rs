@@ -9,14 +9,10 @@
 //! | `wireguard` | reads and changes the peers of the interface |
 //! | `links` | tests the tunnels, and finds and saves working endpoints |
 //! | `daemon_options` | moves the daemons' listeners into the mesh and back |
-//! | `command` | `verwalter mesh`, which `setup` and the daemon run on a node |
-//! | `monitor` | the daemon's probes, which start repairs and name broken tunnels |
 
-pub mod command;
 pub mod daemon_options;
 pub mod links;
 mod member_list;
-pub mod monitor;
 pub mod wireguard;
 
 use std::net::{IpAddr, UdpSocket};
@@ -32,7 +28,7 @@ pub fn has_address(address: IpAddr) -> bool {
 }
 
 /// Returns a command that runs this program, even if an upgrade has replaced its file.
-fn own_command(arguments: &[&str], storage: &Path) -> Command {
+pub fn own_command(arguments: &[&str], storage: &Path) -> Command {
     let mut command = Command::new("/proc/self/exe");
     std::os::unix::process::CommandExt::arg0(&mut command, "verwalter");
     command.args(arguments).arg("--storage-dir").arg(storage);
@@ -40,7 +36,7 @@ fn own_command(arguments: &[&str], storage: &Path) -> Command {
     command
 }
 
-fn restore_command(storage: &Path) -> Command {
+pub fn restore_command(storage: &Path) -> Command {
     own_command(&["render", "--restore-network"], storage)
 }
 

@@ -8,13 +8,13 @@ use std::path::Path;
 
 use rustc_serialize::hex::ToHex;
 
+use super::mesh_command::NodeMeshState;
 use super::server::SetupServer;
 use super::ssh::quote;
 use super::{read_optional, write_file};
 use crate::cluster::subnet::IpSubnet;
 use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::sys::random;
-use crate::verwalter::mesh::command::NodeMeshState;
 use crate::verwalter::mesh::links::MeshLink;
 use crate::verwalter::mesh::{wireguard, MemberList, MeshMember, MeshStage, SignedMemberList};
 use crate::verwalter::transport::openssh::known_hosts_text;

@@ -5,12 +5,12 @@
 
 use std::net::IpAddr;
 
+use super::mesh_command::NodeMeshState;
 use super::server::SetupServer;
 use super::wait::{wait_for_leader, wait_until};
 use super::{firewall, members, print_line};
 use crate::secrets::Ed25519PrivateKey;
 use crate::verwalter::ctl::setup::CANTAL_PORT;
-use crate::verwalter::mesh::command::NodeMeshState;
 use crate::verwalter::mesh::{MemberList, MeshStage};
 use crate::verwalter::remote::DEFAULT_PORT;
 

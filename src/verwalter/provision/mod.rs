@@ -10,6 +10,7 @@ mod firewall;
 mod host_firewall;
 pub mod key_files;
 mod members;
+pub mod mesh_command;
 mod migration;
 pub mod new;
 mod operating_system;

@@ -8,8 +8,6 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Value};
 
-use super::links::{self, LinkState};
-use super::{daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR};
 use crate::cli::output::{print, print_stderr, stdout_error};
 use crate::cli::{
     CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
@@ -25,6 +23,10 @@ use crate::verwalter::applications::templates::topology::SavedNetworkState;
 use crate::verwalter::ctl::flags::EXIT_PROBLEMS_FOUND;
 use crate::verwalter::ctl::setup::{ACCEPT_FILE, CANTAL_PORT};
 use crate::verwalter::distribution::accept::{parse_owner_key, DeployAcceptanceConfig};
+use crate::verwalter::mesh::links::{self, LinkState};
+use crate::verwalter::mesh::{
+    daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR,
+};
 use crate::verwalter::remote::DEFAULT_PORT;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
