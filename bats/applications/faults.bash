@@ -48,7 +48,7 @@ end_power_cut() { server_boot "$1"; }
 begin_frozen_lithos() {
     cause=lithos
     signal_unit "$1" STOP lithos
-    on "$1" sh -c 'for pid in $(pgrep -f "^httpd .* 8000" | head -n 1); do kill -KILL "$pid"; done'
+    on "$1" sh -c 'for pid in $(pgrep -f "^/bin/httpd .* 8000" | head -n 1); do kill -KILL "$pid"; done'
 }
 end_frozen_lithos() { signal_unit "$1" CONT lithos; }
 

@@ -224,7 +224,7 @@ mod tests {
         let found = validate_directory(&dir.0).unwrap();
         assert_eq!((found.len(), &*found["shop"].network), (1, "10.1.0.0/16"));
         let domains = [
-            "A.com", "a.com:80", "*.a.com", "a..com", "-a.com", "a {", "a\nb", "10.0.0.1",
+            "A.com", "a.com:80", "a.*.com", "a..com", "-a.com", "a {", "a\nb", "10.0.0.1",
         ];
         let domains = domains.map(|domain| (sandbox(1, domain), "invalid domain"));
         for (text, expected) in domains.into_iter().chain([
@@ -234,6 +234,7 @@ mod tests {
             (valid.replace("app-1", "br0"), "invalid bridge"),
             (valid.replace("web", "a/b"), "invalid service"),
             (valid.clone() + "max-memory: 512 megs", "shop.yaml:3:"),
+            (sandbox(1, "*.a.com"), "needs your own certificate"),
             ("application: {}".into(), "needs its own network"),
         ]) {
             fs::write(&path, &text).unwrap();

@@ -14,7 +14,6 @@ use serde_derive::Deserialize;
 use crate::lithos_config::output_log::rotated_path;
 use crate::sys::fs::try_lock_file;
 use crate::sys::time::UnixTime;
-use crate::verwalter::distribution::manifest::is_application_name;
 
 pub const PROXY_LOG_DIR: &str = "/var/log/caddy";
 pub const PROXY_LOG: &str = "/var/log/caddy/verwalter.log";
@@ -25,7 +24,7 @@ const ROTATED_FILE_COUNT: u32 = 3;
 
 /// Returns `None` if `application` cannot be part of a file name.
 pub fn path(application: &str) -> Option<PathBuf> {
-    is_application_name(application).then(|| format!("/var/log/verwalter-requests/{application}.log").into())
+    (!application.contains('/')).then(|| format!("/var/log/verwalter-requests/{application}.log").into())
 }
 
 /// Appends complete lines, and rotates the log if it is full.

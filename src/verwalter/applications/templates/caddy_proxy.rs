@@ -41,8 +41,7 @@ const LAST_UPSTREAM: &str = "{http.reverse_proxy.upstream.hostport}";
 /// response. The reader that enforces the limit remembers the end of the body, so it never reads the closed body.
 pub(super) fn body_directives() -> String {
     format!("@small_body {SMALL_BODY}\nvars @small_body buffered_body {{http.request.body}}\n")
-        + "@has_body not method GET HEAD\n"
-        + &block("request_body @has_body", "max_size 1TB\n")
+        + &block("request_body", "max_size 1TB\n")
 }
 
 #[derive(Clone, Copy)]

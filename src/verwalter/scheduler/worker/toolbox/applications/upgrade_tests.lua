@@ -44,10 +44,14 @@ local function play(choose)
         world.starts = {}
         table.sort(starts)
         local results = ((schedule.application_status or {}).shop or {}).results or {}
-        -- 0.11.0 does not write this variable, which has no effect on the containers.
+        -- 0.11.0 does not write these variables, which have no effect on the containers.
         local nodes = func.deepcopy(schedule.nodes)
         for _, node in pairs(nodes) do (node.roles.shop or {}).machine_id = nil end
-        return json.encode { starts, nodes, schedule.roles, func.map_pairs(function(_, result) return result.result end, results) }
+        local roles = func.deepcopy(schedule.roles)
+        for _, network in pairs(((roles or {})["application-network"] or {}).networks or {}) do
+            for _, service in pairs(network.services or {}) do service.rollout = nil end
+        end
+        return json.encode { starts, nodes, roles, func.map_pairs(function(_, result) return result.result end, results) }
     end, STAGES)
 end
 
