@@ -3,7 +3,7 @@
 //! The list never comes from the cluster directory, so an old checkout cannot readmit a node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use rustc_serialize::hex::ToHex;
@@ -14,6 +14,7 @@ use super::ssh::quote;
 use super::{read_optional, write_file};
 use crate::cluster::subnet::IpSubnet;
 use crate::secrets::{openssh, Ed25519PrivateKey};
+use crate::sys::hostnames;
 use crate::sys::random;
 use crate::verwalter::mesh::links::MeshLink;
 use crate::verwalter::mesh::{wireguard, MemberList, MeshMember, MeshStage, SignedMemberList};
@@ -78,7 +79,7 @@ impl SetupServer {
     /// Returns the server's own addresses and those of its SSH host name, which differ behind NAT.
     fn endpoints(&self, networks: &[IpSubnet]) -> Vec<SocketAddr> {
         let mut ips = self.join_addresses();
-        let resolved = (self.ssh.host(), 0).to_socket_addrs().into_iter().flatten();
+        let resolved = hostnames::resolve(self.ssh.host(), 0).into_iter().flatten();
         let is_new = |ip: &IpAddr| !ip.is_loopback() && !ips.contains(ip);
         ips.extend(BTreeSet::from_iter(
             resolved.map(|address| address.ip()).filter(is_new),
