@@ -12,6 +12,7 @@ setup_file() {
         on beta sh -ec 'rm /usr/bin/caddy; cat >/usr/bin/caddy; chmod 755 /usr/bin/caddy; systemctl restart caddy' <"$VAGGA_FIXTURES/caddy/bin/caddy"
     fi
     cluster_set_up
+    console_allow_browser
     nginx_project dnsmasq etcd
     cat >>vagga.yaml <<'YAML'
       dns: !Command
