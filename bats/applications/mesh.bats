@@ -208,3 +208,14 @@ reboot_at_providers() {
     [ "$(on beta wg show wg-apps transfer | awk '{ sum += $2 } END { print int(sum / 2 ^ 20) }')" -ge 150 ]
     [ "$(epoch)" = "$before" ]
 }
+
+# bats test_tags=long
+@test "setup refuses a directory that lacks a newer node" {
+    cluster_create alpha beta
+    cluster_set_up alpha
+    cp -r cluster "$CLUSTER/home/old"
+    prints 'run: verwalter balance' set_up root@beta
+    run -1 set_up --directory "$CLUSTER/home/old"
+    contains "$output" 'the cluster has the node beta'
+    grep ssh://beta "$CLUSTER/home/.vagga.yaml"
+}

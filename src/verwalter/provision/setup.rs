@@ -204,6 +204,11 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
     let has_domain_changed = console_domain::install(&setup.servers, domain)?;
     if has_changed || !(has_webhook_changed || has_domain_changed) {
         setup.print_summary(&leader, has_changed);
+        if recorded.nodes.is_empty() {
+            print_line("Next, create an application: verwalter new APP --domain DOMAIN");
+        } else if setup.inventory.nodes.len() > recorded.nodes.len() {
+            print_line("To move running instances to the new nodes, run: verwalter balance");
+        }
     }
     if setup.failed.is_empty() {
         return Ok(0);
@@ -508,7 +513,7 @@ impl ClusterSetup {
             return;
         }
         print_line(&format!(
-            "\nKeep {}/ in git.\n{}\nNext, create an application: verwalter new APP --domain DOMAIN",
+            "\nKeep {}/ in git.\n{}",
             self.directory.display(),
             if self.inventory.deploy_over_ssh {
                 "To open the web UI, run: verwalter console".into()

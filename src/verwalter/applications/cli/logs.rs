@@ -253,7 +253,7 @@ impl NodeLogStream {
         }
         if self.failures == 0 {
             let stderr = String::from_utf8_lossy(&stderr);
-            let reason = Vec::from_iter(stderr.lines()).join(" ");
+            let reason = Vec::from_iter(stderr.lines().map(|line| line.trim_end_matches('.'))).join(". ");
             let reason = reason.trim_start_matches("Fatal error: ").trim_end_matches('.');
             let reason = if reason.is_empty() {
                 "the connection was lost"

@@ -112,6 +112,17 @@ impl ClusterSetup {
         let Some(list) = self.members.clone().filter(|list| list.stage != MeshStage::Open) else {
             return Ok(());
         };
+        // An outdated directory would remove the newer nodes from deploy-to and known_hosts.
+        let recorded = self.inventory.nodes.iter().map(|node| &node.name);
+        let known = Vec::from_iter(recorded.chain(self.servers.iter().map(|server| &server.name)));
+        let mut names = list.members.iter().map(|member| &member.name);
+        if let Some(name) = names.find(|name| !self.inventory.nodes.is_empty() && !known.contains(name)) {
+            return Err(format!(
+                "the cluster has the node {name}, but {} does not list it, so nothing was changed; update that \
+                 directory from git, or name the server, as in `verwalter nodes add root@{name}`",
+                self.directory.display()
+            ));
+        }
         for node in self.inventory.nodes.clone() {
             let is_removed =
                 list.member(&node.name).is_none() && list.removed.iter().any(|old| old.name == node.name);
