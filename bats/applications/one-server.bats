@@ -55,10 +55,14 @@ PY
 
 @test "_logs names an invalid accept.yaml" {
     echo 'colour: red' >>"$CLUSTER/alpha/etc/verwalter/accept.yaml"
-    run shop _logs
+    # sshd refuses the key, so only a direct connection to the daemon can name the invalid line.
+    through_ssh=$(not shop _logs 2>&1)
+    install -m 600 "$CLUSTER/home/.config/verwalter/owner" "$CLUSTER/alpha/root/owner"
+    run on alpha verwalter app logs --to 127.0.0.1 --key /root/owner shop
     sed -i '/^colour/d' "$CLUSTER/alpha/etc/verwalter/accept.yaml"
     [ "$status" -eq 1 ]
     prints 'alpha may refuse logs.*accept.yaml.*colour' echo "$output"
+    contains "$through_ssh" 'accept.yaml is invalid'
 }
 
 @test "setup changes nothing on a finished server" {

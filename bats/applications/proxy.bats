@@ -89,9 +89,12 @@ YAML
     contains "$output" no_such_directive
     on alpha systemctl restart caddy
     within 30 serves one
-    # Caddy accepts the syntax, but cannot start with it.
+    # Caddy accepts the syntax, but cannot start with it. The stand-in for systemd notices that only in ExecStartPre.
+    printf '%s\n' '[Service]' 'ExecStartPre=/usr/bin/caddy validate --config /etc/caddy/Caddyfile' \
+        >"$CLUSTER/alpha/etc/systemd/system/caddy.service.d/validate.conf"
     on alpha systemctl stop caddy
     run -11 configure <<<'sites: {shop.example.com: {caddy: tls /missing.pem /missing.key}}'
+    rm "$CLUSTER/alpha/etc/systemd/system/caddy.service.d/validate.conf"
     within 30 serves one
     configure </dev/null
 }

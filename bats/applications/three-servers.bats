@@ -4,7 +4,10 @@
 load shop
 load console
 
-setup_file() { shop_create alpha beta gamma; }
+setup_file() {
+    shop_create alpha beta gamma
+    console_allow_browser
+}
 teardown_file() { cluster_destroy; }
 setup() { shop_reset; }
 teardown() {

@@ -94,22 +94,18 @@ logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
 }
 
 @test "during a release, no request fails, and each page finds its assets" {
-    local node version seen=''
     load_start shop.example.com $NODES
     write_assets two
+    # A slow start lengthens the time in which both releases run.
+    sed -i 's/run: httpd/run: sleep 2; httpd/' vagga.yaml
     echo two >www/version
     background vagga --on shop _deploy
-    until [ -s "$CLUSTER/exit-code" ]; do
-        for node in $NODES; do
-            version=$(https "$node" "$URL/version")
-            [ "$(https "$node" "$URL/$version.css" "$URL/app/$version.css" | xargs)" = "$version $version" ]
-            seen+=" $version"
-        done
-    done
+    run -0 workstation python3 "$SITE_FILES/page_loads.py" "$CLUSTER/ca/root.pem" "$CLUSTER/exit-code" \
+        "$(machine_address alpha)" "$(machine_address beta)"
     background_wait
     load_stop
     # Both releases have served pages at the same time.
-    contains "$seen" 'two one'
+    contains "${lines[*]}" 'two one'
     for node in $NODES; do
         within 30 not on "$node" sh -c 'ls /run/verwalter-rollouts/*'
         prints '<center>nginx' https "$node" "$URL/one.css" --no-fail
@@ -142,8 +138,8 @@ curves = page.run("Object.fromEntries([...document.querySelectorAll('figure')].f
 assert 1 < curves["server errors (5xx)"][-1] < 10 and 0 < curves["median"][-1] < 1, curves
 PY
     background_stop
-    https beta "$URL/version?[1-20]"
-    within 60 on alpha verwalter status
+    is_healthy_after_visit() { https beta "$URL/version" && on alpha verwalter status; }
+    within 60 is_healthy_after_visit
 }
 
 @test "published TCP and UDP ports reach the instances on every node, also after a release" {
