@@ -79,7 +79,7 @@ impl SetupServer {
     /// Returns the server's own addresses and those of its SSH host name, which differ behind NAT.
     fn endpoints(&self, networks: &[IpSubnet]) -> Vec<SocketAddr> {
         let mut ips = self.join_addresses();
-        let resolved = hostnames::resolve(self.ssh.host(), 0).into_iter().flatten();
+        let resolved = hostnames::resolve(&self.ssh.host(), 0).into_iter().flatten();
         let is_new = |ip: &IpAddr| !ip.is_loopback() && !ips.contains(ip);
         ips.extend(BTreeSet::from_iter(
             resolved.map(|address| address.ip()).filter(is_new),
