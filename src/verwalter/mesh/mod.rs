@@ -19,7 +19,7 @@ use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-pub use self::member_list::{LocalMesh, MemberList, MeshMember, MeshStage, RemovedMember, SignedMemberList};
+pub use self::member_list::{LocalMesh, MemberList, MeshMember, MeshStage, SignedMemberList};
 
 pub const DEFAULT_STORAGE_DIR: &str = "/var/lib/verwalter";
 
