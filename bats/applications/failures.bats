@@ -1,7 +1,8 @@
 #!/usr/bin/env bats
-# Power failures, partitions and drains. Each test has its own cluster, whose data node is gamma.
+# Power failures, partitions, database outages and drains. Each test has its own cluster, whose data node is gamma.
 # bats file_tags=root,young,long
 load shop
+load faults
 
 setup() { shop_create alpha beta gamma; }
 
@@ -92,4 +93,48 @@ has_no_other_data() { [ -z "$(find "$CLUSTER"/{alpha,beta}/lib/lithos-data -path
     within 60 has_instances 1 db
     not leader gamma
     within 60 prints '^one$' on gamma lithos_cmd shop query migrations
+}
+
+@test "the status names a one-way partition between two followers, and the cluster recovers" {
+    within 60 leader
+    read -r receiver sender < <(running_nodes | grep -vx "$(leader)" | xargs)
+    add_firewall "$receiver" input "ip saddr $(machine_address "$sender") drop"
+    statuses() { for node in $NODES; do on "$node" timeout 3 verwalter status || true; done; }
+    within 30 prints "cannot reach ($receiver|$sender) through the WireGuard tunnel|($receiver|$sender).*unreachable" statuses
+    remove_firewall "$receiver"
+    for node in $NODES; do within 120 on "$node" verwalter status; done
+    within 60 serves one
+}
+
+@test "a slow database recovery neither rolls back a new release nor blocks the next one" {
+    echo 'while [ -e /data/recovering ]; do sleep 1; done; exec httpd -f -p 5432' >store/start
+    cat >www/cgi-bin/database <<'SH'
+#!/bin/sh
+timeout 2 wget -qO /dev/null "$DB_URL/cgi-bin/table?migrations" || printf 'Status: 500 No database\r\n'
+printf 'Content-Type: text/plain\r\n\r\n'
+SH
+    chmod 755 www/cgi-bin/database
+    git add store www
+    sed -i 's|run: \[httpd, -f, -p, "5432"\]|run: [sh, start]|; s|{tcp: 5432}|{tcp: 5432, timeout: 20}|' vagga.yaml
+    # The database changes in a separate release, because its outage would count against a release that has changed it.
+    shop _deploy
+    sed -i 's|cgi-bin/health"}|&\n        health: {http: ":8000/cgi-bin/database", interval: 1, failures: 2}|' vagga.yaml
+    release two
+
+    web=$(instances web)
+    on gamma touch /var/lib/lithos-data/shop/db/recovering
+    on gamma kill -KILL "$(on gamma pgrep -of 'httpd -f -p 5432')"
+    has_failed_liveness_checks() { shares_no_line "$web" "$(instances web)"; }
+    within 60 has_failed_liveness_checks
+    has_no_rollback() { local releases; releases=$(shop _releases) && [[ $releases != *'rolled back'* ]]; }
+    # This period exceeds both the database's readiness timeout and the duration of a crash loop that causes a rollback.
+    holds_for 45 has_no_rollback
+
+    on gamma rm /var/lib/lithos-data/shop/db/recovering
+    within 60 prints '^db .*\(data\) +ready' shop _ps
+    within 120 prints '^web .* 3 of 3 ready' shop _ps
+    within 60 serves two
+    has_no_rollback
+    release three
+    serves three
 }
