@@ -22,7 +22,17 @@ SH
     marker=marker-$(openssl rand -hex 8)
     release "$marker"
     within 60 serves "$marker"
-    prints . shop _logs worker
+    prints "worker $marker started" shop _logs worker
+
+    background verwalter console --no-browser
+    within 30 grep -q '#pass=' "$CLUSTER/output"
+    url=$(grep -o 'http://.*#pass=.*' "$CLUSTER/output")
+    login=${url#*#pass=}
+    read_token=$(on alpha cantal read-token)
+    for header in "Cluster-Login: $login" "Authorization: Bearer $read_token"; do
+        workstation curl -fsS --max-time 30 -o /dev/null -H "$header" "${url%#*}v1/node/gamma/v1/cantal/metrics"
+    done
+    background_stop
 
     # The frozen daemon repairs nothing, while cantal keeps sending.
     signal_unit beta STOP verwalter
@@ -34,7 +44,7 @@ SH
     prints 51820 captured 'host 10.77.0.12 and host 10.77.0.13'
     diff /dev/null <(captured '(tcp or udp) and not (tcp port (9 or 22 or 53 or 80 or 443) or udp port (53 or 51820))')
     diff /dev/null <(captured 'net 10.200.0.0/15')
-    not grep -ac -e "$marker" -e "$(on alpha cat /etc/orchestration.key)" "$CLUSTER/packets"
+    not grep -acF -e "$marker" -e "$login" -e "$read_token" -e "$(on alpha cat /etc/orchestration.key)" "$CLUSTER/packets"
 
     # Neither a neighbor with a route to the mesh nor a container reaches it.
     outside ip route add 10.200.0.1 via 10.77.0.11
@@ -166,6 +176,8 @@ reboot_at_providers() {
     on alpha systemctl enable --now verwalter-network cantal verwalter
     run -10 on alpha verwalter mesh links
     not prints ': up' echo "$output"
+    login=$(on alpha verwalter login | sed -n 's/.*#pass=//p' | grep .)
+    run -22 is_logged_in
     run -0 set_up --directory "$CLUSTER/home/old"
     contains "$output" 'skipping alpha, which was removed'
     run -1 set_up root@alpha

@@ -84,9 +84,11 @@ interrupt() {
     remove_firewall beta
 
     for step in 'opening the ports' 'restarting verwalter' 'out of the tunnels'; do interrupt open "$step"; done
-    interrupt encrypted 'restarting verwalter'
-    set_up --transport open
-    has_open_ports
+    for step in 'restarting verwalter' 'into the tunnels' 'switching to the new key'; do
+        interrupt encrypted "$step"
+        set_up --transport open
+        has_open_ports
+    done
     grep -F -- '--network 10.77.0.0/24' "$CLUSTER/beta/etc/default/cantal"
     workstation verwalter nodes remove --yes beta
     [ "$(leader)" = alpha ]
