@@ -39,7 +39,6 @@ at_the_desk() {
     [ "$status" -eq 0 ]
 }
 
-# Part of scenario 30 of bats/applications.
 # bats test_tags=long
 @test "the cluster guide of release 0.10.0 works with unchanged commands and files" {
     [ -e "${PREVIOUS_RELEASE:-}/docs/cluster.md" ] || skip 'needs PREVIOUS_RELEASE, the directory that bats/fixtures/previous-release prints'

@@ -29,7 +29,7 @@ limited() {
 empty() { ! cat $(groups | sed 's|$|/app:cmd.c.1.scope/cgroup.procs|') 2>/dev/null | grep -q .; }
 
 # bats test_tags=root
-@test "A-60 limits of the container file are in force in its group" {
+@test "the limits of the container file apply to its cgroup" {
     cat > "$IMAGE/config/c.yaml" <<'YAML'
 kind: Command
 memory-limit: 64Mi

@@ -1,4 +1,4 @@
-# lithos_check: every file of a machine, and container files alone (A-1 to A-36, A-166).
+# lithos_check validates all configuration files of a host, or individual container files.
 # bats file_tags=young
 bats_require_minimum_version 1.5.0
 

@@ -1,4 +1,4 @@
-# Images that nobody uses: lithos_clean (A-140 to A-145).
+# lithos_clean removes unused images.
 # bats file_tags=ranges
 bats_require_minimum_version 1.5.0
 load ../wait.bash

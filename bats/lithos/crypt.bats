@@ -1,4 +1,4 @@
-# Secrets: lithos_crypt (A-130 to A-133, A-139).
+# Secrets: lithos_crypt.
 # bats file_tags=ranges
 bats_require_minimum_version 1.5.0
 

@@ -1,4 +1,4 @@
-# Sourced by every .bats file of this folder: the machine of the specification's scenarios, in a scratch directory.
+# Sourced by every .bats file in this directory. Creates a lithos host in a scratch directory.
 #
 # setup_lithos         $L with master.yaml, the sandbox `app` (ids 0-99 are 10000-10099 outside), the image img.v1
 # container NAME       standard input becomes /config/NAME.yaml of the image

@@ -1,4 +1,4 @@
-# Metrics of the tree in the cantal format (A-150), read by a decoder of the tests' own.
+# Metrics of the tree in the cantal format, read by a decoder of the tests' own.
 # bats file_tags=root,young
 
 setup() {

@@ -36,7 +36,7 @@ network_of() { local pid; pid=$(knot_of "$1"); shift; nsenter --net="/proc/$pid/
 answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
 
 # bats test_tags=root
-@test "A-109 A-115 address, route, cable in the bridge; port 80 is the container's own and reached over the bridge" {
+@test "a container gets an address, a route and a veth pair, and its own port 80 is reachable over the bridge" {
     # inetd-like: the listening socket is descriptor 3.
     service web 'serve' 'tcp-ports: {80: {fd: 3}}' 'user-id: 1'
     { service_paths; printf '%s\n' 'bridged-network: {bridge: br0, network: 10.88.0.0/24, default-gateway: 10.88.0.1}'; } | sandbox
@@ -57,7 +57,7 @@ answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
 }
 
 # bats test_tags=root
-@test "A-110 an external port listens on the host" {
+@test "an external port listens on the host" {
     service web 'serve' 'tcp-ports: {17301: {fd: 3, external: true}}'
     { service_paths; printf '%s\n' 'allow-tcp-ports: [17301]' 'bridged-network: {bridge: br0, network: 10.88.0.0/24}'; } | sandbox
     one
@@ -68,7 +68,7 @@ answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
 }
 
 # bats test_tags=root
-@test "A-116 after a kill there is a new cable of the same name, and none at the end" {
+@test "the veth pair is recreated with the same name after a kill, and removed at the end" {
     sleeper web 'restart-timeout: 0'
     one
     start_tree
@@ -88,7 +88,7 @@ answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
 }
 
 # bats test_tags=root
-@test "A-117 the command after the set-up sees the container's network and the host's files; its failure prevents the start" {
+@test "the command after the set-up sees the container's network and the host's files; its failure prevents the start" {
     printf '%s\n' '#!/bin/sh' "ip -o address show > $L/hook; echo \"\$1 \$(id -u)\" >> $L/hook" > "$L/hook.sh"; chmod 755 "$L/hook.sh"
     bridged "after-setup-command: [$L/hook.sh, '@{container_ip}']"
     sleeper web 'restart-timeout: 60'
@@ -135,7 +135,7 @@ answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
 }
 
 # bats test_tags=root
-@test "F16 IPv6: address, default route, reached over the bridge; also for a command" {
+@test "a service and a command get an IPv6 address and a default route on the bridge" {
     on_host ip address add fd00:88::1/64 dev br0 nodad
     service web 'serve' 'tcp-ports: {80: {fd: 3}}'
     { service_paths; echo 'bridged-network: {bridge: br0, network: "fd00:88::/64", default-gateway: "fd00:88::1"}'; } | sandbox
@@ -154,7 +154,7 @@ answers() { [ "$(on_host busybox nc -w 2 "$1" "$2" < /dev/null)" = "$3" ]; }
 }
 
 # bats test_tags=root
-@test "A-118 a command without an address has only loopback" {
+@test "a command without an address has only loopback" {
     script sh <<< 'ip -o link show; ip -o address show'
     echo 'sh: {kind: Command, image: img.v1, config: /config/sh.yaml}' | processes
     run on_host lithos_cmd --master "$L/master.yaml" app sh < /dev/null

@@ -1,4 +1,4 @@
-# What runs: lithos_ps (A-146). Shells under the names of the programs stand for a tree and its knots.
+# lithos_ps lists running containers. Renamed shells stand in for lithos_tree and lithos_knot.
 # bats file_tags=ranges
 bats_require_minimum_version 1.5.0
 load ../wait.bash

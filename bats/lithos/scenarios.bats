@@ -1,4 +1,4 @@
-# Acceptance scenarios that no other file has.
+# Edge cases of configuration parsing, process exits, reloads and state directories.
 # bats file_tags=root,young
 load lithos.bash
 load world.bash

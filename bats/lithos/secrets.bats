@@ -1,4 +1,4 @@
-# Secrets in the environment of a service (A-134 to A-138).
+# Secrets in the environment of a service.
 # bats file_tags=root,young
 load lithos.bash
 load world.bash

@@ -1,4 +1,4 @@
-# lithos_switch: check, replace, reload (A-89 to A-91).
+# lithos_switch: check, replace, reload.
 # bats file_tags=young
 bats_require_minimum_version 1.5.0
 load ../wait.bash

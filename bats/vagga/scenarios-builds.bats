@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Acceptance scenarios of containers, builds and storage that no other file has.
+# Edge cases of version hashes, build steps, image cleanup and caches.
 # bats file_tags=ranges
 load project
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Acceptance scenarios of commands that no other file has.
+# Edge cases of configuration files, command options, volumes and terminals.
 # bats file_tags=ranges
 load project
 

@@ -1,4 +1,4 @@
-# What verwalter does on one machine with a schedule: scenarios 51 to 55 and 65. The schedule is the file `schedule.json`.
+# verwalter applies a schedule on one node. The schedule is the file `schedule.json`.
 # bats file_tags=ranges
 bats_require_minimum_version 1.5.0
 load ../wait.bash

@@ -1,4 +1,4 @@
-# verwalter_render: commands that write and remove files, and the languages of templates (spec of verwalter, §11.6; scenarios 60 to 62).
+# verwalter_render: commands that write and remove files, and the template languages.
 # bats file_tags=ranges
 bats_require_minimum_version 1.5.0
 

@@ -1,4 +1,4 @@
-# verwalter_render: templates and commands of one role (spec of verwalter, §11; scenarios 49 to 64).
+# verwalter_render: the templates and commands of one role.
 # bats file_tags=ranges
 bats_require_minimum_version 1.5.0
 load ../wait.bash
@@ -46,7 +46,7 @@ gone() { ! grep -qs '^State:[[:space:]]*[^[:space:]ZX]' "/proc/$(cat out/pid)/st
 
 # For any other user, the renderer calls sudo.
 # bats test_tags=root
-@test "a role is rendered and its command run; log and index tell about it (§18, 66)" {
+@test "a role is rendered and its command runs, and the log and the index record both" {
     printf 12345 > out/web.log
     render
     [ "$status" -eq 0 ]
