@@ -82,7 +82,11 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     prints '^ci +active +shop .*2099-01-01$' admin keys
     ps_with_key id
     cp -r "$DIRECTORY" outdated
+    background verwalter app logs --follow --to ssh://alpha --key id shop
+    within 30 grep -qE 'Z (alpha|beta) ' "$CLUSTER/output"
     admin keys remove ci
+    run -1 background_wait 60
+    contains "$output" 'cannot follow the log of shop'
     run -1 ps_with_key id
     prints '^ci +not applied' admin keys --cluster outdated
     run -1 admin apply --cluster outdated

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use serde_derive::{Deserialize, Serialize};
 
 use super::destination::SshDestination;
-use super::openssh::SshCredentials;
+use super::openssh::{is_key_refusal, SshCredentials};
 use super::protocol::{RelayGreeting, RelayRequest};
 use super::streams::SshProcess;
 use crate::sys::fs::LockedTempDir;
@@ -183,7 +183,7 @@ impl EntrySelector {
         if reason.contains("; ") {
             return Ok(format!("{destination}: {reason}"));
         }
-        let hint = if reason.contains("app@") && reason.contains("Permission denied") {
+        let hint = if is_key_refusal(reason) {
             format!(
                 "the key {} is unknown there or has expired, or the node's accept.yaml is invalid; an owner can \
                  add a key with `verwalter keys add`",

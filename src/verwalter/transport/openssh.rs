@@ -110,6 +110,11 @@ pub fn spawn_error(error: io::Error) -> String {
     format!("cannot run ssh: {error}; install the package openssh-client")
 }
 
+/// Returns whether `reason` shows that a node, and not a jump host, has refused the client's key.
+pub fn is_key_refusal(reason: &str) -> bool {
+    reason.contains("app@") && reason.contains("Permission denied")
+}
+
 /// Joins the error output of ssh and of the remote command into one line.
 pub fn failure_reason(stderr: &[u8]) -> String {
     let text = String::from_utf8_lossy(stderr).replace("Fatal error: ", "");

@@ -16,6 +16,7 @@ use crate::verwalter::applications::model::request_log;
 use crate::verwalter::applications::node::protocol::{
     ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery,
 };
+use crate::verwalter::transport::openssh::{failure_reason, is_key_refusal};
 
 /// Time for which new lines are collected from all nodes before they are sorted and printed.
 const MERGE_INTERVAL: Duration = Duration::from_millis(250);
@@ -24,6 +25,8 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(3);
 const MIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const READ_BUFFER_BYTES: usize = 64 << 10;
+/// The exit code of a node that has received the request and cannot serve it.
+const EXIT_REFUSED: i32 = 1;
 
 /// The connection to one node's log.
 #[derive(Default)]
@@ -43,6 +46,8 @@ struct NodeLogStream {
     /// The number of connections that have failed since the last message.
     failures: u32,
     retry_at: Option<Instant>,
+    /// The reason why the node has just refused the key or the request.
+    refusal: Option<String>,
 }
 
 /// Prints the log, and returns 1 if the log of a node is missing.
@@ -96,22 +101,35 @@ pub fn print(
             if stream.retry_at.take_if(|at| *at <= deadline).is_some() {
                 let after = stream.cursor.or(query.since.is_none().then_some(start));
                 // While no entry node is reachable, the stream's first failure has already been reported.
-                if stream
-                    .connect(
-                        target,
-                        ApplicationLogQuery {
-                            after,
-                            ..query.clone()
-                        },
-                    )
-                    .is_err()
-                {
+                if let Err(reason) = stream.connect(
+                    target,
+                    ApplicationLogQuery {
+                        after,
+                        ..query.clone()
+                    },
+                ) {
                     stream.disconnect(true);
+                    stream.refusal = is_key_refusal(&reason).then_some(reason);
                 }
             }
         }
+        if let Some(reason) = take_final_refusal(&mut streams) {
+            return Err(format!(
+                "cannot follow the log of {application}, because the cluster refuses the request; check whether \
+                 the key {} is revoked or has expired\n  {reason}",
+                target.key_file.display()
+            ));
+        }
     }
     Ok(0)
+}
+
+/// Returns a new refusal if no other node serves its log. An outage alone is retried without a limit.
+fn take_final_refusal(streams: &mut [NodeLogStream]) -> Option<String> {
+    let mut refusals = Vec::from_iter(streams.iter_mut().filter_map(|stream| stream.refusal.take()));
+    refusals
+        .pop()
+        .filter(|_| streams.iter().all(|stream| stream.failures > 0))
 }
 
 /// Prints the last `tail` old lines of all nodes, and returns the number of lines that the nodes had.
@@ -251,15 +269,8 @@ impl NodeLogStream {
         if code == Some(0) && self.is_caught_up && !is_following {
             return;
         }
+        let reason = failure_reason(&stderr);
         if self.failures == 0 {
-            let stderr = String::from_utf8_lossy(&stderr);
-            let reason = Vec::from_iter(stderr.lines().map(|line| line.trim_end_matches('.'))).join(". ");
-            let reason = reason.trim_start_matches("Fatal error: ").trim_end_matches('.');
-            let reason = if reason.is_empty() {
-                "the connection was lost"
-            } else {
-                reason
-            };
             let hint =
                 (code == Some(ssh::SSH_FAILURE)).then(|| format!("; {}", ssh::failure_hint(&self.host)));
             crate::report!(
@@ -268,6 +279,7 @@ impl NodeLogStream {
                 hint.unwrap_or_default()
             );
         }
+        self.refusal = (code == Some(EXIT_REFUSED) || is_key_refusal(&reason)).then_some(reason);
         self.failures += 1;
         self.retry_at = Some(Instant::now() + (MIN_RETRY_INTERVAL * self.failures).min(MAX_RETRY_INTERVAL));
     }
@@ -319,6 +331,18 @@ mod tests {
             ]
         );
         assert!(merge(&mut streams, |_| false).is_empty());
+    }
+
+    #[test]
+    fn a_refusal_is_final_only_if_no_node_serves_its_log() {
+        let mut streams = [stream("alpha", &[(1, "a")]), stream("beta", &[(2, "b")])];
+        streams[0].failures = 1;
+        streams[0].refusal = Some("revoked".into());
+        assert_eq!(take_final_refusal(&mut streams), None);
+        streams[1].failures = 1;
+        assert_eq!(take_final_refusal(&mut streams), None);
+        streams[0].refusal = Some("revoked".into());
+        assert_eq!(take_final_refusal(&mut streams).as_deref(), Some("revoked"));
     }
 
     #[test]
