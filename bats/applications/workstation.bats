@@ -127,7 +127,8 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     prints '^alpha is empty' admin drain alpha
     [[ $(instances '[a-z]+') != *alpha* ]]
     admin drain --undo alpha
-    admin balance
+    run -0 admin balance
+    contains "$output" 'is moving instances'
     prints shop admin events
     admin logs shop
     admin check-ports

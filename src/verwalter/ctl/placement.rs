@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde_json::{json, Map, Value};
 
 use super::flags::EXIT_PROBLEMS_FOUND;
-use super::{submit_action, VerwalterClient};
-use crate::cli::output::{print, stdout_error};
+use super::{schedule_data, submit_action, VerwalterClient};
+use crate::cli::output::{print, print_stderr, stdout_error};
 use crate::metrics::instance::ServiceInstancePhase;
 use crate::metrics::job::JobState;
 use crate::verwalter::applications::model::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
@@ -16,7 +16,7 @@ use crate::verwalter::apply::RenderState;
 use crate::verwalter::instances::state::ReportedInstancePhase;
 use crate::verwalter::instances::NodeHealthReport;
 use crate::verwalter::remote::parse_address;
-use crate::verwalter::schedule::diff::sanitize_for_terminal;
+use crate::verwalter::schedule::diff::{diff_schedules, sanitize_for_terminal};
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// Interval between two checks of a drain's progress.
@@ -281,7 +281,25 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
         }
         button["role"] = role.into();
     }
-    submit_action(client, &json!({ "button": button }), dry_run)
+    let action = json!({ "button": button });
+    if dry_run {
+        return submit_action(client, &action, true);
+    }
+    let leader = client.leader()?;
+    // A cluster without applications has no schedule.
+    let schedule = |client: &mut VerwalterClient| schedule_data(&client.get_from(leader, "/v1/schedule")?);
+    let before = schedule(client);
+    let code = submit_action(client, &action, false)?;
+    let result = match (before, schedule(client)) {
+        (Ok(before), Ok(after)) if diff_schedules(&before, &after).is_empty() => {
+            "the scheduler found no instance to move"
+        }
+        (Ok(_), Ok(_)) => "the scheduler is moving instances; `verwalter roles` shows how many are ready",
+        _ => "the scheduler has received the request",
+    };
+    // Standard output is reserved for the JSON response of a custom scheduler.
+    print_stderr(&format!("{result}\n"));
+    Ok(code)
 }
 
 /// Asks the scheduler to retry the version of `role` that was rolled back.
