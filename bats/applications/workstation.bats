@@ -88,7 +88,7 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     run -1 background_wait 60
     contains "$output" 'cannot follow the log of shop'
     run -1 ps_with_key id
-    prints '^ci +not applied' admin keys --cluster outdated
+    prints '^ci +revoked' admin keys --cluster outdated
     run -1 admin apply --cluster outdated
     contains "$output" 'restore the revoked key'
     run -1 admin keys remove ../sandboxes/shop

@@ -15,9 +15,10 @@ use crate::cli::{CliOption, CliSubcommandSpec};
 use crate::secrets::openssh;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
+use crate::verwalter::distribution::client::checkout::ConfigCheckout;
 use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::messages::require_version;
-use crate::verwalter::distribution::revisions::part_digests;
+use crate::verwalter::distribution::revisions::{part_digests, ConfigChange, ConfigListings};
 use crate::verwalter::provision::apply::PendingClusterFile;
 use crate::verwalter::provision::key_files::{self, KEYS_DIR};
 
@@ -85,20 +86,20 @@ fn has_passed(until: &str) -> Option<bool> {
 fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
     let cluster = select_cluster(parsed)?;
     let keys = key_files::read_all(&cluster.directory)?;
-    let local = part_digests(
-        &[(
-            KEYS_DIR.into(),
-            listing::from_directory(&cluster.directory.join(KEYS_DIR))?,
-        )]
-        .into(),
-    );
-    let active = part_digests(&cluster.fetch()?.directories);
+    let listing = listing::from_directory(&cluster.directory.join(KEYS_DIR))?;
+    let checkout = ConfigListings::from([(KEYS_DIR.into(), listing)]);
+    let fetched = cluster.fetch()?;
+    let (local, active) = (part_digests(&checkout), part_digests(&fetched.directories));
+    let base = ConfigCheckout::open(&cluster.directory)?.base.unwrap_or_default();
+    let revisions = fetched.configuration.unwrap_or_default().revisions;
+    let conflicts = revisions.conflicts(&checkout, base);
     let row = |path: &String| {
         let name = key_files::key_name(path.strip_prefix("keys/")?)?;
         let Some(key) = keys.get(name) else {
             return Some(json!({"name": name, "state": "only on the nodes"}));
         };
         let state = match active.get(path) {
+            None if conflicts.get(path) == Some(&ConfigChange::Add) => "revoked",
             None => "not applied",
             digest if digest != local.get(path) => "differs on the nodes",
             _ if key.until.as_deref().and_then(has_passed) == Some(true) => "expired",
