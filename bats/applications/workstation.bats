@@ -186,6 +186,15 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     release one
 }
 
+@test "setup in a copy of the cluster directory registers no second cluster" {
+    allow_root
+    before=$(admin clusters)
+    cp -r "$DIRECTORY" copy
+    run -0 admin setup --yes --cluster copy
+    contains "$output" 'already known as production'
+    [ "$(admin clusters)" = "$before" ]
+}
+
 @test "a second cluster leaves the default unchanged until it is selected, and gets another node" {
     server_create gamma delta
     admin setup --yes --cluster "$CLUSTER/home/lab" root@gamma

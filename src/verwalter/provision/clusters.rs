@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::cluster_dir::{home, ClusterInventory, DEFAULT_DIRECTORY};
+use super::cluster_dir::{home, ClusterInventory, InventoryNode, DEFAULT_DIRECTORY};
 use super::vagga_settings;
 use crate::cli::output::print_stderr;
 use crate::cli::CliOption;
@@ -148,20 +148,43 @@ pub fn name_of(directory: &Path) -> Option<String> {
         .map(|(name, _)| name)
 }
 
-/// Names a new cluster after its directory, or else after one of its nodes.
+fn nodes_in(directory: &Path) -> Vec<InventoryNode> {
+    ClusterInventory::read(directory).map_or(Vec::new(), |inventory| inventory.nodes)
+}
+
+/// Names a new cluster after its directory, or else after one of its nodes. A copy of a known cluster's directory
+/// gets no name, because the default cluster would become ambiguous.
 pub fn register(directory: &Path) {
+    if name_of(directory).is_some() {
+        return;
+    }
+    let nodes = nodes_in(directory);
+    let is_shared = |other: &InventoryNode| {
+        nodes
+            .iter()
+            .any(|node| node.name == other.name && node.address == other.address && node.ips == other.ips)
+    };
+    if let Some((name, original)) = known()
+        .into_iter()
+        .find(|(_, other)| nodes_in(other).iter().any(is_shared))
+    {
+        print_stderr(&format!(
+            "note: this cluster is already known as {name}, in {}; to use this directory instead, run \
+             `verwalter clusters remove {name}` and `verwalter clusters add {name} {}`\n",
+            original.display(),
+            directory.display()
+        ));
+        return;
+    }
     let own_name = directory
         .file_name()
         .and_then(|name| name.to_str())
         .filter(|name| *name != DEFAULT_DIRECTORY);
-    let nodes = ClusterInventory::read(directory)
-        .into_iter()
-        .flat_map(|inventory| inventory.nodes);
     let mut names = own_name
         .map(String::from)
         .into_iter()
-        .chain(nodes.map(|node| node.name.to_lowercase()));
-    if name_of(directory).is_none() && !names.any(|name| add(&name, directory).is_ok()) {
+        .chain(nodes.iter().map(|node| node.name.to_lowercase()));
+    if !names.any(|name| add(&name, directory).is_ok()) {
         print_stderr(&format!(
             "Warning: cannot choose a name for this cluster; run `verwalter clusters add NAME {}`\n",
             directory.display()
