@@ -202,7 +202,8 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     prints '^gamma ' admin nodes --cluster lab
     admin clusters use lab
     run -1 shop _ps
-    admin nodes add --yes root@delta
+    run -0 admin nodes add --yes root@delta
+    contains "$output" 'lab/known_hosts; if CI has a copy'
     prints '^delta ' admin nodes
     admin clusters use production
     shop _ps

@@ -11,7 +11,7 @@ use rustc_serialize::hex::ToHex;
 use super::mesh_command::NodeMeshState;
 use super::server::SetupServer;
 use super::ssh::quote;
-use super::{read_optional, write_file};
+use super::{print_line, read_optional, write_file};
 use crate::cluster::subnet::IpSubnet;
 use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::sys::hostnames;
@@ -262,10 +262,18 @@ pub fn write_known_hosts(list: &MemberList, directory: &Path) -> Result<(), Stri
         .iter()
         .flat_map(|member| member.ssh_host_keys.iter().map(|key| (&*member.name, &**key)));
     let (path, text) = (directory.join("known_hosts"), known_hosts_text(keys));
-    if read_optional(&path)?.as_ref() == Some(&text) {
+    let previous = read_optional(&path)?;
+    if previous.as_ref() == Some(&text) {
         return Ok(());
     }
-    write_file(&path, &text, 0o644)
+    write_file(&path, &text, 0o644)?;
+    if previous.is_some() {
+        print_line(&format!(
+            "updated {}; if CI has a copy of this file, replace it",
+            path.display()
+        ));
+    }
+    Ok(())
 }
 
 /// Fails unless `servers` include most members. A newer list could otherwise exist on the others.
