@@ -12,6 +12,7 @@ use crate::sys::time::MonotonicTime;
 use crate::verwalter::applications::node::programs::{
     PackagedProgram, CADDY, CONNTRACK, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
+use crate::verwalter::applications::templates::CADDY_OPTIONS_DIR;
 
 pub(super) const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
 const EXIT_WOULD_CHANGE: i32 = 10;
@@ -19,7 +20,6 @@ const APT_LOCK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const APT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const SSHD_DROP_IN: &str = "/etc/ssh/sshd_config.d/verwalter.conf";
 const SUDO_RULE: &str = "/etc/sudoers.d/verwalter";
-const CADDY_OPTIONS_DIR: &str = "/etc/caddy/global.d";
 const CADDY_DROP_IN: &str = "/etc/systemd/system/caddy.service.d/verwalter.conf";
 /// Caddy's own unit leaves it stopped after a crash or an OOM kill.
 const CADDY_RESTART_SETTINGS: &str =
