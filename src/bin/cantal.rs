@@ -1,0 +1,16 @@
+//! The `cantal` executable for `cargo install`, which creates no links. `make` replaces it with a hard link to
+//! `cantal-agent`.
+#![cfg_attr(target_env = "gnu", no_main)]
+
+/// Entry point called by the C runtime. It takes no `argc` or `argv`, because with glibc the Rust standard
+/// library obtains the command-line arguments on its own.
+#[cfg(target_env = "gnu")]
+#[no_mangle]
+extern "C" fn main() -> i32 {
+    std::process::exit(orchestration::programs::cantal())
+}
+
+#[cfg(not(target_env = "gnu"))]
+fn main() {
+    std::process::exit(orchestration::programs::cantal());
+}
