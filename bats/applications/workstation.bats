@@ -195,6 +195,19 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     [ "$(admin clusters)" = "$before" ]
 }
 
+@test "setup replaces no program if one of them cannot run on the server" {
+    allow_root
+    mkdir programs
+    cp "$CLUSTER"/bin/{verwalter,lithos} programs
+    echo changed >>programs/lithos
+    echo '#!/lib/missing-loader' >programs/cantal-agent
+    run -1 workstation timeout 300 "$PWD/programs/verwalter" setup --yes
+    contains "$output" 'cannot install cantal-agent'
+    contains "$output" 'no program was replaced'
+    run -0 admin setup --yes
+    [[ $output != *'replace the programs'* ]]
+}
+
 @test "a second cluster leaves the default unchanged until it is selected, and gets another node" {
     server_create gamma delta
     admin setup --yes --cluster "$CLUSTER/home/lab" root@gamma

@@ -21,6 +21,8 @@ use crate::verwalter::port_check::{NodePort, NODE_PORTS};
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
 /// restarted, so it also marks an interrupted upgrade.
 const STAGING_DIR: &str = ".verwalter-setup";
+const CANNOT_RUN_HINT: &str = "the program does not run on this server, so no program was replaced; \
+    build statically linked programs with `make` instead of `cargo install`";
 const RESTART: &str = include_str!("../../../packaging/restart-daemons");
 
 /// An executable on the workstation that every node needs.
@@ -336,13 +338,19 @@ impl SetupServer {
         let mut activate = String::new();
         for program in programs.iter().filter(|program| !self.has_program(program)) {
             let LocalNodeProgram { name, path, digest } = program;
-            // Running the copy shows that it does not depend on libraries of the workstation.
+            // Every copy must run before any is activated, because the server may lack the workstation's libraries.
             let script = format!(
                 "{enter}; rm -f {name}; cat > {name}; echo '{digest}  {name}' | sha256sum -c > /dev/null; \
-                 chmod 755 {name}; sync {name}; ./{name} --version"
+                 chmod 755 {name}; sync {name}; ./{name} --version || {{ echo {} >&2; exit 1; }}",
+                quote(CANNOT_RUN_HINT)
             );
-            let uploaded = self.ssh.run_with_file(&script, path);
-            uploaded.map_err(|e| format!("cannot install {name}: {e}"))?;
+            if let Err(reason) = self.ssh.run_with_file(&script, path) {
+                // The directory would make the next run restart the daemons, although nothing was replaced.
+                if !self.has("unfinished-install") {
+                    let _ = self.ssh.run(&format!("rm -r {}/{STAGING_DIR}", self.bin()));
+                }
+                return Err(format!("cannot install {name}: {reason}"));
+            }
             activate += &format!("mv -f {name} ../{name}; ");
         }
         self.ssh.run(&format!(
