@@ -10,7 +10,7 @@ use crate::cluster::{auth, ClusterSecretKey};
 use crate::http::HttpRequest;
 use crate::sys::time::UnixTime;
 
-const MAC_PURPOSE: &str = "verwalter-named-login";
+const MAC_PURPOSE: &str = "named-login";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NamedLogin {
@@ -36,5 +36,46 @@ impl NamedLogin {
             .filter(|token| token.is_ascii())?;
         let bytes = token.split_once('.')?.1.from_hex().ok()?;
         serde_json::from_slice(keys.iter().find_map(|key| key.verify(MAC_PURPOSE, &bytes))?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key() -> ClusterSecretKey {
+        ClusterSecretKey::new(b"correct horse battery")
+    }
+
+    fn parse(token: &str) -> Option<NamedLogin> {
+        let request = HttpRequest {
+            method: crate::http::HttpMethod::Get,
+            path: "/v1/status".into(),
+            query: String::new(),
+            headers: crate::http::headers(&[(auth::LOGIN_HEADER, token)]),
+            body: Default::default(),
+        };
+        NamedLogin::from_request(&request, &[key()])
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn arbitrary_tokens_are_refused(token in ".*|[0-9]{0,25}[.][0-9a-f]{0,80}.{0,2}") {
+            assert_eq!(parse(&token), None);
+        }
+
+        #[test]
+        fn an_edited_token_never_yields_another_login(at in 0usize..1000, text in "[0-9a-f]|.{0,3}") {
+            let login = NamedLogin {
+                key: "SHA256:ada".into(),
+                source: "192.0.2.1".into(),
+                expires_at: UnixTime::from_secs(2_000_000_000),
+            };
+            let mut token = login.to_token(&key());
+            assert_eq!(parse(&token).as_ref(), Some(&login));
+            let at = at % token.len();
+            token.replace_range(at..=at, &text);
+            assert!(parse(&token).is_none_or(|parsed| parsed == login));
+        }
     }
 }

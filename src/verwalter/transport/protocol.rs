@@ -118,4 +118,17 @@ mod tests {
             assert_eq!(RelayRequest::parse(&format!("{REQUEST_PREFIX}{words}")), None);
         }
     }
+
+    proptest::proptest! {
+        #[test]
+        fn any_request_is_refused_or_parsed_exactly(
+            words in ".*|(hello|login|connect) ([a-z0-9.:-]{0,8}|.{0,4}) (ssh|deploy|console|.{0,4})",
+        ) {
+            for text in [format!("{REQUEST_PREFIX}{words}"), words] {
+                if let Some(request) = RelayRequest::parse(&text) {
+                    assert_eq!(request.to_string(), text);
+                }
+            }
+        }
+    }
 }
