@@ -205,16 +205,37 @@ PY
     has "$OUT/app.log.1" '^the same error again$'
 }
 
+# lithos never drops output that existed at its first check of a log. A helper process makes that check while the container starts.
+wait_for_first_size_check() {
+    eventually has "$OUT/app.log" '^waiting$'
+    eventually not pgrep -P "$TREE" -x lithos_helper
+}
+
+@test "a flood that almost fills the disk leaves space for the next rotation" {
+    mkdir -p "$OUT"
+    mount -t tmpfs -o size=8m logs "$OUT"
+    shell web 'echo waiting; exec sleep 1000'
+    echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
+    start_tree
+    wait_for_first_size_check
+    fallocate --length 6500K "$OUT/app.log"
+    eventually has "$L/log/master.log" 'renamed to .*app.log.first'
+    [ "$(stat -c %s "$OUT/app.log.first")" -eq 1048576 ]
+}
+
 @test "without any key a flood does not keep the disk full, and what was stored before stays" {
     mkdir -p "$OUT"
     mount -t tmpfs -o size=8m logs "$OUT"
     seq 100000 | tee stored > "$OUT/app.log"
-    shell web 'yes the same error again | head -c 20000000; while sleep 0.1; do echo beat; done'
+    shell web 'echo waiting; until [ -e /config/go ]; do sleep 0.1; done;
+        yes the same error again | head -c 20000000; while sleep 0.1; do echo beat; done'
     # By a tree that has been reloaded.
     processes < /dev/null
     start_tree
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
     reload
+    wait_for_first_size_check
+    touch "$L/images/img.v1/config/go"
     within 30 has "$OUT/app.log" '^beat$'
     eventually has "$L/log/master.log" 'app.log has grown beyond 1 MiB and was renamed to .*app.log.first'
     cmp -n "$(wc -c < stored)" stored "$OUT/app.log.first"

@@ -22,6 +22,9 @@ const FILE_SYSTEM_SHARE_DIVISOR: u64 = 20;
 /// Lower bound of a log's size limit.
 const MIN_LIMIT_BYTES: u64 = 1 << 20;
 const MAX_LIMIT_BYTES: u64 = 1 << 30;
+/// The free space, as a multiple of the limit, below which a log is truncated if it has grown by more than the limit
+/// between two checks.
+const FLOOD_RESERVE_FACTOR: u64 = 4;
 /// If a log has a rotated copy that is younger than this, another program is assumed to rotate the log. The
 /// value exceeds one month, the longest common rotation period.
 const EXTERNAL_ROTATION_MAX_AGE: Duration = Duration::from_secs(40 * 86_400);
@@ -175,7 +178,8 @@ impl RenamedOversizedLog {
     /// Returns a line for the `lithos_tree` log if there is anything to report.
     pub fn finish(&self) -> Option<String> {
         let (log, renamed) = (self.log.path.display(), self.path.display());
-        let is_full = file_system_space(&self.path).is_some_and(|disk| disk.available < self.log.limit);
+        let is_full =
+            file_system_space(&self.path).is_some_and(|disk| disk.available < self.required_free_space());
         let detail = match is_full.then(|| self.truncate()) {
             None if self.is_first => {
                 format!("that file is kept, and later rotations keep only the newest log, as {log}.previous")
@@ -193,6 +197,14 @@ impl RenamedOversizedLog {
              logs, set output-rotate-size in the sandbox)",
             self.log.limit >> 20
         ))
+    }
+
+    /// After a flood, the next logs need space to reach their limit. Otherwise they would fill the disk without ever
+    /// being rotated.
+    fn required_free_space(&self) -> u64 {
+        let size = fs::symlink_metadata(&self.path).map_or(0, |metadata| metadata.size());
+        let is_flood = size.saturating_sub(self.log.previous_size) > self.log.limit;
+        self.log.limit * if is_flood { FLOOD_RESERVE_FACTOR } else { 1 }
     }
 
     /// Truncates the renamed log to the size limit and returns the number of bytes dropped. The file from the
