@@ -23,6 +23,7 @@ pub use fuse_mounts::ProcFuseMounts;
 pub use process::{
     boot_id, children, command_line, env_var, executable_path, is_alive, is_exiting, is_in_cgroup,
     namespace_pids, open_fd_count, parent_of, running_name, socket_fds, start_time,
+    switches_while_signal_pending,
 };
 pub use stat::ProcPidStatFields;
 pub use text::{find_env_var, find_field, parse_number, parse_numbers, size_field_bytes};

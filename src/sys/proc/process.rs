@@ -44,6 +44,17 @@ pub fn running_name(pid: i32) -> Option<String> {
     with_stat(pid, |stat| stat.is_alive().then(|| name(stat)))
 }
 
+/// If a blocked or stopped process has not received its pending `signal`, returns its number of voluntary context
+/// switches. The same number at a later time shows that the process has not run since.
+pub fn switches_while_signal_pending(pid: i32, signal: i32) -> Option<u64> {
+    let status = read(pid, "status").ok()?;
+    let field = |name| std::str::from_utf8(find_field(&status, name)?).ok();
+    let is_pending = u128::from_str_radix(field("ShdPnd")?, 16).ok()? & (1 << (signal - 1)) != 0;
+    let is_runnable = field("State")?.starts_with('R');
+    let switches = field("voluntary_ctxt_switches")?.parse().ok();
+    switches.filter(|_| is_pending && !is_runnable)
+}
+
 /// Returns `true` if the process exists and is not a zombie.
 pub fn is_alive(pid: i32) -> bool {
     running_name(pid).is_some()

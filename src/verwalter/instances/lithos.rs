@@ -18,7 +18,7 @@ use crate::daemon::pid_file;
 use crate::metrics::instance::{self, InstanceStateMetric};
 use crate::metrics::reader::RawMetricFiles;
 use crate::metrics::values::MetricValue;
-use crate::sys::proc::running_name;
+use crate::sys::proc::{running_name, switches_while_signal_pending};
 use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// The default path of the metric files of lithos, without their extensions.
@@ -27,6 +27,8 @@ pub const DEFAULT_METRICS_PREFIX: &str = "/run/lithos/metrics";
 /// Time for which the last reported instance states stay valid after lithos stops reporting. The time is long
 /// enough for lithos to rewrite its metric files or to restart.
 const STALE_STATE_GRACE_PERIOD: Duration = Duration::from_millis(1500);
+/// A supervisor that has not handled the exit of a child for this long is frozen, and its states are outdated.
+const FROZEN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A reader for the metric files of lithos that caches the last reported instance states.
 #[derive(Debug)]
@@ -38,12 +40,14 @@ pub struct LithosInstanceStatusReader {
     stale_since: Option<ClockReading>,
     /// True if lithos runs containers but reports no instance states, as old versions do.
     is_legacy: bool,
+    /// While an exit is unhandled, the supervisor's number of context switches and the time of its first reading.
+    stall: Option<(u64, MonotonicTime)>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct ObservedInstancePhase {
     instance: InstanceStateMetric,
-    /// The time at which the instance entered this state.
+    /// The time of the instance's last start or exit.
     since: UnixTime,
     /// The monotonic time at which this state was first observed.
     first_seen_at: MonotonicTime,
@@ -58,6 +62,7 @@ impl LithosInstanceStatusReader {
             observations: BTreeMap::new(),
             stale_since: None,
             is_legacy: false,
+            stall: None,
         }
     }
 
@@ -68,7 +73,7 @@ impl LithosInstanceStatusReader {
     /// reporting, the instances of applications that are still scheduled on this node are therefore reported
     /// as [`ReportedInstancePhase::Unknown`].
     pub fn poll(&mut self, is_scheduled: impl Fn(&str) -> bool, now: ClockReading) -> InstancesByRole {
-        let is_reporting = self.read(now).is_ok() && !self.has_lithos_exited();
+        let is_reporting = self.read(now).is_ok() && self.is_supervisor_working(now.monotonic);
         self.stale_since = (!is_reporting).then(|| self.stale_since.unwrap_or(now));
         let mut services = self.services(now);
         if let Some(stale_since) = self
@@ -103,17 +108,26 @@ impl LithosInstanceStatusReader {
         Ok(())
     }
 
-    /// Returns true if the lithos supervisor process (`lithos_tree`) that wrote the metric files has exited.
-    /// Its PID file is in the same directory as the metric files.
-    fn has_lithos_exited(&self) -> bool {
+    /// Returns false if the lithos supervisor process (`lithos_tree`) that wrote the metric files has exited or is
+    /// frozen. Its PID file is in the same directory as the metric files.
+    fn is_supervisor_working(&mut self, now: MonotonicTime) -> bool {
         let pid = pid_file::read(&self.prefix.with_file_name("master.pid"));
         pid.filter(|pid| *pid > 0)
-            .is_some_and(|pid| match running_name(pid) {
-                Some(name) => name != "lithos_tree",
+            .is_none_or(|pid| match running_name(pid) {
+                Some(name) => name == "lithos_tree" && !self.is_frozen(pid, now),
                 // If `/proc` is mounted with `hidepid`, only root can see the process there. Check for the
                 // process with a null signal instead.
-                None => kill(Pid::from_raw(pid), None) != Err(Errno::EPERM),
+                None => kill(Pid::from_raw(pid), None) == Err(Errno::EPERM),
             })
+    }
+
+    /// An idle supervisor never wakes up, so it has no heartbeat. The exit of a container must wake it, however.
+    fn is_frozen(&mut self, pid: i32, now: MonotonicTime) -> bool {
+        self.stall = switches_while_signal_pending(pid, libc::SIGCHLD).map(|switches| {
+            let unchanged = self.stall.filter(|(previous, _)| *previous == switches);
+            unchanged.unwrap_or((switches, now))
+        });
+        self.stall.is_some_and(|(_, since)| now >= since + FROZEN_TIMEOUT)
     }
 
     fn update_from_metrics(&mut self, metrics: Vec<(String, MetricValue)>, now: ClockReading) {
@@ -271,6 +285,42 @@ mod tests {
             monotonic: MonotonicTime::from_millis(9000),
         };
         assert!(!lithos.poll(|_| true, clock_set_back)["shop"]["web"][0].crashes);
+    }
+
+    #[test]
+    fn states_become_unknown_when_a_frozen_lithos_misses_an_exit() {
+        use nix::sys::signal::Signal;
+        use nix::sys::wait::{waitpid, WaitPidFlag};
+        use std::io::Read;
+        use std::process::{Command, Stdio};
+
+        let t = TestTempDir::new();
+        let mut lithos = LithosInstanceStatusReader::new(t.0.join("metrics"));
+        let metrics = [PublishedMetricSpec::state("shop/web.0")];
+        let writer = MetricsWriter::open(&t.0.join("metrics"), &metrics).unwrap();
+        writer.set_state(0, 0, UnixTime::from_millis(5), "ready");
+        let mut supervisor = Command::new("sh")
+            .args([
+                "-c",
+                "printf lithos_tree >/proc/$$/comm; trap : CHLD; echo; read line",
+            ])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        supervisor.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let pid = Pid::from_raw(supervisor.id() as i32);
+        std::fs::write(t.0.join("master.pid"), pid.to_string()).unwrap();
+        kill(pid, Signal::SIGSTOP).unwrap();
+        waitpid(pid, Some(WaitPidFlag::WUNTRACED)).unwrap();
+
+        let mut is_ready = |secs: u64| lithos.poll(|_| true, at(secs * 1000))["shop"]["web"][0].is_ready();
+        let before_exit = [0, 10, 20].map(&mut is_ready);
+        kill(pid, Signal::SIGCHLD).unwrap();
+        let after_exit = [30, 33, 37, 39].map(&mut is_ready);
+        supervisor.kill().unwrap();
+        supervisor.wait().unwrap();
+        assert_eq!((before_exit, after_exit), ([true; 3], [true, true, true, false]));
     }
 
     #[test]

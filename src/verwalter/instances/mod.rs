@@ -223,7 +223,7 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
         .any(|instance| instance.state == ReportedInstancePhase::Unknown)
     {
         return Some(
-            "has an unknown status: lithos_tree is not running, or its metric files are unreadable".into(),
+            "has an unknown status: lithos_tree is not running or is frozen, or its metric files are unreadable".into(),
         );
     }
     let failing: Vec<&ServiceInstanceStatus> = instances
