@@ -28,6 +28,9 @@ const REPETITION_RETRY_SECS: u32 = 1;
 /// Go's HTTP client repeats a failed GET on every idle connection of its pool, so a request that crashes its instance
 /// would crash all others. With many pools of one connection each, the client repeats it once.
 const POOL_COUNT: usize = 32;
+/// A node refuses a connection to a release that it does not run, and each attempt selects another node. The limit
+/// is a count, because a short timeout would end the search early on a busy or distant node.
+const ASSET_SEARCH_RETRIES: u32 = 40;
 const SMALL_BODY: &str = "header_regexp Content-Length ^[0-9]{1,6}$";
 const IS_READ: &str = "method GET HEAD\nheader !Content-Length\n";
 /// Only a request that has passed the login and reached `reverse_proxy` has this placeholder.
@@ -113,8 +116,10 @@ impl RouteProxy<'_> {
                 + &block("handle_response @page", directive)
         };
         let release_proxy = |port: u16, options: &str| {
-            // A node refuses the connection unless it runs that release, and each attempt selects another node.
-            let options = retries("250ms", "2ms") + &transport("keepalive off\n") + options;
+            let options = format!("lb_retries {ASSET_SEARCH_RETRIES}\n")
+                + &retries("3s", "1ms")
+                + &transport("keepalive off\n")
+                + options;
             self.reverse_proxy("", "", &format!("{}:{port}", self.address.ip()), &options)
         };
         let old = release_proxy(rollout_assets::OLD_RELEASE_PORT, "");
