@@ -1,9 +1,9 @@
 //! Forwards the published ports of a node to the instances of their services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use super::topology::NetworkTopology;
 use crate::verwalter::applications::model::published_ports::{PortProtocol, PublishedPort};
@@ -44,10 +44,12 @@ pub(super) type UdpDestinations = BTreeMap<String, Vec<Ipv4Addr>>;
 pub(super) struct UdpFlowResetter {
     applied: UdpDestinations,
     pub pending: UdpDestinations,
+    queue: BTreeSet<String>,
+    running: Option<Child>,
 }
 
 impl UdpFlowResetter {
-    /// Deletes the flows whose destinations have changed. The rules for `pending` must be active.
+    /// Schedules the deletion of the flows whose destinations have changed. The rules for `pending` must be active.
     pub(super) fn reset_changed_flows(&mut self) {
         let removed = self
             .applied
@@ -57,16 +59,34 @@ impl UdpFlowResetter {
             .pending
             .keys()
             .filter(|flows| self.applied.get(*flows) != self.pending.get(*flows));
-        for flows in removed.chain(changed) {
-            let Ok(program) = CONNTRACK.find() else { break };
-            // conntrack exits with 1 if no flow matches.
-            let _ = Command::new(program)
+        self.queue.extend(removed.chain(changed).cloned());
+        self.applied.clone_from(&self.pending);
+        self.advance();
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        self.running.is_some() || !self.queue.is_empty()
+    }
+
+    /// Starts the next deletion if the previous one has ended. conntrack scans the kernel's whole table, so the
+    /// event loop must not wait for it. Its exit code is ignored, because it is 1 if no flow matches.
+    pub(super) fn advance(&mut self) {
+        if self
+            .running
+            .as_mut()
+            .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        {
+            return;
+        }
+        self.running = self.queue.pop_first().and_then(|flows| {
+            Command::new(CONNTRACK.find().ok()?)
                 .args(["--delete", "--proto", "udp"])
                 .args(flows.split(' '))
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
-                .status();
-        }
-        self.applied.clone_from(&self.pending);
+                .spawn()
+                .inspect_err(|e| log::warn!("cannot start conntrack: {e}"))
+                .ok()
+        });
     }
 }

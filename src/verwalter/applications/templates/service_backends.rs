@@ -81,7 +81,8 @@ impl ServiceBackendUpdater {
 
     /// Returns `None` on a node without applications.
     pub fn deadline(&self) -> Option<MonotonicTime> {
-        (self.saved.is_some() || self.running.is_some()).then_some(self.next_poll_at)
+        (self.saved.is_some() || self.running.is_some() || self.udp_flows.is_busy())
+            .then_some(self.next_poll_at)
     }
 
     /// Returns whether the network is damaged, so that its role must be rendered again.
@@ -122,6 +123,7 @@ impl ServiceBackendUpdater {
         if self.deadline().is_none_or(|due| now.monotonic < due) {
             return;
         }
+        self.udp_flows.advance();
         if let Err(problem) = self.poll(now) {
             self.request_render(&problem);
         }
@@ -134,6 +136,7 @@ impl ServiceBackendUpdater {
         self.next_poll_at = match self.running {
             // The renderer waits for the lock that the running update holds.
             Some(_) => now.monotonic + POLL_INTERVAL / 8,
+            None if self.udp_flows.is_busy() => now.monotonic + POLL_INTERVAL / 8,
             None if is_busy => now.monotonic + POLL_INTERVAL,
             None => self.next_verify_at,
         };
