@@ -27,7 +27,7 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
         list_command("List the deploy keys (default)"),
         CliSubcommandSpec {
             name: "add",
-            about: "Let a key deploy applications, in addition to those that it already may",
+            about: "Allow a key to deploy additional applications",
             flags: &[
                 CliOption::new(
                     WorkstationOption::Name,
