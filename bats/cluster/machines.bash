@@ -157,8 +157,11 @@ cluster_split() {
 cluster_heal() { cluster_split "$(sed 's/.* //' "$CLUSTER/hosts" | while read -r name; do [ ! -e "$CLUSTER/$name/first" ] || echo "$name"; done)"; }
 
 took() {
-    local limit=$(($1 * ${TEST_TIMEOUT_SCALE:-1} * 1000)) begun=${EPOCHREALTIME/[.,]/} now; shift
+    local -
+    set +T
+    local limit=$(($1 * ${TEST_TIMEOUT_SCALE:-1} * 1000)) begun=${EPOCHREALTIME/[.,]/} now attempt_start; shift
     while :; do
+        attempt_start=${EPOCHREALTIME/[.,]/}
         if "$@" > /dev/null 2>&1; then
             now=${EPOCHREALTIME/[.,]/}
             echo $(((now - begun) / 1000))
@@ -166,10 +169,10 @@ took() {
         fi
         now=${EPOCHREALTIME/[.,]/}
         [ $(((now - begun) / 1000)) -lt "$limit" ] || return 1
-        sleep 0.02
+        pause_before_retry "$begun" "$attempt_start"
     done
 }
 
-not() { ! "$@"; }
-
 MACHINES=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+# shellcheck source=bats/wait.bash
+. "$MACHINES/../wait.bash"
