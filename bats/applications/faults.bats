@@ -120,8 +120,8 @@ PY
 
 # bats test_tags=long
 @test "a node whose disk is full boots with its network" {
-    on beta sh -ec 'systemctl stop verwalter; ip link delete app-201; nft flush ruleset
-        mkdir /run/saved; cp -a /var/lib/verwalter/network.* /var/lib/verwalter/wireguard.key /run/saved
+    on beta sh -ec 'systemctl stop verwalter; ip link delete app-201; ip link delete wg-apps; nft flush ruleset
+        mkdir /run/saved; cp -a /var/lib/verwalter/network.* /var/lib/verwalter/members.json /var/lib/verwalter/wireguard.key /run/saved
         mount -t tmpfs -o size=1m tmpfs /var/lib/verwalter; cp -a /run/saved/* /var/lib/verwalter
         mount --bind /var/lib/verwalter /tmp'
     not on beta dd if=/dev/zero of=/var/lib/verwalter/filler bs=4k
