@@ -134,6 +134,7 @@ logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
 page.wait(".verdict.bad", "returns server errors")
 page.click(".application.is-bad", "shop")
 page.wait("figure", "Response time")
+page.wait(".legend .c6", "server errors")
 curves = page.run("Object.fromEntries([...document.querySelectorAll('figure')].flatMap(f => f.model.series.map(s => [s.name, s.values])))")
 assert 1 < curves["server errors (5xx)"][-1] < 10 and 0 < curves["median"][-1] < 1, curves
 PY

@@ -20,6 +20,9 @@ const STEPS = [
 ];
 /** Colours in style.css: --c0 to --c7. Further curves have them again, dashed. */
 const COLOURS = 8;
+const RED = 6;
+/** A series with `isBad` is red, wherever it stands in the list. */
+const colourName = (series, index) => `c${series[index].isBad ? RED : index % COLOURS}`;
 const LINES = [[], [6, 3], [2, 3]];
 /** Room for the axes around the curves, pixels. */
 const ROOM = { left: 62, right: 8, top: 8, bottom: 20 };
@@ -214,7 +217,7 @@ function draw(figure) {
   pen.lineWidth = 1.5;
   pen.lineJoin = "round";
   edges.forEach((values, index) => {
-    pen.strokeStyle = pen.fillStyle = colour(`--c${index % COLOURS}`);
+    pen.strokeStyle = pen.fillStyle = colour(`--${colourName(series, index)}`);
     pen.setLineDash(LINES[Math.floor(index / COLOURS) % LINES.length]);
     const below = (model.adds && edges[index - 1]) || [];
     for (const piece of pieces(times, values)) {
@@ -308,7 +311,7 @@ function tell(figure, index) {
   show(
     legend,
     ...series.map(({ name, values }, at) =>
-      el("li", { class: `c${at % COLOURS}` }, name, " ", el("b", {}, amount(values[index], unit))),
+      el("li", { class: colourName(series, at) }, name, " ", el("b", {}, amount(values[index], unit))),
     ),
   );
 }

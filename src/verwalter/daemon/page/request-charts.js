@@ -2,7 +2,8 @@
 import { align } from "./charts.js";
 
 const PERCENTILES = { median: 0.5, "95th percentile": 0.95, "99th percentile": 0.99 };
-const STATUS_GROUPS = { all: /./, "client errors (4xx)": /^4/, "server errors (5xx)": /^5/ };
+const SERVER_ERRORS = /^5/;
+const STATUS_GROUPS = { all: /./, "client errors (4xx)": /^4/, "server errors (5xx)": SERVER_ERRORS };
 /** The label that distinguishes the series of each metric. */
 const LABELS = { responses: "status", duration_seconds: "le" };
 
@@ -55,7 +56,9 @@ export function percentile(rates, fraction) {
 export function requestPlots(machines, step) {
   const model = (metric, curves, valueOf) => {
     const { times, rates } = clusterRates(machines, metric, step);
-    return { times, series: Object.entries(curves).map(([name, curve]) => ({ name, values: rates.map(sample => valueOf(sample, curve)) })) };
+    const series = Object.entries(curves).map(([name, curve]) =>
+      ({ name, isBad: curve === SERVER_ERRORS, values: rates.map(sample => valueOf(sample, curve)) }));
+    return { times, series };
   };
   const groupRate = (rates, pattern) => totalRate(rates.filter(([status]) => pattern.test(status)));
   return [
