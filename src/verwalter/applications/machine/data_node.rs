@@ -89,5 +89,5 @@ impl<'a> ReleaseMachine<'a> {
 }
 
 fn unreachable_error(host: &str) -> String {
-    format!("its data node {host} is unreachable; bring it back, or change `data` in the sandbox and restore a backup")
+    format!("its data node {host} is unreachable; check its network and its verwalter. Only if its disk is lost, change `data` in the sandbox and restore a backup")
 }
