@@ -88,7 +88,8 @@ has_no_relay() { ! on alpha pgrep -f 'verwalter app enter'; }
     run -7 shop _exec web sh -c 'exit 7'
     prints 'is a tty' workstation script -qec "vagga --on shop _exec db sh -c 'test -t 0 && echo is a tty'" /dev/null
     shop _rollback
-    [ "$(jump_host_logins)" -eq $((before + 9)) ]
+    for command in _stop _start _restart; do shop "$command" cache; done
+    [ "$(jump_host_logins)" -eq $((before + 12)) ]
     within 10 has_no_relay
 }
 
