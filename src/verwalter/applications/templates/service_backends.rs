@@ -24,8 +24,11 @@ use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
 
 /// lithos before 0.12 sends no event when a state changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval for checking that no other program has removed the table or an interface.
+/// Interval for checking that no other program has removed an interface.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(15);
+/// Interval for repeating the update, in case another program has changed its rules. Starting `nft` is expensive, and
+/// the forwarding check finds a missing table sooner.
+const REAPPLY_INTERVAL: Duration = Duration::from_secs(120);
 
 /// Updates the `service-ADDRESS` and `instances-ADDRESS` chains of the table that the network role has loaded.
 pub struct ServiceBackendUpdater {
@@ -42,6 +45,7 @@ pub struct ServiceBackendUpdater {
     running: Option<(Child, FileLock)>,
     next_poll_at: MonotonicTime,
     next_verify_at: MonotonicTime,
+    next_reapply_at: MonotonicTime,
     needs_render: bool,
 }
 
@@ -59,6 +63,7 @@ impl ServiceBackendUpdater {
             running: None,
             next_poll_at: MonotonicTime::ZERO,
             next_verify_at: MonotonicTime::ZERO,
+            next_reapply_at: MonotonicTime::ZERO,
             needs_render: false,
         };
         updater.reload();
@@ -161,7 +166,9 @@ impl ServiceBackendUpdater {
             if self.applied.is_some() && !has_all_interfaces(&saved.topology) {
                 return Err("a bridge or the WireGuard interface has disappeared".into());
             }
-            // Repeating the update fails if the table is gone.
+        }
+        if now.monotonic >= self.next_reapply_at {
+            self.next_reapply_at = now.monotonic + REAPPLY_INTERVAL;
             self.applied = None;
         }
         let BackendRules {
