@@ -42,7 +42,7 @@ alike() {
     took 60 knows alpha 1
     run ! port_is_open alpha
     run -1 spread image
-    [[ $output == *'the deployment port is closed'* ]]
+    [[ $output == *'the deployment port is closed'*'ssh://HOST'* ]]
     errors() { on alpha verwalter_ctl status --json | grep -o '"carrier": .*'; }
     accept alpha 'free: much'
     took 20 errors

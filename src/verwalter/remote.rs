@@ -44,14 +44,28 @@ pub fn source_address(to: SocketAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
+/// The hint for a deployment port that refuses connections.
+pub const ENCRYPTED_CLUSTER_HINT: &str = "An encrypted cluster needs ssh://HOST in `deploy-to` or `--to`";
+
+/// Returns the message for a request to a deployment port that got no response.
+pub fn explain_unreachable_node(error: DaemonApiError) -> String {
+    let message = format!("{error}; check that the node is up and that verwalter runs there");
+    match error {
+        DaemonApiError::ConnectionRefused(_) => format!("{message}. {ENCRYPTED_CLUSTER_HINT}"),
+        _ => message,
+    }
+}
+
 /// Returns the message for a failed request, with a hint if the connection failed.
 pub fn explain_error(error: DaemonApiError) -> String {
     match error {
         DaemonApiError::ConnectionRefused(message) => {
             format!("verwalter is unreachable at {message}; check that it is running there")
- }
- DaemonApiError::ConnectionFailed(message) => format!("the request to verwalter failed: {message}; check the address, the firewall and that the node is up"),
- DaemonApiError::Other(message) => message,
+        }
+        DaemonApiError::ConnectionFailed(message) => format!(
+            "the request to verwalter failed: {message}; check the address, the firewall and that the node is up"
+        ),
+        DaemonApiError::Other(message) => message,
     }
 }
 

@@ -10,6 +10,7 @@ use crate::sys::time::MonotonicTime;
 use crate::verwalter::distribution::client::read_key;
 use crate::verwalter::distribution::client::report::{is_unknown_route, signed_get};
 use crate::verwalter::distribution::messages::require_upgrade;
+use crate::verwalter::remote::explain_unreachable_node;
 
 /// Covers a busy node, an election and the first schedule of a new application.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,9 +37,7 @@ pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> 
             continue;
         };
         match response {
-            Err(e) => drop(errors.insert(format!(
-                "{e}; check that the node is up and that verwalter runs there"
-            ))),
+            Err(e) => drop(errors.insert(explain_unreachable_node(e))),
             Ok(response) if is_unknown_route(&response) => require_upgrade([host.clone()])?,
             Ok(response) if response.status == 503 && MonotonicTime::now() < deadline => {
                 std::thread::sleep(RETRY_INTERVAL);

@@ -9,6 +9,7 @@ use crate::secrets::Ed25519PrivateKey;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::server::report::ApplicationReport;
 use crate::verwalter::distribution::auth;
+use crate::verwalter::remote::explain_unreachable_node;
 use crate::verwalter::transport::ClusterConnection;
 
 /// Time without data after which a node counts as unreachable.
@@ -54,8 +55,7 @@ pub fn decode_report(
     address: SocketAddr,
     response: DaemonResponseResult,
 ) -> Result<ApplicationReport, String> {
-    let response =
-        response.map_err(|e| format!("{e}; check that the node is up and that verwalter runs there"))?;
+    let response = response.map_err(explain_unreachable_node)?;
     if is_unknown_route(&response) {
         return Err(format!(
             "{address} runs a verwalter that does not support applications; upgrade it with `verwalter setup`"

@@ -24,6 +24,7 @@ use crate::verwalter::distribution::messages::ImagePartsToUpload;
 use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
 use crate::verwalter::distribution::reader::{self, ImageBlockReader};
 use crate::verwalter::distribution::{auth, block_ranges, index_delta};
+use crate::verwalter::remote::ENCRYPTED_CLUSTER_HINT;
 use crate::verwalter::transport::ClusterConnection;
 
 /// Time without data from the node after which a request fails.
@@ -131,7 +132,7 @@ impl<'a> ReleaseUploader<'a> {
         let response = response.map_err(|error| match error {
             DaemonApiError::ConnectionRefused(_) => ReleaseUploadError::Unreachable(format!(
                 "{}: the deployment port is closed; check that verwalter is running on that node and has \
-                 an accept.yaml",
+                 an accept.yaml. {ENCRYPTED_CLUSTER_HINT}",
                 self.label
             )),
             other => ReleaseUploadError::Unreachable(other.to_string()),
