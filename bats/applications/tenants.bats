@@ -73,7 +73,8 @@ use_deploy_key() { sed -i "s|^deploy-key:.*|deploy-key: $CLUSTER/home/ci|" "$CLU
     run release staged staging
     on beta systemctl start caddy
     [ "$status" -eq 11 ]
-    contains "$output" 'HTTPS is unavailable on beta: Caddy is not running'
+    # The client's check and the node's own check have different wording, and either can be first.
+    prints '^error: .*beta.*: Caddy is not running' echo "$output"
     release staged staging
 }
 
