@@ -14,6 +14,7 @@
 //! | `web` | The daemon's request handlers for the web UI |
 
 pub mod admission;
+pub mod backups;
 pub mod cli;
 pub mod client;
 pub mod machine;

@@ -1,0 +1,145 @@
+//! One restic repository. Only the features of restic 0.14 are used.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use super::child::{self, time_limit, ProgressCheck, WatchedChild};
+use super::settings::{
+    ssh_options, BackupSettings, OffSiteLocation, OFF_SITE, OFF_SITE_KEY_FILE, PASSWORD_FILE,
+    REPOSITORIES_DIR, STORAGE_DIR, STORAGE_USER,
+};
+use crate::verwalter::applications::node::programs::SYSTEM_PATH;
+
+/// The limit for a command that transfers no file contents. restic itself retries for up to 15 minutes.
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone)]
+pub struct ResticRepository {
+    /// The name of a node, or [`OFF_SITE`].
+    pub destination: String,
+    url: String,
+    environment: BTreeMap<String, String>,
+    /// Empty for S3.
+    ssh_options: Vec<String>,
+}
+
+/// The disk of a node that stores backups, in bytes.
+pub struct StorageSpace {
+    pub size: u64,
+    pub available: u64,
+}
+
+impl ResticRepository {
+    /// Returns every place that may have the repository `name`, with the off-site storage last. A node uses SFTP
+    /// even for its own disk, because the other nodes could not read files that root has written.
+    pub fn all(settings: &BackupSettings, name: &str) -> Vec<ResticRepository> {
+        let on_nodes = settings.nodes.iter().map(|(node_name, node)| ResticRepository {
+            destination: node_name.clone(),
+            url: format!("sftp:{node_name}:/{REPOSITORIES_DIR}/{name}"),
+            environment: BTreeMap::new(),
+            ssh_options: node.ssh_options(node_name, STORAGE_USER),
+        });
+        let off_site = settings
+            .off_site
+            .iter()
+            .map(|storage| Self::off_site(&storage.location, name));
+        on_nodes.chain(off_site).collect()
+    }
+
+    pub fn off_site(location: &OffSiteLocation, name: &str) -> ResticRepository {
+        let (url, environment, ssh_options) = match location {
+            OffSiteLocation::S3 { url, environment } => {
+                (format!("{url}/{name}"), environment.clone(), Vec::new())
+            }
+            OffSiteLocation::Sftp {
+                user,
+                host,
+                port,
+                path,
+            } => (
+                format!("sftp:{OFF_SITE}:{path}/{name}"),
+                BTreeMap::new(),
+                ssh_options(OFF_SITE, host, *port, user, OFF_SITE_KEY_FILE),
+            ),
+        };
+        ResticRepository {
+            destination: OFF_SITE.into(),
+            url,
+            environment,
+            ssh_options,
+        }
+    }
+
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut restic = Command::new("restic");
+        restic
+            .env_clear()
+            .envs(&self.environment)
+            .env("PATH", SYSTEM_PATH)
+            .env("RESTIC_REPOSITORY", &self.url)
+            .env("RESTIC_PASSWORD_FILE", PASSWORD_FILE)
+            .env("RESTIC_CACHE_DIR", format!("{STORAGE_DIR}/cache"))
+            .stdin(Stdio::null());
+        if !self.ssh_options.is_empty() {
+            let (options, destination) = (self.ssh_options.join(" "), &self.destination);
+            restic.arg(format!(
+                "--option=sftp.command=ssh {options} -s {destination} sftp"
+            ));
+        }
+        restic.args(arguments);
+        restic
+    }
+
+    /// Runs one of this repository's commands, and returns its output. A lock that a crash has left is removed.
+    pub fn run(&self, command: &mut Command, check: ProgressCheck) -> Result<String, String> {
+        match child::run(command, check) {
+            Err(reason) if reason.contains("already locked") => {
+                self.query(&["unlock"])?;
+                child::run(command, check)
+            }
+            result => result,
+        }
+    }
+
+    pub fn query(&self, arguments: &[&str]) -> Result<String, String> {
+        child::run(&mut self.command(arguments), &mut time_limit(QUERY_TIMEOUT))
+    }
+
+    pub fn create_if_missing(&self) -> Result<(), String> {
+        match self.query(&["--no-lock", "cat", "config"]) {
+            Err(reason) if is_missing_repository(&reason) => self.query(&["init"]).map(drop),
+            result => result.map(drop),
+        }
+    }
+
+    /// Returns `None` for off-site storage, which no application shares.
+    pub fn space(&self) -> Result<Option<StorageSpace>, String> {
+        if self.destination == OFF_SITE {
+            return Ok(None);
+        }
+        let mut sftp = Command::new("sftp");
+        sftp.args(&self.ssh_options)
+            .args(["-b", "-", &self.destination])
+            .stdin(Stdio::piped());
+        let mut sftp = WatchedChild::spawn(&mut sftp)?;
+        // If the write fails, the error output of sftp has the reason.
+        let _ = sftp
+            .take_stdin()
+            .map(|mut stdin| writeln!(stdin, "df /{REPOSITORIES_DIR}"));
+        let table = sftp.finish(&mut time_limit(QUERY_TIMEOUT))?.into_result()?;
+        let cells = table.lines().last().unwrap_or_default().split_whitespace();
+        match Vec::from_iter(cells.map_while(|kib| kib.parse::<u64>().ok()?.checked_mul(1024)))[..] {
+            [size, _, available, ..] => Ok(Some(StorageSpace { size, available })),
+            _ => Err(format!(
+                "cannot read the free space from the output of sftp: {table:?}"
+            )),
+        }
+    }
+}
+
+/// restic 0.14 has no exit code for a missing repository.
+pub fn is_missing_repository(error: &str) -> bool {
+    error.contains("unable to open config file") && error.contains("does not exist")
+}
