@@ -20,6 +20,8 @@ keys! {
         maintenance: Option<String>,
         /// Node that stores the application's volumes and runs the services that use them.
         data: Option<String>,
+        /// Nodes that each run one instance of every `replicated` service. The first runs `SERVICE-0`. The list must include `data`.
+        replica_nodes: Vec<String>,
         /// Maximum number of instances of all services together.
         max_instances: u32 as INSTANCE_LIMIT = 20,
     }

@@ -82,6 +82,7 @@ fn setting_since_0_13(sandbox: &SandboxConfig) -> Option<&'static str> {
     let application = sandbox.application.as_ref()?;
     let settings = [
         ("ports", !application.ports.is_empty()),
+        ("replica-nodes", !application.replica_nodes.is_empty()),
         ("unlogged", sandbox.sites.values().any(|site| site.unlogged)),
         ("maintenance", application.maintenance.is_some()),
         (

@@ -30,6 +30,9 @@ pub struct ApplicationSettings {
     /// The node that stores the volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
+    /// The node of each replica, by replica number.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replica_nodes: Vec<String>,
     pub max_instances: u32,
 }
 
