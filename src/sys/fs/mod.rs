@@ -4,6 +4,7 @@
 //! and deep or long paths cannot overflow the stack or exceed `PATH_MAX`.
 
 pub mod acl;
+pub mod btrfs;
 mod copy;
 pub(crate) mod dir_stack;
 mod identity;
