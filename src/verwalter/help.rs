@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Applications", &["new", "apps", "domains", "maintenance", "port-forward", "apply", "app"]),
     ("Servers", &["setup", "nodes", "nodes add", "nodes remove", "drain", "balance", "check-ports", "clusters"]),
     ("Access", &["keys", "rotate-key", "read-token"]),
-    ("On a node", &["init", "join", "prepare", "mesh", "login"]),
+    ("On a node", &["init", "join", "prepare", "mesh", "cluster-backup", "login"]),
 ];
 
 pub fn print(overview: &CliProgramSpec<()>) -> i32 {

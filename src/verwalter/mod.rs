@@ -4,6 +4,7 @@
 pub mod applications;
 pub mod apply;
 mod audit;
+mod cluster_backup;
 mod ctl;
 mod daemon;
 pub mod distribution;

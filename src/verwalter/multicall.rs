@@ -6,7 +6,9 @@ use std::path::Path;
 use crate::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
 use crate::cli::{CliOption, CliProgramSpec, OptionValueKind};
 use crate::verwalter::applications::cli;
-use crate::verwalter::{ctl, daemon, help, plan, provision, render, scheduler, simulate, workstation};
+use crate::verwalter::{
+    cluster_backup, ctl, daemon, help, plan, provision, render, scheduler, simulate, workstation,
+};
 
 const NAME: &str = "verwalter";
 /// `verwalter domains` means `verwalter domains list`.
@@ -116,6 +118,12 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         about: "Test the WireGuard tunnels of this node",
         tool: || provision::mesh_command::TOOL.untyped(),
         main: provision::mesh_command::main,
+    },
+    MulticallSubcommand {
+        name: "cluster-backup",
+        about: "Save the configuration, keys and releases off-site now",
+        tool: || cluster_backup::command::TOOL.untyped(),
+        main: cluster_backup::command::main,
     },
     MulticallSubcommand {
         name: "plan",

@@ -209,9 +209,6 @@ pub fn record(
         ));
     }
     let machine_id = server.value("machine-id").unwrap_or_default().parse();
-    let ssh_port = server
-        .value("connection")
-        .and_then(|line| line.split(' ').nth(3)?.parse().ok());
     let member = MeshMember {
         name: name.clone(),
         machine_id: machine_id.map_err(|e| format!("/etc/machine-id on {name}: {e}"))?,
@@ -221,7 +218,7 @@ pub fn record(
         wireguard_key,
         endpoints,
         configured_endpoint,
-        ssh_port: ssh_port.unwrap_or(22),
+        ssh_port: server.ssh_port(),
         ssh_host_keys: server.values("host-key").map(String::from).collect(),
     };
     if old.is_some_and(|old| old.wireguard_key != member.wireguard_key) {

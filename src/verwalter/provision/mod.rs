@@ -3,6 +3,7 @@
 //! `setup` and `new` run on the owner's workstation. `prepare` runs on a node.
 
 pub mod apply;
+mod backup_nodes;
 pub mod cluster_dir;
 pub mod clusters;
 mod console_domain;
@@ -31,7 +32,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::cli::output::print;
-use crate::sys::fs::replace;
+use crate::sys::fs::{remove_tree, replace};
 
 pub fn print_line(line: &str) {
     // A closed stdout must not interrupt a change halfway.
@@ -49,7 +50,7 @@ pub fn confirm() -> Result<(), String> {
 }
 
 /// Atomically replaces the file at `path`, and creates its directory if necessary.
-fn write_file(path: &Path, text: &str, mode: u32) -> Result<(), String> {
+pub(super) fn write_file(path: &Path, text: &str, mode: u32) -> Result<(), String> {
     path.parent()
         .map_or(Ok(()), fs::create_dir_all)
         .and_then(|()| replace(path, text.as_bytes(), mode))
@@ -62,12 +63,22 @@ fn write_file(path: &Path, text: &str, mode: u32) -> Result<(), String> {
 }
 
 /// Returns the content of the file at `path`, or `None` if it does not exist.
-fn read_optional(path: &Path) -> Result<Option<String>, String> {
+pub(super) fn read_optional(path: &Path) -> Result<Option<String>, String> {
     match fs::read_to_string(path) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(None),
         result => result
             .map(Some)
             .map_err(|e| format!("cannot read {}: {e}", path.display())),
+    }
+}
+
+/// Removes a file or a directory tree, if it exists.
+pub(super) fn remove_path(path: &Path) -> Result<(), String> {
+    match remove_tree(path) {
+        Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
+            Err(format!("cannot remove {}: {e}", path.display()))
+        }
+        _ => Ok(()),
     }
 }
 

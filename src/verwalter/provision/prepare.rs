@@ -1,14 +1,18 @@
 //! `verwalter prepare`, which installs and configures the parts of a node that applications need.
 
+mod backup_storage;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use self::backup_storage::BACKUP_PROGRAMS;
 use super::{host_firewall, print_line, read_optional, write_file};
 use crate::cli::output::print_stderr;
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::backups::settings::BackupSettings;
 use crate::verwalter::applications::node::programs::{
     PackagedProgram, CADDY, CONNTRACK, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
@@ -36,12 +40,17 @@ const UNITS: [(&str, &str); 4] = [
     ),
 ];
 
-pub const TOOL: CliProgramSpec<()> = CliProgramSpec {
-    flags: &[CliOption::new(
-        (),
-        &["--dry-run"],
-        "Print what would change without changing anything",
-    )],
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodePreparationOption {
+    DryRun,
+    Backups,
+}
+
+pub const TOOL: CliProgramSpec<NodePreparationOption> = CliProgramSpec {
+    flags: &[
+        CliOption::new(NodePreparationOption::DryRun, &["--dry-run"], "Print what would change without changing anything"),
+        CliOption::new(NodePreparationOption::Backups, &["--backups"], "Also install the packages and the SFTP user for backups (the default once backups are enabled)"),
+    ],
     manual: ManPageContent {
         section: 8,
         description: &[],
@@ -64,10 +73,11 @@ pub const TOOL: CliProgramSpec<()> = CliProgramSpec {
 
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
-        let mut node = NodePreparation::new(parsed.has(()))?;
+        let mut node = NodePreparation::new(parsed.has(NodePreparationOption::DryRun))?;
+        let has_backups = parsed.has(NodePreparationOption::Backups) || BackupSettings::are_installed();
         // All reasons to refuse are checked before the first change.
         let has_user = has_app_user()?;
-        node.install_packages()?;
+        node.install_packages(has_backups)?;
         node.install_units()?;
         if !has_user {
             // sshd rejects the default password field `!` as a locked account. `*` also matches no password.
@@ -76,6 +86,9 @@ pub fn main() -> i32 {
         }
         node.configure_sudo()?;
         node.configure_sshd()?;
+        if has_backups {
+            node.prepare_backup_storage()?;
+        }
         node.configure_firewall()?;
         node.enable_services()?;
         if !node.has_changes {
@@ -212,11 +225,12 @@ impl NodePreparation {
         })
     }
 
-    fn install_packages(&mut self) -> Result<(), String> {
+    fn install_packages(&mut self, has_backups: bool) -> Result<(), String> {
         let has_kernel_wireguard = Path::new("/sys/module/wireguard").exists()
             || run("modprobe", ["--dry-run", "wireguard"]).is_ok();
         let programs = REQUIRED_PROGRAMS
             .into_iter()
+            .chain(BACKUP_PROGRAMS.into_iter().filter(|_| has_backups))
             .chain((!has_kernel_wireguard).then_some(WIREGUARD_GO));
         let missing: Vec<PackagedProgram> = programs.filter(|program| program.find().is_err()).collect();
         if missing.is_empty() {
@@ -294,41 +308,53 @@ impl NodePreparation {
     }
 
     fn configure_sshd(&mut self) -> Result<(), String> {
-        let command = format!("{}/verwalter app authorized-keys", self.bin);
-        let lists = sshd_lists_without_app();
-        let exceptions = String::from_iter(lists.iter().map(|list| format!("    {list} app\n")));
-        let text = format!(
-            "{HEADER}Match User app
-    AuthorizedKeysCommand {command}
-    AuthorizedKeysCommandUser root
-    AuthorizedKeysFile none
-    AuthenticationMethods publickey
-    DisableForwarding yes
-    ClientAliveInterval 10
-    ClientAliveCountMax 3
-    MaxSessions 200
-{exceptions}# End the block, so that the settings after this file apply to all users.
-Match all
-"
-        );
-        let path = Path::new(SSHD_DROP_IN);
+        let settings = [
+            &format!("AuthorizedKeysCommand {}/verwalter app authorized-keys", self.bin),
+            "AuthorizedKeysCommandUser root",
+            "AuthorizedKeysFile none",
+            "AuthenticationMethods publickey",
+            "DisableForwarding yes",
+            "ClientAliveInterval 10",
+            "ClientAliveCountMax 3",
+            "MaxSessions 200",
+        ];
+        self.configure_sshd_user(
+            SSHD_DROP_IN,
+            "app",
+            &settings,
+            "workstations cannot connect to this node",
+        )
+    }
+
+    /// Writes a `Match` block for `user` to `file`. `consequence` describes the effect of denying that user.
+    fn configure_sshd_user(
+        &mut self,
+        file: &str,
+        user: &str,
+        settings: &[&str],
+        consequence: &str,
+    ) -> Result<(), String> {
+        let lists = sshd_lists_without(user);
+        let mut text = format!("{HEADER}Match User {user}\n");
+        text.extend(settings.iter().map(|setting| format!("    {setting}\n")));
+        text.extend(lists.iter().map(|list| format!("    {list} {user}\n")));
+        text += "# End the block, so that the settings after this file apply to all users.\nMatch all\n";
+        let path = Path::new(file);
         let previous = read_optional(path)?;
         if previous.as_ref() == Some(&text) {
             return Ok(());
         }
-        let mut description = format!("write {SSHD_DROP_IN}");
+        let mut description = format!("write {file}");
         if !lists.is_empty() {
-            description += &format!(", which exempts the user app from {}", lists.join(" and "));
+            description += &format!(", which exempts the user {user} from {}", lists.join(" and "));
         }
         self.change(&description, || {
             write_file(path, &text, 0o644)?;
-            activate_sshd_rule(&command).map_err(|reason| {
+            activate_sshd_rule(user, settings[0], consequence).map_err(|reason| {
                 let restored = match &previous {
                     Some(text) => write_file(path, text, 0o644),
                     None => fs::remove_file(path).map_err(|e| {
-                        format!(
-                            "the new sshd configuration is still in place: cannot remove {SSHD_DROP_IN}: {e}"
-                        )
+                        format!("the new sshd configuration is still in place: cannot remove {file}: {e}")
                     }),
                 };
                 format!(
@@ -367,14 +393,14 @@ Match all
     }
 }
 
-/// Returns the allow lists of sshd that would refuse the user `app`. An entry such as `app@10.0.0.0/8` is the
+/// Returns the allow lists of sshd that would refuse `user`. An entry such as `app@10.0.0.0/8` is the
 /// owner's decision about this user, and stays in force.
-fn sshd_lists_without_app() -> Vec<&'static str> {
+fn sshd_lists_without(user: &str) -> Vec<&'static str> {
     // sshd needs this directory even for a check. With socket activation, it may not exist yet.
     let _ = fs::create_dir("/run/sshd");
     // The settings of another user do not include our own `Match` block.
     let settings = run("sshd", ["-T", "-C", "user=nobody,host=localhost,addr=127.0.0.1"]).unwrap_or_default();
-    let groups = run("id", ["-Gn", "app"]).unwrap_or("app".into());
+    let groups = run("id", ["-Gn", user]).unwrap_or(user.into());
     let refuses = |(list, names): &(&str, &str)| {
         let prefix = format!("{} ", list.to_lowercase());
         let patterns = Vec::from_iter(
@@ -388,15 +414,18 @@ fn sshd_lists_without_app() -> Vec<&'static str> {
                 .chain(["*"])
                 .any(|name| patterns.contains(&name))
     };
-    let lists = [("AllowUsers", "app"), ("AllowGroups", groups.as_str())];
+    let lists = [("AllowUsers", user), ("AllowGroups", groups.as_str())];
     lists.into_iter().filter(refuses).map(|(list, _)| list).collect()
 }
 
-/// Checks that sshd accepts its configuration and runs `command` for the user `app`, and then reloads sshd.
-fn activate_sshd_rule(command: &str) -> Result<(), String> {
+/// Checks that sshd accepts its configuration and applies `setting` to `user`, and then reloads sshd.
+fn activate_sshd_rule(user: &str, setting: &str, consequence: &str) -> Result<(), String> {
     run("sshd", ["-t"])?;
-    let settings = run("sshd", ["-T", "-C", "user=app,host=localhost,addr=127.0.0.1"])?;
-    if !settings.contains(&format!("authorizedkeyscommand {command}\n")) {
+    let settings = run(
+        "sshd",
+        ["-T", "-C", &format!("user={user},host=localhost,addr=127.0.0.1")],
+    )?;
+    if !settings.lines().any(|line| line.eq_ignore_ascii_case(setting)) {
         return Err(
             "sshd does not use the file that verwalter added to /etc/ssh/sshd_config.d; add \
              `Include /etc/ssh/sshd_config.d/*.conf` at the top of /etc/ssh/sshd_config"
@@ -404,9 +433,9 @@ fn activate_sshd_rule(command: &str) -> Result<(), String> {
         );
     }
     for list in ["DenyUsers", "DenyGroups"] {
-        if settings.contains(&format!("\n{} app\n", list.to_lowercase())) {
+        if settings.contains(&format!("\n{} {user}\n", list.to_lowercase())) {
             print_stderr(&format!(
-                "Warning: sshd's {list} lists app; remove that entry, or workstations cannot connect to this node\n"
+                "Warning: sshd's {list} lists {user}; remove that entry, or {consequence}\n"
             ));
         }
     }

@@ -48,6 +48,11 @@ for file in $({ sshd -T 2> /dev/null || printf 'hostkey %s\n' /etc/ssh/ssh_host_
     if key=$(ssh-keygen -y -P '' -f "$file" 2> /dev/null); then echo "host-key $key" | cut -d ' ' -f 1-3; fi
 done
 
+backup=/etc/verwalter-backup
+[ ! -d $backup ] || sha256sum $backup/* 2> /dev/null | sed 's/^/backup-file /'
+[ ! -e $backup/setup.json ] || printf 'backup-setup %s\n' "$(cat $backup/setup.json)"
+[ ! -e $backup/node-key ] || echo "backup-key $(ssh-keygen -y -P '' -f $backup/node-key | cut -d ' ' -f 1-2)"
+
 if has ip; then ip -4 route show | sed 's/^/route /'; fi
 if has ip; then ip -o address show scope global | sed 's/^/address /'; fi
 if has ip && ip link show wg-apps > /dev/null 2>&1; then echo wireguard yes; fi

@@ -8,7 +8,7 @@ use super::cluster_dir::ClusterInventory;
 use super::server::SetupServer;
 use super::ssh::quote;
 use super::wait::{wait_for_leader, wait_until};
-use super::{clusters, confirm, members, print_line, rotate_key, vagga_settings};
+use super::{backup_nodes, clusters, confirm, members, print_line, rotate_key, vagga_settings};
 use crate::cli::output::print_stderr;
 use crate::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
@@ -160,6 +160,9 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> Result<i32, String> {
             Vec::from_iter(data_nodes.into_keys()).join(", ")
         ));
     }
+    if backup_nodes::read(&removal.others).settings.off_site.is_some() {
+        print_line("Its disk has the credentials of the off-site storage. To replace them, run `verwalter setup --backup-to URL`");
+    }
     Ok(0)
 }
 
@@ -255,7 +258,7 @@ impl NodeRemoval {
         }
         // This restores the quorum of an open cluster at once. `finish` checks the result.
         let _ = self.others[0].remove_peer(name);
-        Ok(())
+        backup_nodes::revoke(name, &self.others)
     }
 
     fn finish(&mut self) -> Result<(), String> {

@@ -223,6 +223,13 @@ impl SetupServer {
         self.value("connection")?.split(' ').nth(2)?.parse().ok()
     }
 
+    pub fn ssh_port(&self) -> u16 {
+        let port = self
+            .value("connection")
+            .and_then(|line| line.split(' ').nth(3)?.parse().ok());
+        port.unwrap_or(22)
+    }
+
     fn missing_packages(&self) -> Vec<&'static str> {
         let missing = REQUIRED_PROGRAMS
             .iter()
@@ -321,8 +328,8 @@ impl SetupServer {
         Ok(changes)
     }
 
-    fn prepare(&self) -> Result<(), String> {
-        let output = self.verwalter("prepare", "")?;
+    pub fn prepare(&self, options: &str) -> Result<(), String> {
+        let output = self.verwalter(&format!("prepare {options}"), "")?;
         for warning in output.lines().filter_map(|line| line.strip_prefix("Warning: ")) {
             print_stderr(&format!("Warning: {}: {warning}\n", self.name));
         }
@@ -332,7 +339,7 @@ impl SetupServer {
     /// Installs or upgrades the programs, and runs `verwalter prepare`.
     pub fn install(&self, programs: &[LocalNodeProgram]) -> Result<(), String> {
         if !self.needs_programs(programs) {
-            return self.prepare();
+            return self.prepare("");
         }
         let enter = format!("mkdir -p {0}/{STAGING_DIR}; cd {0}/{STAGING_DIR}", self.bin());
         let mut activate = String::new();
@@ -361,7 +368,7 @@ impl SetupServer {
             ../lithos --link"#
         ))?;
         // The daemons restart even if `prepare` fails, because verwalter needs a renderer of its own version.
-        let prepared = self.prepare();
+        let prepared = self.prepare("");
         let restarted = self
             .ssh
             .run(&format!("cd {}\n{RESTART}\nrm -r {STAGING_DIR}", self.bin()));

@@ -2,6 +2,7 @@
 //!
 //! Every step is derived from the state of the servers, so an interrupted run continues when it is repeated.
 
+mod backups;
 mod mesh;
 
 use std::net::IpAddr;
@@ -9,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use zeroize::Zeroizing;
 
+use self::backups::BackupChange;
 use self::mesh::{ClusterTransport, TransportOptions};
 use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
 use super::server::{LocalNodeProgram, SetupServer};
@@ -39,6 +41,7 @@ pub enum ClusterSetupOption {
     Transport,
     Endpoint,
     ListenAlso,
+    Backups,
 }
 
 pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
@@ -52,6 +55,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Transport, &["--transport"], "`encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs").takes("MODE"),
         CliOption::new(ClusterSetupOption::Endpoint, &["--endpoint"], "The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be repeated").takes("NODE=ADDRESS"),
         CliOption::new(ClusterSetupOption::ListenAlso, &["--listen-also"], "A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be repeated").takes("CIDR"),
+        CliOption::new(ClusterSetupOption::Backups, &["--backups"], "`on` (the default) or `off`. The nodes remember this choice").takes("MODE"),
     ],
     positionals: &[PositionalArg {
         name: "USER@HOST",
@@ -86,6 +90,7 @@ struct ClusterSetup {
     inventory: ClusterInventory,
     networks: Vec<IpSubnet>,
     options: TransportOptions,
+    backups: BackupChange,
     /// `None` if the cluster has never been encrypted.
     members: Option<MemberList>,
     programs: Vec<LocalNodeProgram>,
@@ -127,7 +132,12 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         Ok(options) => options,
         Err(reason) => return Ok(TOOL.usage_error(&reason)),
     };
+    let backups = match BackupChange::parse(parsed) {
+        Ok(backups) => backups,
+        Err(reason) => return Ok(TOOL.usage_error(&reason)),
+    };
     let mut setup = ClusterSetup {
+        backups,
         options,
         members: None,
         networks: IpSubnet::parse_options(&parsed.values(ClusterSetupOption::Network))?,
@@ -165,7 +175,8 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         .transpose()?;
     setup.programs = LocalNodeProgram::find_all()?;
     setup.check_servers(&destinations, &parsed.positionals)?;
-    let cluster_changes = setup.plan_transport()?;
+    let mut cluster_changes = setup.plan_transport()?;
+    cluster_changes.extend(setup.plan_backups()?);
     let pending = setup.print_plan()?;
     if !cluster_changes.is_empty() {
         print_line(&format!("all nodes:\n  {}", cluster_changes.join("\n  ")));
@@ -202,6 +213,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
     }
     setup.rotate_key_if_needed()?;
     let has_domain_changed = console_domain::install(&setup.servers, domain)?;
+    setup.apply_backups()?;
     if has_changed || !(has_webhook_changed || has_domain_changed) {
         setup.print_summary(&leader, has_changed);
         if recorded.nodes.is_empty() {

@@ -72,6 +72,14 @@ impl ResticRepository {
         }
     }
 
+    /// Reads the SSH key and the host keys from `directory`, so that they can be tested before their installation.
+    pub fn with_ssh_files_in(mut self, directory: &str) -> ResticRepository {
+        for option in &mut self.ssh_options {
+            *option = option.replace(super::settings::SETTINGS_DIR, directory);
+        }
+        self
+    }
+
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut restic = Command::new("restic");
         restic

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 
+pub const SETTINGS_DIR: &str = "/etc/verwalter-backup";
 /// A node without this file takes no backups.
 pub const SETTINGS_FILE: &str = "/etc/verwalter-backup/settings.json";
 /// The password of all repositories.
