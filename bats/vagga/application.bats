@@ -15,6 +15,10 @@ load application
     passes "restart|$CLUSTER|shop|web" _restart web
     passes "releases|$CLUSTER|shop" _releases
     passes "rollback|$CLUSTER|--wait|1m|shop|v3" _rollback v3 --wait 1m
+    passes "backup|$CLUSTER|--check|shop" _backup --check
+    passes "backups|$CLUSTER|--json|shop" _backups --json
+    passes "restore|$CLUSTER|--from|live|--yes|--allow-empty-volumes|shop|51b7" _restore 51b7 --from live --yes --allow-empty-volumes
+    passes "restore|$CLUSTER|--undo|shop" _restore --undo
     EXIT_CODE=7 run -7 vagga --on shop manage
     [ "$(vagga _compgen --on -- s)" = shop ]
     [ "$(vagga _compgen --on shop -- _ro)" = _rollback ]

@@ -107,16 +107,28 @@ impl VerwalterInvocation {
 
     /// Returns the release that `application` runs. verwalter prints the reason for a failure.
     pub fn describe(&self, application: &str) -> Result<DeployedApplication, VaggaError> {
-        let mut command = self.app("describe")?;
+        self.query("describe", &[], application, "the running release")
+    }
+
+    /// Returns the JSON output of `verwalter app SUBCOMMAND`. `subject` names that output in errors.
+    pub fn query<T: serde::de::DeserializeOwned>(
+        &self,
+        subcommand: &str,
+        options: &[&str],
+        application: &str,
+        subject: &str,
+    ) -> Result<T, VaggaError> {
+        let mut command = self.app(subcommand)?;
+        command.args(options);
         let output = command.arg(application).stderr(Stdio::inherit()).output();
         let output = output.with_path("run", &self.program)?;
         if !output.status.success() {
-            let message = format!("cannot get the running release of {application}; see the error above");
+            let message = format!("cannot get {subject} of {application}; see the error above");
             // `_deploy` exits with this code whenever verwalter cannot reach the cluster or is refused.
             return Err(VaggaError::new(message).with_exit(1));
         }
         serde_json::from_slice(&output.stdout).map_err(|e| {
-            VaggaError::new(format!("cannot read the running release of {application}: {e}"))
+            VaggaError::new(format!("cannot read {subject} of {application}: {e}"))
                 .with_hint("install vagga and verwalter from the release that the nodes run")
         })
     }

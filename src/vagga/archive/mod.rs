@@ -23,7 +23,7 @@ pub use guard::TarHeaderSizeGuard;
 pub use options::{
     ArchiveUnpackOptions, DebUnpackOptions, UnpackedFileOwnership, DEFAULT_MAX_UNPACKED_BYTES,
 };
-pub use tar::{is_tar, unpack_tar};
+pub use tar::{is_tar, unpack_tar, unpack_tar_parts, ArchivePart};
 pub use whiteouts::OciLayerWhiteouts;
 pub use writer::ArchiveEntryWriter;
 pub use zip::unpack_zip;

@@ -38,11 +38,42 @@ pub fn unpack_tar_with(
 ) -> Result<ArchiveUnpackSummary, ArchiveError> {
     let mut archive = open(stream)?;
     for entry in archive.entries()? {
-        unpack_entry(entry?, &mut writer, hook)?;
+        unpack_entry(entry?, &mut writer, hook, &|owner| owner)?;
     }
     // Read past the end marker, so that the checksum of the compressed stream is verified.
     io::copy(&mut archive.into_inner(), &mut io::sink())?;
     writer.finish()
+}
+
+/// Translates the UID and GID of an entry.
+type OwnerMapping<'a> = dyn Fn((u32, u32)) -> (u32, u32) + 'a;
+
+/// The destination of the top-level entry `name` and of everything below it.
+pub struct ArchivePart<'a> {
+    pub name: &'a str,
+    pub writer: ArchiveEntryWriter<'a>,
+    pub map_owner: Box<OwnerMapping<'a>>,
+}
+
+/// Unpacks one stream into several destinations, and skips the entries that belong to none of `parts`.
+pub fn unpack_tar_parts(stream: impl Read, mut parts: Vec<ArchivePart>) -> Result<(), ArchiveError> {
+    let mut archive = open(stream)?;
+    for entry in archive.entries()? {
+        let entry = entry?;
+        let name = normalize(&path(entry.path_bytes()))?;
+        if let Some(part) = parts.iter_mut().find(|part| name.starts_with(part.name)) {
+            unpack_entry(
+                entry,
+                &mut part.writer,
+                &mut PassthroughArchiveHook,
+                &part.map_owner,
+            )?;
+        }
+    }
+    io::copy(&mut archive.into_inner(), &mut io::sink())?;
+    parts
+        .into_iter()
+        .try_for_each(|part| part.writer.finish().map(drop))
 }
 
 /// Calls `visit` with the name of each entry, without any leading `/` or `./`.
@@ -106,6 +137,7 @@ fn unpack_entry(
     mut entry: Entry<impl Read>,
     writer: &mut ArchiveEntryWriter,
     hook: &mut dyn ArchiveEntryHook,
+    map_owner: &OwnerMapping,
 ) -> Result<(), ArchiveError> {
     let kind = entry.header().entry_type();
     if matches!(kind, EntryType::XGlobalHeader | EntryType::XHeader) || kind.as_byte() == VOLUME_LABEL {
@@ -117,7 +149,8 @@ fn unpack_entry(
     let Some(target) = writer.resolve_entry_path(&name)? else {
         return Ok(());
     };
-    let meta = read_metadata(&entry).map_err(|e| ArchiveError::entry(&name, &e))?;
+    let mut meta = read_metadata(&entry).map_err(|e| ArchiveError::entry(&name, &e))?;
+    meta.owner = map_owner(meta.owner);
     let link = entry.link_name_bytes().map(path);
     let entry_kind = classify_entry(
         kind,

@@ -160,7 +160,7 @@ pub const RUN_MULTI: VaggaCliOptionSpec = flag(
 .suggest_first(0);
 pub const ON: VaggaCliOptionSpec = flag(
     &["--on"],
-    "Act on a deployed application: works with _deploy, _secret, _ps, _logs, _run, _exec, _stop, _start, _restart, _releases, _rollback, _cancel and project commands",
+    "Act on a deployed application: works with _deploy, _secret, _ps, _logs, _run, _exec, _stop, _start, _restart, _releases, _rollback, _cancel, _backup, _backups, _restore and project commands",
 )
 .takes("APP")
 .once()

@@ -13,7 +13,7 @@ use super::VerwalterClient;
 use crate::cli::columns::table;
 use crate::cli::ParsedArgs;
 use crate::config::{duration, number};
-use crate::verwalter::applications::admission::release_rules::SKIP_JOBS_VARIABLE;
+use crate::verwalter::applications::admission::release_rules::{SKIP_BACKUP_VARIABLE, SKIP_JOBS_VARIABLE};
 use crate::verwalter::distribution::client::checkout::ProtectedChanges;
 use crate::verwalter::distribution::client::{DeployOptions, LocalBaseImage};
 use crate::verwalter::distribution::ipc::ImageRetentionReason;
@@ -101,6 +101,9 @@ fn parse_deployment(
         (_, false) if parsed.has(VerwalterCtlOption::SkipJobs) => {
             return Err("--skip-jobs requires --release".into())
         }
+        (_, false) if parsed.has(VerwalterCtlOption::NoBackup) => {
+            return Err("--no-backup requires --release".into())
+        }
         (_, has_release)
             if parsed.has(VerwalterCtlOption::Json)
                 && !(has_release && parsed.has(VerwalterCtlOption::DryRun)) =>
@@ -156,6 +159,9 @@ fn parse_deployment(
     }
     if parsed.has(VerwalterCtlOption::SkipJobs) {
         variables.insert(SKIP_JOBS_VARIABLE.into(), true.into());
+    }
+    if parsed.has(VerwalterCtlOption::NoBackup) {
+        variables.insert(SKIP_BACKUP_VARIABLE.into(), true.into());
     }
     let rate = parsed.last(VerwalterCtlOption::Rate).map(|text| {
         let rate = number::parse(text)

@@ -60,6 +60,7 @@ pub enum VerwalterCtlOption {
     Remove,
     DetachVolume,
     SkipJobs,
+    NoBackup,
     /// `--owner`
     Owner,
     /// `--zone`
@@ -208,6 +209,11 @@ const SKIP_JOBS: CliOption<VerwalterCtlOption> = CliOption::new(
     &["--skip-jobs"],
     "With --release, roll out without running the jobs",
 );
+const NO_BACKUP: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::NoBackup,
+    &["--no-backup"],
+    "With --release, run the jobs without a backup before them",
+);
 const PLAN_JSON: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Json,
     &["--json"],
@@ -309,7 +315,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, SKIP_JOBS, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, DRY_RUN],
+            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, SKIP_JOBS, NO_BACKUP, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, DRY_RUN],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",

@@ -9,6 +9,7 @@ mod untracked;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+pub use self::binds::project_source;
 use self::binds::BindPlanner;
 use self::questions::MountQuestions;
 use self::service::MountedService;
@@ -121,7 +122,7 @@ fn add_secret_files(process: &mut PlannedReleaseProcess, context: &DeploymentCon
         .iter()
         .filter(|(point, _)| settings.mounts.contains_key(*point))
     {
-        sources.extend(binds::project_source(volume).map(|source| (point.clone(), source.into())));
+        sources.extend(project_source(volume).map(|source| (point.clone(), source.into())));
     }
     for (path, encrypted) in &context.file.config.secret_files {
         for (point, source) in &sources {

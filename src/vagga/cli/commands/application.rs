@@ -2,7 +2,7 @@
 //! `_secret`, they replace vagga with `verwalter app`.
 
 use super::{
-    deploy, exec, flag, logs, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
+    backup, deploy, exec, flag, logs, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
 use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
@@ -213,6 +213,7 @@ const DEPLOY: BuiltinCommand = BuiltinCommand::new(
         &["--skip-jobs"],
         "Roll out without running the jobs, such as migrations",
     ),
+    flag(&["--no-backup"], "Run the jobs without a backup before them"),
     DRY_RUN,
     PLAN_JSON,
 ]);
@@ -231,6 +232,9 @@ pub const WITH_ON: &[BuiltinCommand] = &[
     RELEASES,
     ROLLBACK,
     CANCEL,
+    backup::BACKUP,
+    backup::BACKUPS,
+    backup::RESTORE,
 ];
 
 /// Runs a command line that has the option `--on`.
@@ -241,12 +245,7 @@ pub fn run_on(
 ) -> Result<u8, VaggaError> {
     let usage =
         |message: String, hint: String| Err(VaggaError::new(message).with_exit(exit::USAGE).with_hint(hint));
-    let is_name_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_.".contains(c);
-    if !application.starts_with(|c: char| c.is_ascii_alphanumeric()) || !application.chars().all(is_name_char)
-    {
-        let hint = "write `vagga --on APP COMMAND` with the name that `verwalter new` was given";
-        return usage(format!("invalid application name {application:?}"), hint.into());
-    }
+    check_application_name(application, "vagga --on APP COMMAND")?;
     let local_options = [
         ENV,
         ENV_FILE,
@@ -281,6 +280,19 @@ pub fn run_on(
     }
 }
 
+/// `usage` is the command line to suggest.
+pub(super) fn check_application_name(name: &str, usage: &str) -> Result<(), VaggaError> {
+    let is_name_char = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_.".contains(c);
+    if name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_name_char) {
+        return Ok(());
+    }
+    Err(VaggaError::new(format!("invalid application name {name:?}"))
+        .with_exit(exit::USAGE)
+        .with_hint(format!(
+            "write `{usage}` with the name that `verwalter new` was given"
+        )))
+}
+
 pub(super) fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) -> Result<&'a str, VaggaError> {
     globals.application.as_deref().ok_or_else(|| {
         VaggaError::new(format!("{command} needs the name of an application"))
@@ -309,7 +321,7 @@ fn given_options(command: &BuiltinCommand, parsed: &ParsedVaggaArgs) -> Vec<Stri
 }
 
 /// Executes the subcommand of `verwalter app` that has the name of `command`.
-fn forward(
+pub(super) fn forward(
     command: &BuiltinCommand,
     project: &VaggaProject,
     globals: &VaggaGlobalOptions,

@@ -17,6 +17,7 @@ use crate::vagga::options::VaggaGlobalOptions;
 use crate::vagga::storage::ProjectStorage;
 
 pub mod application;
+mod backup;
 mod base_dir;
 mod build;
 mod build_shell;
@@ -92,6 +93,9 @@ pub const ALL: &[BuiltinCommand] = &[
     secret::COMMAND,
     application::RELEASES,
     application::ROLLBACK,
+    backup::BACKUP,
+    backup::BACKUPS,
+    backup::RESTORE,
     layers::COMMAND,
     check::COMMAND,
     import::COMMAND,
@@ -140,6 +144,9 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             secret::COMMAND,
             application::RELEASES,
             application::ROLLBACK,
+            backup::BACKUP,
+            backup::BACKUPS,
+            backup::RESTORE,
             to_lithos::COMMAND,
             export_oci::COMMAND,
             pack_image::COMMAND,

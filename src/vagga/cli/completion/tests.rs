@@ -88,7 +88,7 @@ fn matches_the_completion_table_in_the_manual() {
         (
             "",
             "_r",
-            "_run _run_in_netns _relative_work_dir _restart _releases _rollback",
+            "_run _run_in_netns _relative_work_dir _restart _releases _rollback _restore",
         ),
         ("", "_ran", ""),
         ("_build", "", "data ubuntu"),

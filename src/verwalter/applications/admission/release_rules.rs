@@ -16,6 +16,8 @@ pub const RESTART_VARIABLE: &str = "restart_of";
 /// Lists the services that get no instances. It applies only together with [`RESTART_VARIABLE`].
 pub const STOPPED_VARIABLE: &str = "stopped_services";
 pub const SKIP_JOBS_VARIABLE: &str = "skip_jobs";
+/// Lets the jobs run without a backup. Nodes without backups treat it as an ordinary variable.
+pub const SKIP_BACKUP_VARIABLE: &str = "skip_backup";
 /// Lets a rollback restore the images of data stores too.
 pub const DOWNGRADE_VARIABLE: &str = "downgrade_data_stores";
 /// Together with [`RESTART_VARIABLE`], cancels the release in progress and its jobs.
@@ -27,8 +29,9 @@ const MAX_AUTHOR_BYTES: usize = 256;
 
 /// The variables that [`decode_processes`] validates by type. The built-in templates never pass them to a
 /// shell, so they are exempt from the character limits of a deploy key.
-pub const TYPED_VARIABLES: [&str; 11] = [
+pub const TYPED_VARIABLES: [&str; 12] = [
     SKIP_JOBS_VARIABLE,
+    SKIP_BACKUP_VARIABLE,
     DOWNGRADE_VARIABLE,
     CANCEL_VARIABLE,
     CANCEL_JOB_VARIABLE,
@@ -67,7 +70,11 @@ pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProc
         let text = value.as_str();
         let expected = match &**name {
             DIRTY_VARIABLE if !value.is_boolean() => "true or false",
-            SKIP_JOBS_VARIABLE | DOWNGRADE_VARIABLE | CANCEL_VARIABLE if *value != true => "true",
+            SKIP_JOBS_VARIABLE | SKIP_BACKUP_VARIABLE | DOWNGRADE_VARIABLE | CANCEL_VARIABLE
+                if *value != true =>
+            {
+                "true"
+            }
             CANCEL_JOB_VARIABLE if !text.is_some_and(process::is_process_name) => "the name of a job",
             AUTHOR_VARIABLE if text.is_none_or(|text| text.len() > MAX_AUTHOR_BYTES) => "a short string",
             ROLLBACK_VARIABLE | RESTART_VARIABLE if !text.is_some_and(is_version_name) => "a version name",
@@ -174,6 +181,7 @@ pub fn repeatable_variables(manifest: &ReleaseManifest) -> Map<String, Value> {
         RESTART_VARIABLE,
         STOPPED_VARIABLE,
         SKIP_JOBS_VARIABLE,
+        SKIP_BACKUP_VARIABLE,
         DOWNGRADE_VARIABLE,
         CANCEL_VARIABLE,
         CANCEL_JOB_VARIABLE,

@@ -25,7 +25,7 @@ use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::{DirWalkEntry, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
-use crate::verwalter::applications::admission::release_rules::has_0_11_format;
+use crate::verwalter::applications::admission::release_rules::{has_0_11_format, SKIP_BACKUP_VARIABLE};
 use crate::verwalter::applications::client::configuration::require_0_12;
 use crate::verwalter::applications::model::variable_sets;
 use crate::verwalter::distribution::listing;
@@ -325,14 +325,24 @@ impl ScannedReleaseFiles {
         // If the image and the variables equal those of the newest release, reuse that release's version
         // name. A configuration deployment always gets a new version name, because the configuration files
         // may have been edited on the nodes since the last deployment.
-        let same =
-            newest.filter(|newest| is_image && newest.images == images && newest.variables == variables);
+        let content = |variables: &Map<String, Value>| {
+            let mut content = variables.clone();
+            content.retain(|name, _| !has_processes || name != SKIP_BACKUP_VARIABLE);
+            content
+        };
+        let same = newest.filter(|newest| {
+            is_image && newest.images == images && content(&newest.variables) == content(&variables)
+        });
         let version = self.version.get_or_insert_with(|| {
             same.map_or_else(
                 || generate_version_name(signed_at_secs),
                 |same| same.version.clone(),
             )
         });
+        // `--no-backup` alone is no change, and a node refuses other variables under an existing version name.
+        if let Some(same) = same.filter(|same| same.version == *version) {
+            variables.clone_from(&same.variables);
+        }
         let manifest = ReleaseManifest {
             format: if has_processes || images.len() > 1 {
                 MANIFEST_FORMAT

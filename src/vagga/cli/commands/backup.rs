@@ -1,0 +1,92 @@
+//! `vagga _backup`, `_backups` and `_restore`.
+
+use super::application::{check_application_name, forward, optional, JSON};
+use super::{
+    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions, VaggaProject,
+};
+use crate::vagga::application::restore::{self, LocalRestoreRequest};
+use crate::vagga::failure::exit;
+
+pub const BACKUP: BuiltinCommand = BuiltinCommand::new(
+    "_backup",
+    "Back up the volumes of an application (needs --on)",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&BACKUP, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _backup"])
+.flags(&[flag(&["--check"], "Check the stored backups for damage")])
+.uncommon()
+.overridable();
+
+pub const BACKUPS: BuiltinCommand = BuiltinCommand::new(
+    "_backups",
+    "List the backups of an application (needs --on)",
+    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&BACKUPS, project, globals, parsed)),
+)
+.examples(&["vagga --on shop _backups"])
+.flags(&[JSON])
+.uncommon()
+.overridable();
+
+const FROM: VaggaCliOptionSpec = flag(
+    &["--from"],
+    "Use a backup of this application; without --on, fill the development volumes",
+)
+.takes("APP")
+.once();
+const UNDO: VaggaCliOptionSpec = flag(
+    &["--undo"],
+    "With --on, return to the data from before the last restore",
+);
+const YES: VaggaCliOptionSpec = flag(&["--yes"], "Replace the data without asking");
+const ALLOW_EMPTY_VOLUMES: VaggaCliOptionSpec = flag(
+    &["--allow-empty-volumes"],
+    "With --on, let the volumes that the backup lacks start empty",
+);
+
+pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
+    "_restore",
+    "Replace volumes with a backup of an application",
+    BuiltinCommandHandler::Project(run_restore),
+)
+.examples(&[
+    "vagga --on shop _restore 51b7aa03",
+    "vagga --on staging _restore --from shop",
+    "vagga _restore --from shop",
+])
+.flags(&[FROM, UNDO, YES, ALLOW_EMPTY_VOLUMES])
+.positionals(&[optional("id", "Backup to restore (default: the latest)")])
+.uncommon()
+.overridable();
+
+fn run_restore(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    parsed: &ParsedVaggaArgs,
+) -> Result<u8, VaggaError> {
+    if globals.application.is_some() {
+        return forward(&RESTORE, project, globals, parsed);
+    }
+    let usage = |message: &str| {
+        VaggaError::new(message).with_exit(exit::USAGE).with_hint(
+            "write `vagga --on APP _restore` for a deployed application, or `vagga _restore --from APP` for the development volumes",
+        )
+    };
+    if let Some(option) = [UNDO, ALLOW_EMPTY_VOLUMES]
+        .iter()
+        .find(|option| parsed.has(option.key))
+    {
+        return Err(usage(&format!("{} requires --on", option.names[0])));
+    }
+    let application = parsed
+        .last(FROM.key)
+        .ok_or_else(|| usage("_restore needs the name of an application"))?;
+    check_application_name(application, "vagga _restore --from APP")?;
+    let request = LocalRestoreRequest {
+        application,
+        id: parsed.positionals.first().map(String::as_str),
+        is_confirmed: parsed.has(YES.key),
+        build_mode: globals.build_mode,
+    };
+    restore::run(project, &request).map(|()| 0)
+}
