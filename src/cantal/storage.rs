@@ -362,6 +362,7 @@ mod tests {
         let peers = || SavedGossipPeers {
             ip_addresses: vec!["10.1.0.2:22682".parse().unwrap()],
             pinned_to_private: [format!("{:032x}", 2).parse().unwrap()].into(),
+            ..SavedGossipPeers::default()
         };
         storage.next_save_at = MonotonicTime::ZERO;
         loop {

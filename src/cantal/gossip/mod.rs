@@ -25,15 +25,13 @@ mod packet;
 mod peers;
 mod pending_addresses;
 mod probing;
+mod saved_peers;
 #[cfg(test)]
 mod simulation;
 mod view;
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
-
-use serde_derive::{Deserialize, Serialize};
 
 use address_policy::PeerAddressPolicy;
 use packet::{GossipPacketKind, GossipSenderDescription, GossipStatusReport, RelayedPeerDescription};
@@ -42,6 +40,7 @@ use pending_addresses::PendingPeerAddresses;
 
 pub use packet::{GossipPacket, MAX_NAME_BYTES, MAX_PACKET_BYTES};
 pub use peers::{PeerStatusChange, LIVENESS_TIMEOUT};
+pub use saved_peers::SavedGossipPeers;
 pub use view::GossipPeerJson;
 
 use crate::cluster::subnet::{is_public, IpSubnet};
@@ -68,16 +67,6 @@ pub struct GossipNodeIdentity {
     pub name: String,
     /// The addresses at which the node accepts gossip packets.
     pub addresses: Vec<SocketAddr>,
-}
-
-/// The contents of `peers.json` in the storage directory.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedGossipPeers {
-    /// The addresses at which peers have responded.
-    pub ip_addresses: Vec<SocketAddr>,
-    /// The peers that may only be contacted at private IP addresses.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub pinned_to_private: BTreeSet<MachineId>,
 }
 
 /// An encoded gossip packet and its destination.
@@ -143,23 +132,6 @@ impl GossipStateMachine {
         &self.policy.networks
     }
 
-    /// Returns the peer addresses and address restrictions that must be saved to disk to survive a restart of
-    /// the agent.
-    pub fn saved_peers(&self) -> SavedGossipPeers {
-        SavedGossipPeers {
-            ip_addresses: self.responded_peer_addresses(),
-            pinned_to_private: self.policy.pinned.clone(),
-        }
-    }
-
-    /// Contacts the peers that were known before a restart.
-    pub fn restore(&mut self, saved: &SavedGossipPeers, now: ClockReading) {
-        self.policy.pinned.extend(&saved.pinned_to_private);
-        for address in &saved.ip_addresses {
-            self.join(*address, now);
-        }
-    }
-
     /// Removes and returns the queued outgoing packets and warnings.
     pub fn take_output(&mut self) -> (Vec<GossipDatagram>, Vec<GossipWarning>) {
         (
@@ -171,12 +143,6 @@ impl GossipStateMachine {
     /// Queues a warning for the log.
     pub fn warn(&mut self, subject: &'static str, text: String) {
         self.warnings.push((subject, text));
-    }
-
-    /// Returns the address currently in use for each peer that has ever responded to a ping.
-    fn responded_peer_addresses(&self) -> Vec<SocketAddr> {
-        let responded = self.peers.iter().filter(|(_, peer)| peer.has_responded());
-        responded.filter_map(|(_, peer)| peer.primary).collect()
     }
 
     /// Returns the name and new status of each peer whose status has changed since the last call.

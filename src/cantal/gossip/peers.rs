@@ -99,6 +99,8 @@ pub struct GossipPeer {
     pub clock_offset_ms: Option<i64>,
     /// True if the peer's last packet announced its departure.
     pub has_left: bool,
+    /// True if the peer had responded before this agent restarted.
+    pub is_restored: bool,
     /// The peer's status as last returned by `take_status_changes`. Used to detect the next status change.
     pub reported_status: Option<PeerStatusChange>,
 }
@@ -140,6 +142,7 @@ impl GossipPeer {
             relayed_roundtrip: None,
             clock_offset_ms: None,
             has_left: false,
+            is_restored: false,
             reported_status: None,
         }
     }
@@ -157,7 +160,7 @@ impl GossipPeer {
 
     /// Returns true if the peer has ever responded to a ping, which proves that it exists.
     pub fn has_responded(&self) -> bool {
-        self.roundtrip.is_some()
+        self.roundtrip.is_some() || self.is_restored
     }
 
     /// Returns the peer's status. Returns `None` if the peer has never sent a packet, or if this node has
@@ -168,7 +171,7 @@ impl GossipPeer {
     /// node is asked to ping the peer.
     fn status(&self, now: MonotonicTime) -> Option<PeerStatusChange> {
         match self.last_seen {
-            None => None,
+            None if !self.is_restored || self.has_left => None,
             _ if self.has_left => Some(PeerStatusChange::Left),
             _ if self.is_alive(now) => Some(PeerStatusChange::Up),
             _ if self.report_age(now) >= LIVENESS_TIMEOUT => Some(PeerStatusChange::Unreachable),
@@ -184,7 +187,9 @@ impl GossipPeer {
     /// Returns true if this peer should be described in packets to other nodes. This requires that the peer
     /// has a recent status report and has not left the cluster.
     pub fn is_shareable(&self, now: MonotonicTime) -> bool {
-        self.report_age(now) < SHARE_EXPIRY && !self.has_left
+        // The other nodes may have removed a restored peer while this node was off.
+        let is_only_remembered = self.is_restored && self.report.is_none();
+        self.report_age(now) < SHARE_EXPIRY && !self.has_left && !is_only_remembered
     }
 
     /// Returns true if the next ping to the peer is due.

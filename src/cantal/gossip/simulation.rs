@@ -297,6 +297,25 @@ fn cluster_reforms_after_all_nodes_were_down() {
 }
 
 #[test]
+fn node_that_stays_off_after_a_power_cut_is_reported_and_can_be_removed() {
+    let mut cluster = SimulatedGossipCluster::new(2);
+    cluster.join_all();
+    cluster.run(Duration::from_secs(30));
+    let (mut now, name) = (cluster.now(0), identity(1).name);
+    let mut survivor = GossipStateMachine::new(identity(0), 1, now);
+    survivor.restore(&cluster.nodes[0].saved_peers(), now);
+    assert_eq!(survivor.saved_peers(), cluster.nodes[0].saved_peers());
+    assert!(survivor.take_status_changes(now).is_empty());
+    now.monotonic += LIVENESS_TIMEOUT;
+    assert_eq!(
+        survivor.take_status_changes(now),
+        [(name.clone(), PeerStatusChange::Unreachable)]
+    );
+    survivor.remove_host(&name, now).unwrap();
+    assert!(survivor.saved_peers().nodes.is_empty() && survivor.pending().is_empty());
+}
+
+#[test]
 fn spoofed_ping_neither_changes_peer_address_nor_gets_peer_list() {
     let mut cluster = SimulatedGossipCluster::new(3);
     cluster.join_all();
