@@ -1,7 +1,7 @@
 // The page of one application: its problems, rollout, services, instances, charts, releases, jobs and logs.
 import { ApplicationCharts } from "./application-charts.js";
 import { ApplicationLogView } from "./application-logs.js";
-import { fetchApplications, healthOf, incomingVersion, isOutage, servicesOf } from "./applications.js";
+import { backupSummary, dataOperationTitle, fetchApplications, healthOf, incomingVersion, isOutage, servicesOf } from "./applications.js";
 import { fares, troubles } from "./instances.js";
 import { el, get, live, show } from "./live.js";
 import { drainButton } from "./placing.js";
@@ -36,7 +36,22 @@ function header() {
       el("h1", {}, el("a", { href: "/" }, "Applications"), name, pill(health.mark, health.text)),
       el("div", { class: "actions" }, releases.restartButton(application), releases.rollbackButton())),
     el("p", { class: "facts" }, releases.describe(application.rollout.from), domains),
+    dataFacts(application.status.data),
   ];
+}
+
+function dataFacts(data) {
+  if (!data) return null;
+  const { mark, text, time, copies } = backupSummary(data);
+  return el("p", { class: "facts", id: "data" },
+    el("span", {}, "Data on ", el("code", {}, data.node)),
+    el("span", { class: mark }, text, time ? [" ", relativeTime(time)] : null),
+    copies ? el("span", {}, copies) : null);
+}
+
+function dataOperation() {
+  const operation = state.application.status.data?.operation;
+  return operation ? notice("busy", dataOperationTitle(operation)) : null;
 }
 
 const notice = (mark, text, action, details) =>
@@ -148,7 +163,7 @@ function render() {
   if (!application) {
     return show(summary, el("h1", {}, name), el("p", {}, "The schedule has no application with this name. ", el("a", { href: "/" }, "Back to the overview")));
   }
-  show(summary, header(), el("div", { class: "problems" }, problems()), el("div", {}, rolloutProgress()));
+  show(summary, header(), el("div", { class: "problems" }, problems()), el("div", {}, dataOperation(), rolloutProgress()));
   show(sections.Services, sectionHeading("Services"), el("div", { class: "tiles service-tiles" }, servicesOf(application).map(serviceTile)),
     el("div", { class: "stacked" }, instanceTable(instanceRows())));
   show(sections.Releases, sectionHeading("Releases"), el("div", { class: "stacked" }, releases.table(application)));

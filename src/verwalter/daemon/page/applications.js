@@ -18,6 +18,23 @@ export const incomingVersion = ({ status, rollout }) => status.preparing ?? (rol
 
 export const isOutage = problem => problem.severity === "error" || Boolean(problem.broken_domain || problem.has_server_errors);
 
+/** Describes the last backup in an application's `status.data`. Lua may encode an empty list as an object. */
+export function backupSummary({ last_backup_at: time, backup_copies, is_backed_up }) {
+  if (!time) return { mark: "warn", text: is_backed_up ? "No backup yet" : "Backups are off" };
+  const destinations = Object.values(backup_copies ?? {});
+  const copies = destinations.length ? `Copies: ${destinations.join(", ")}` : "No copy is stored yet";
+  return { mark: is_backed_up ? null : "warn", text: is_backed_up ? "Last backup" : "Backups are off; last backup", time, copies };
+}
+
+const DATA_OPERATIONS = {
+  move: "Moving the data to",
+  recover: "Recovering the data on",
+  restore: "Restoring a backup on",
+  undo: "Undoing the last restore on",
+};
+
+export const dataOperationTitle = ({ kind, target }) => `${DATA_OPERATIONS[kind] ?? `Running ${kind} on`} ${target}`;
+
 export function healthOf(application, isComplete) {
   const services = servicesOf(application).map(([, service]) => service);
   const hasErrors = application.status.problems.some(isOutage);

@@ -136,3 +136,12 @@ test("an error is marked up to the next mark", async () => {
   ["plain", "T id ------------ web: RoleError ----------- ", "ERROR: web", "why", "T id ------------ web: RoleFinish ----------- ", "plain"].forEach(paint);
   assert.deepEqual(made, ["bad", "bad", "bad", "quiet"]);
 });
+
+test("the backup summary distinguishes a missing backup from disabled backups", async () => {
+  const { backupSummary, dataOperationTitle } = await import("/applications.js");
+  assert.equal(backupSummary({ is_backed_up: true, backup_copies: {} }).text, "No backup yet");
+  assert.equal(backupSummary({ is_backed_up: false }).text, "Backups are off");
+  assert.deepEqual(backupSummary({ is_backed_up: true, last_backup_at: 5, backup_copies: ["alpha", "off-site"] }),
+    { mark: null, text: "Last backup", time: 5, copies: "Copies: alpha, off-site" });
+  assert.equal(dataOperationTitle({ kind: "move", target: "gamma" }), "Moving the data to gamma");
+});
