@@ -57,6 +57,7 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_keys", tables(&workstation::keys::TOOL)),
         ("verwalter_app", tables(&applications::cli::TOOL)),
         ("verwalter_mesh", tables(&provision::mesh_command::TOOL)),
+        ("verwalter_nodes_exclude", tables(&provision::quorum::TOOL)),
         ("verwalter_nodes_remove", tables(&provision::remove_node::TOOL)),
         ("verwalter_plan", tables(&plan::flags::TOOL)),
         ("verwalter_simulate", tables(&simulate::flags::TOOL)),

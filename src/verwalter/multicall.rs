@@ -114,6 +114,12 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         main: provision::remove_node::main,
     },
     MulticallSubcommand {
+        name: "nodes exclude",
+        about: "Restore the quorum without nodes that are off",
+        tool: || provision::quorum::TOOL.untyped(),
+        main: provision::quorum::main,
+    },
+    MulticallSubcommand {
         name: "mesh",
         about: "Test the WireGuard tunnels of this node",
         tool: || provision::mesh_command::TOOL.untyped(),

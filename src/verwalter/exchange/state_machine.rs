@@ -359,6 +359,14 @@ impl ScheduleReplicationStateMachine {
                 is_new
             }
             ScheduleReplicationRole::Follower { leader, .. } => {
+                // The leader was excluded from the quorum. It has yet to fetch this node's schedule, which may be the only copy.
+                if self
+                    .last
+                    .as_ref()
+                    .is_some_and(|last| last.exclusion_time() > schedule.exclusion_time())
+                {
+                    return false;
+                }
                 let stamp = schedule.stamp();
                 // Also accept a schedule that is newer than the expected one, because the leader may have
                 // computed it since its last ping.

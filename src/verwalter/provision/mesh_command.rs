@@ -28,6 +28,7 @@ use crate::verwalter::mesh::{
     daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR,
 };
 use crate::verwalter::remote::DEFAULT_PORT;
+use crate::verwalter::schedule::exclusion::EXCLUSION_FILE;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -66,6 +67,8 @@ pub struct NodeMeshState {
     pub cantal_peers: Vec<IpAddr>,
     /// The other nodes that either daemon lists, whether or not they are up.
     pub peer_names: BTreeSet<String>,
+    /// The peers that cantal reaches. Releases without `record-exclusion` omit this field.
+    pub live_peer_names: Option<BTreeSet<String>>,
     /// The data node of each application.
     pub data_nodes: BTreeMap<String, Option<String>>,
 }
@@ -97,6 +100,11 @@ fn run(parsed: &ParsedArgs<MeshOption>) -> Result<i32, String> {
             signed.save(storage)?;
             restore_network(storage)?;
         }
+        ["record-exclusion"] => {
+            let time: u64 = serde_json::from_reader(std::io::stdin())
+                .map_err(|e| format!("invalid time on standard input: {e}"))?;
+            super::write_file(&storage.join(EXCLUSION_FILE), &time.to_string(), 0o644)?;
+        }
         ["close-ports"] => daemon_options::write(&mesh()?, true, storage)?,
         ["open-ports"] => daemon_options::write(&mesh()?, false, storage)?,
         ["fetch"] => fetch_newer_list(&mesh()?, storage)?,
@@ -127,7 +135,16 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
         .filter_map(|peer| peer["hostname"].as_str());
     let applications =
         sandbox_rules::scan(&LithosDirectories::of_this_host().sandboxes, &BTreeMap::new()).applications;
+    let live = peers[1]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|peer| peer["is_alive"] == true);
     Ok(NodeMeshState {
+        live_peer_names: Some(
+            live.filter_map(|peer| peer["hostname"].as_str().map(String::from))
+                .collect(),
+        ),
         verwalter_peers: peer_addresses(&peers[0]),
         cantal_peers: peer_addresses(&peers[1]),
         peer_names: names.map(String::from).collect(),

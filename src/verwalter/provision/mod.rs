@@ -17,6 +17,7 @@ pub mod new;
 mod operating_system;
 mod plan;
 pub mod prepare;
+pub mod quorum;
 pub mod remove_node;
 pub mod rotate_key;
 mod sandbox;

@@ -7,6 +7,7 @@ pub mod backup;
 pub mod canonical;
 pub mod diff;
 pub mod disk;
+pub mod exclusion;
 pub mod order;
 pub mod rollback;
 pub mod rollout;

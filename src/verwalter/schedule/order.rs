@@ -3,7 +3,7 @@
 //! Schedules are ordered by election epoch, because clocks can differ and jump. Three kinds of schedule have no
 //! position in that order, and are compared by their timestamps: those of verwalter before 0.12.0, those of a
 //! leader without a quorum, and those of a single node. The epochs of the last two advance independently of
-//! the cluster that they later join.
+//! the cluster that they later join. An [exclusion of nodes](super::exclusion) outranks both criteria.
 
 use std::borrow::Borrow;
 use std::cmp::Reverse;
@@ -55,6 +55,7 @@ pub fn sort_newest_first<T: Borrow<ClusterSchedule>>(schedules: &mut [T]) {
     schedules.sort_by_cached_key(|schedule| {
         let stamp = &schedule.borrow().stamp;
         Reverse((
+            schedule.borrow().exclusion_time(),
             stamp.position.filter(|_| has_positions),
             stamp.timestamp,
             stamp.hash.clone(),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::peers::{CantalPeerList, ClusterPeerTable, DiscoveredPeer};
 use crate::cluster::{ClusterKeyring, MachineId, SeededRng};
 use crate::sys::poller::{EpollInterest, EpollPoller};
 use crate::sys::random;
-use crate::sys::time::MonotonicTime;
+use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
 use crate::verwalter::election::{
     ElectionEvent, ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus,
@@ -25,6 +26,7 @@ use crate::verwalter::exchange::{self, ScheduleReplicationStateMachine};
 use crate::verwalter::facts::NodeZoneAndCapacity;
 use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
 use crate::verwalter::mesh::MemberList;
+use crate::verwalter::schedule::exclusion::read_exclusion_time;
 use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// Size of the UDP socket's receive buffer. All nodes reply to the leader's ping at once, and even the
@@ -77,6 +79,11 @@ pub struct ClusterProtocolDriver {
     /// The peers that run an older version of verwalter, which fetches schedules without authentication.
     legacy_peers: BTreeSet<MachineId>,
     last_vote: ElectionVoteFile,
+    storage: PathBuf,
+    /// The latest exclusion of other nodes that the owner has recorded on this node.
+    recorded_exclusion: Option<UnixTime>,
+    /// The latest exclusion among the parents of the current scheduler run.
+    inherited_exclusion: Option<UnixTime>,
     local_report: NodeStatusReport,
     /// Whether `local_report` or `saved_schedule` has changed since the last call of `announce_report`.
     has_new_report: bool,
@@ -172,6 +179,9 @@ impl ClusterProtocolDriver {
             source_addresses: BTreeMap::new(),
             legacy_peers: BTreeSet::new(),
             last_vote,
+            storage: options.storage.clone(),
+            recorded_exclusion: read_exclusion_time(&options.storage),
+            inherited_exclusion: None,
             saved_schedule: saved_stamp,
             local_report: NodeStatusReport::default(),
             has_new_report: false,
@@ -335,9 +345,9 @@ impl ClusterProtocolDriver {
         } else {
             format!(
                 "no quorum: {up_count} of {known} nodes are up, and electing a leader needs more than half. \
-                 Unreachable: {}. If a node is permanently gone and not just partitioned, remove it with \
-                 \"cantal remove-host NAME\"",
-                unreachable.join(", ")
+                 Unreachable: {}. If they are powered off and not just partitioned, run \
+                 \"verwalter nodes exclude {}\" on the workstation, or \"cantal remove-host NAME\" on this node",
+                unreachable.join(", "), unreachable.join(" ")
             )
         })
     }
@@ -442,7 +452,14 @@ impl ClusterProtocolDriver {
     /// Updates the cluster membership from cantal's peer list.
     pub fn update_peers(&mut self, list: CantalPeerList, members: Option<&MemberList>, now: MonotonicTime) {
         self.last_vote.retry();
+        let previous_count = self.peers().len();
         self.peers.update(list, now);
+        if self.peers().len() < previous_count {
+            self.recorded_exclusion = read_exclusion_time(&self.storage);
+        }
+        if self.recorded_exclusion.is_some() {
+            self.peers.ignore_pending_joins();
+        }
         if let Some(members) = members {
             self.peers.apply_member_list(members);
             if members.is_encrypted() {
@@ -484,7 +501,15 @@ impl ClusterProtocolDriver {
 
     /// Returns the earlier schedules from which the next scheduler run computes the new schedule.
     pub fn parents(&mut self) -> Vec<Rc<ClusterSchedule>> {
-        self.exchange.parents()
+        let parents = self.exchange.parents();
+        self.inherited_exclusion = parents.first().and_then(|newest| newest.exclusion_time());
+        parents
+    }
+
+    /// Returns the exclusion that the next schedule of this node must carry.
+    pub fn exclusion_time(&self) -> Option<UnixTime> {
+        let current = self.exchange.last().and_then(|last| last.exclusion_time());
+        current.max(self.recorded_exclusion).max(self.inherited_exclusion)
     }
 
     /// Publishes a schedule that the local scheduler has computed. If the schedule's hash has changed, the

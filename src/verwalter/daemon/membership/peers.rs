@@ -123,6 +123,11 @@ impl ClusterPeerTable {
         })
     }
 
+    /// The survivor of an exclusion is not a new node that waits for its cluster, although `--join` names the lost nodes.
+    pub fn ignore_pending_joins(&mut self) {
+        self.pending_joins.clear();
+    }
+
     /// Drops the removed nodes, and selects the mesh addresses. During a migration, cantal reports other addresses.
     pub fn apply_member_list(&mut self, list: &MemberList) {
         self.all.retain(|id, _| !list.is_removed(*id));

@@ -78,6 +78,7 @@ impl VerwalterDaemon {
         responses: Vec<(HttpConnectionId, HttpResponse)>,
         now: ClockReading,
     ) {
+        let schedule = schedule.with_exclusion_time(self.network.exclusion_time());
         self.network
             .on_schedule_computed(Rc::clone(&schedule), now.monotonic);
         // The published copy also has its position.

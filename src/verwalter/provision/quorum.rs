@@ -1,0 +1,170 @@
+//! `verwalter nodes exclude`, which restores the quorum without the nodes that are powered off.
+//!
+//! The nodes stay in the member list and keep their keys, so they rejoin when they boot.
+
+use super::apply::OwnedCluster;
+use super::server::SetupServer;
+use super::wait::{wait_for_leader, wait_until};
+use super::{clusters, confirm, print_line};
+use crate::cli::output::print_stderr;
+use crate::cli::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
+use crate::sys::time::UnixTime;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeExclusionOption {
+    Yes,
+    Cluster,
+}
+
+pub const TOOL: CliProgramSpec<NodeExclusionOption> = CliProgramSpec {
+    flags: &[
+        CliOption::new(
+            NodeExclusionOption::Yes,
+            &["-y", "--yes"],
+            "Confirm that the nodes are powered off",
+        ),
+        clusters::option(NodeExclusionOption::Cluster),
+    ],
+    positionals: &[PositionalArg {
+        name: "NODE",
+        arity: PositionalArgArity::Rest,
+        help: "The nodes that are powered off",
+        completion: ShellCompletionKind::Nothing,
+    }],
+    value_completions: &[("DIR", ShellCompletionKind::Files)],
+    ..CliProgramSpec::new(
+        "verwalter nodes exclude",
+        "restores the quorum without the nodes that are powered off",
+    )
+};
+
+pub fn main() -> i32 {
+    TOOL.run(|parsed| {
+        let lost = &parsed.positionals;
+        if lost.is_empty() {
+            return Ok(TOOL.usage_error("expected the names of the nodes that are powered off"));
+        }
+        let survivors = find_survivors(
+            &OwnedCluster::select(parsed.last(NodeExclusionOption::Cluster))?,
+            lost,
+        )?;
+        let names = lost.join(" and ");
+        if !parsed.has(NodeExclusionOption::Yes) {
+            print_line(&format!(
+                "{names} must be powered off. A node that is only disconnected keeps running its services."
+            ));
+            confirm()?;
+        }
+        let leader = exclude(&survivors, lost)?;
+        print_line(&format!(
+            "{leader} is the leader; {names} will rejoin after booting"
+        ));
+        Ok::<_, String>(0)
+    })
+}
+
+/// Removes `node` from the quorum, and waits for a leader. Changes nothing if too many other nodes are down.
+///
+/// The owner must have confirmed that the node is powered off.
+pub fn exclude_lost_node(cluster: &OwnedCluster, node: &str) -> Result<(), String> {
+    let lost = [node.to_owned()];
+    exclude(&find_survivors(cluster, &lost)?, &lost).map(drop)
+}
+
+/// Returns the running nodes that would have a quorum without `lost`.
+fn find_survivors(cluster: &OwnedCluster, lost: &[String]) -> Result<Vec<SetupServer>, String> {
+    cluster.require_nodes()?;
+    let listed = &cluster.inventory.nodes;
+    let mut running = Vec::new();
+    for node in listed.iter().filter(|node| !lost.contains(&node.name)) {
+        match SetupServer::probe(&node.ssh) {
+            Ok(server) if !server.is_member() || server.name != node.name => {}
+            Ok(server) if server.values("stopped").any(|unit| unit == "verwalter") => {}
+            Ok(server) => running.push((server.mesh_state()?, server)),
+            Err(reason) => print_stderr(&format!("Warning: {}: {reason}\n", node.name)),
+        }
+    }
+    let is_known = |name: &String| {
+        listed.iter().any(|node| node.name == *name)
+            || running.iter().any(|(state, _)| state.peer_names.contains(name))
+    };
+    if let Some(name) = lost.iter().find(|name| !is_known(name)) {
+        return Err(format!(
+            "unknown node {name:?}; `verwalter nodes` lists the nodes"
+        ));
+    }
+    let running_names = Vec::from_iter(running.iter().map(|(_, server)| server.name.clone()));
+    let mut problem = "no other node is running; start one".to_owned();
+    let mut survivors = Vec::new();
+    for (state, server) in running {
+        let Some(live) = state.live_peer_names else {
+            return Err(format!(
+                "{} runs an older release; run `cantal remove-host NAME` there for each lost node",
+                server.name
+            ));
+        };
+        let remaining = state.peer_names.into_iter().filter(|name| !lost.contains(name));
+        let (up, down): (Vec<_>, Vec<_>) =
+            remaining.partition(|name| live.contains(name) && running_names.contains(name));
+        // The server itself breaks a tie.
+        if up.len() >= down.len() {
+            survivors.push(server);
+        } else {
+            problem = format!(
+                "the cluster would still have no quorum without {0}; start {0}, or power off all lost nodes and run `verwalter nodes exclude {1}`",
+                down.join(" and "),
+                [lost, &down].concat().join(" ")
+            );
+        }
+    }
+    if survivors.is_empty() {
+        return Err(format!("nothing was changed, because {problem}"));
+    }
+    Ok(survivors)
+}
+
+/// Returns the name of the new leader.
+fn exclude(survivors: &[SetupServer], lost: &[String]) -> Result<String, String> {
+    let pairs = || {
+        survivors
+            .iter()
+            .flat_map(|server| lost.iter().map(move |name| (server, name)))
+    };
+    // cantal counts a node as alive for 20 seconds after its last packet.
+    for (server, name) in pairs() {
+        wait_until(
+            &format!(
+                "nothing was changed, because {} still reaches {name}; power {name} off",
+                server.name
+            ),
+            || {
+                Ok(!server
+                    .mesh_state()?
+                    .live_peer_names
+                    .unwrap_or_default()
+                    .contains(name))
+            },
+        )?;
+    }
+    // The record comes first, because the first schedule of the new leader must already have it.
+    let now = UnixTime::now().as_millis().to_string();
+    for server in survivors {
+        server
+            .verwalter("mesh record-exclusion", &now)
+            .map_err(|e| format!("{}: {e}", server.name))?;
+    }
+    for (server, name) in pairs() {
+        wait_until(
+            &format!(
+                "{} still lists {name}; run `cantal remove-host {name}` there",
+                server.name
+            ),
+            || {
+                // The removal fails if another survivor has already announced it.
+                let _ = server.remove_peer(name);
+                Ok(!server.mesh_state()?.peer_names.contains(name))
+            },
+        )?;
+    }
+    wait_for_leader(survivors)
+}
