@@ -97,3 +97,17 @@ os.setxattr(sys.argv[1], "security.capability", struct.pack("<5I", 0x2000001, 1,
     [ "$(inside s)" = $'755\nseed more' ]
     [ "$(ls -A "$L/host/files")" = top ]
 }
+
+@test "a missing volume that .required-volumes lists is neither seeded nor created" {
+    printf '%s\n' other data > "$L/host/.required-volumes"
+    script nested 'volumes: {/data: !Persistent {path: /data/sub, mkdir: true}}' <<< true
+    for name in s nested; do
+        run ! inside "$name"
+        contains "$output" 'the required volume "data" is missing'
+        [ ! -e "$VOLUME" ]
+    done
+    echo database > "$L/host/.required-volumes"
+    inside s
+    echo data > "$L/host/.required-volumes"
+    inside nested
+}

@@ -7,13 +7,16 @@
 //! | configuration reloads | `tree/configuration` |
 //! | rules that restrict containers | [`policy`], which `lithos_check`, `lithos_tree` and `lithos_knot` all use |
 //! | `lithos logs`, `lithos restart` and `lithos exec` | [`service`] |
+//! | snapshots of volumes | [`snapshot`] copies the files, and [`freeze`] pauses the containers |
 //! | the other programs | the module with the same name |
 
+pub mod boot_delay;
 pub mod check;
 pub mod clean;
 pub mod cmd;
 pub mod config;
 pub mod crypt;
+pub mod freeze;
 pub mod history;
 pub mod image;
 pub mod init;
@@ -29,5 +32,6 @@ pub mod policy;
 pub mod ps;
 pub mod running;
 pub mod service;
+pub mod snapshot;
 pub mod switch;
 pub mod tree;

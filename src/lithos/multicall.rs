@@ -57,6 +57,12 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         main: super::cmd::main,
     },
     MulticallSubcommand {
+        name: "snapshot",
+        about: "Take a consistent snapshot of a sandbox's volumes",
+        tool: || super::snapshot::flags::TOOL.untyped(),
+        main: super::snapshot::main,
+    },
+    MulticallSubcommand {
         name: "clean",
         about: "List or delete unused images",
         tool: || super::clean::flags::TOOL.untyped(),
@@ -110,7 +116,7 @@ const TOOL: CliProgramSpec<()> = CliProgramSpec {
         see_also: &[
             "lithos_ps(8)", "lithos_logs(8)", "lithos_restart(8)", "lithos_exec(8)",
             "lithos_check(8)", "lithos_switch(8)", "lithos_cmd(8)", "lithos_clean(8)", "lithos_crypt(1)",
-            "lithos_mkdev(8)", "lithos_tree(8)", "lithos_knot(8)",
+            "lithos_snapshot(8)", "lithos_mkdev(8)", "lithos_tree(8)", "lithos_knot(8)",
         ],
     },
     ..CliProgramSpec::new("lithos", "runs and supervises containers in production")

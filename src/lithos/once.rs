@@ -58,8 +58,7 @@ impl SingletonDaemonStateFiles {
         }
         // Write the boot ID before the list of singleton daemons. If the list existed without the current
         // boot ID, the next reload of `lithos_tree` would assume a reboot and stop the listed daemons.
-        self.write_boot_id()
-            .map_err(|e| format_io_error("write", &self.confirmation, &e))?;
+        write_boot_id(&self.confirmation).map_err(|e| format_io_error("write", &self.confirmation, &e))?;
         let text: String = entries.iter().map(|name| format!("{name}\n")).collect();
         replace(&self.list, text.as_bytes(), 0o644).map_err(|e| format_io_error("write", &self.list, &e))
     }
@@ -78,26 +77,26 @@ impl SingletonDaemonStateFiles {
         let text = read_if_exists(&self.list)?.unwrap_or_default();
         Ok(text.lines().map(String::from).collect())
     }
-
-    fn write_boot_id(&self) -> io::Result<()> {
-        if let Some(directory) = self.confirmation.parent() {
-            fs::DirBuilder::new()
-                .recursive(true)
-                .mode(0o755)
-                .create(directory)?;
-        }
-        replace(&self.confirmation, boot_id().as_bytes(), 0o644)
-    }
 }
 
-fn read_if_exists(path: &Path) -> Result<Option<String>, String> {
+pub(super) fn write_boot_id(path: &Path) -> io::Result<()> {
+    if let Some(directory) = path.parent() {
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(directory)?;
+    }
+    replace(path, boot_id().as_bytes(), 0o644)
+}
+
+pub(super) fn read_if_exists(path: &Path) -> Result<Option<String>, String> {
     match fs::read_to_string(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some).map_err(|e| format_io_error("read", path, &e)),
     }
 }
 
-fn format_io_error(verb: &str, path: &Path, format_io_error: &io::Error) -> String {
+pub(super) fn format_io_error(verb: &str, path: &Path, format_io_error: &io::Error) -> String {
     format!("cannot {verb} {}: {format_io_error}", path.display())
 }
 

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use self::flags::{LithosCmdFlag, TOOL};
+use super::boot_delay::BootDelayFiles;
 use super::config::{self, ConfiguredProcessKind, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
 use super::knot::message::{
@@ -145,6 +146,14 @@ impl OneOffCommand {
         let file = master.sandboxes_dir(path).join(format!("{sandbox}.yaml"));
         let settings: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
         let file = settings.processes_file(sandbox, &master, path);
+        if BootDelayFiles::new(sandbox, &file, &master.runtime_dir)
+            .held_until()?
+            .is_some()
+        {
+            return Err(format!(
+                "sandbox {sandbox} has not started since the reboot; try again after its boot delay or the next lithos switch"
+            ));
+        }
         let (mut instance, addresses) = match parsed.last(LithosCmdFlag::Image) {
             Some(CURRENT_IMAGE) => (
                 ContainerInstanceConfig::command(&current_image(&file)?, entry),

@@ -18,7 +18,8 @@ use crate::container::{BindMountSource, MountOperation, MountPlan, PreparedMount
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::syslog::SyslogClient;
 use crate::lithos;
-use crate::lithos::config::ConfiguredProcessKind;
+use crate::lithos::config::{ConfiguredProcessKind, LithosVolumeConfig};
+use crate::lithos::freeze;
 use crate::lithos::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
 use crate::lithos::knot::options::{LithosKnotFlag, TOOL};
 use crate::lithos::knot::planning::load::{load, LoadedContainerConfig};
@@ -30,6 +31,7 @@ use crate::lithos::knot::setup::inherited;
 use crate::lithos::knot::setup::init_fork::{fork, wait_for_release};
 use crate::lithos::knot::setup::init_setup::ContainerInitSetup;
 use crate::lithos::knot::setup::private_mounts;
+use crate::lithos::knot::setup::required_volumes;
 use crate::lithos::knot::setup::rlimits;
 use crate::lithos::knot::setup::scratch::{self, ContainerScratch};
 use crate::lithos::knot::setup::secret_files;
@@ -285,6 +287,10 @@ impl ContainerLauncher {
     /// Returns the exit code, and a flag that is `true` in the original process on the host and `false` in
     /// the child.
     fn start(mut self, channel: Option<FdPassingSocket>) -> (u8, bool) {
+        let start_lock = match self.lock_against_freeze() {
+            Ok(lock) => lock,
+            Err(e) => return (self.fail(channel.as_ref(), e), true),
+        };
         let mut scratch = ContainerScratch::new(&self.loaded.master.scratch_dir, &self.spec.name);
         let prepared = self
             .create_host_resources(channel.is_some(), &mut scratch)
@@ -317,6 +323,8 @@ impl ContainerLauncher {
                     return (exit::SETUP, false);
                 }
                 drop(read);
+                // The init process closes this descriptor with all other unused ones, after mounting the volumes.
+                std::mem::forget(start_lock);
                 self.into_init_setup(channel, resources, scratch.into_lock())
                     .run(root)
             }
@@ -324,8 +332,8 @@ impl ContainerLauncher {
                 // Do not close the descriptors of `root` one by one. They are closed when this process or the
                 // container exits.
                 std::mem::forget(root);
-                // This process can outlive the container, so it must not keep the lock.
-                drop(scratch);
+                // This process can outlive the container, so it must not keep the locks.
+                drop((scratch, start_lock));
                 let code = self.finish_on_host(&child, write, channel.as_ref(), resources.scope.as_ref());
                 if channel.is_some() {
                     // Exit immediately, so that the kernel closes all descriptors at once instead of one by
@@ -335,6 +343,23 @@ impl ContainerLauncher {
                 (code, true)
             }
         }
+    }
+
+    /// Keeps a container with persistent volumes from starting while a snapshot has frozen its sandbox.
+    fn lock_against_freeze(&self) -> Result<Option<FileLock>, String> {
+        let LoadedContainerConfig {
+            master,
+            container,
+            name,
+            ..
+        } = &self.loaded;
+        let is_persistent = |volume| matches!(volume, &LithosVolumeConfig::Persistent(_));
+        if master.cgroup_name.is_none() || !container.volumes.values().any(is_persistent) {
+            return Ok(None);
+        }
+        freeze::lock_for_container_start(&master.runtime_dir, &name.sandbox).map_err(|e| {
+            format!("cannot check for a snapshot in progress: {e}; check free space and permissions in runtime-dir")
+        })
     }
 
     /// Opens the host files and directories that will be mounted in the container's root file system. For a
@@ -466,10 +491,10 @@ impl ContainerLauncher {
                 ids: &self.spec.ids,
                 runtime_dir: &self.loaded.master.runtime_dir,
             };
-            let result = match &volume.seed {
+            let result = required_volumes::check(volume).and_then(|()| match &volume.seed {
                 Some(seed) => seeder.run(seed),
                 None => state::create_volume_dir(volume),
-            };
+            });
             result.map_err(|e| format!("cannot prepare a volume on the host ({volume}): {e}"))?;
         }
         Ok(())

@@ -107,7 +107,7 @@ impl SelectedService {
     }
 }
 
-fn require_root() -> Result<(), String> {
+pub(super) fn require_root() -> Result<(), String> {
     match nix::unistd::geteuid().is_root() {
         true => Ok(()),
         false => Err("this command needs root; run it with sudo".into()),

@@ -15,6 +15,8 @@ pub enum LithosSwitchFlag {
     Wait,
     /// `--timeout`
     Timeout,
+    /// `--boot-delay`
+    BootDelay,
     /// `-v`
     Verbose,
 }
@@ -32,6 +34,12 @@ pub const TOOL: CliProgramSpec<LithosSwitchFlag> = CliProgramSpec {
             LithosSwitchFlag::Timeout,
             &["--timeout"],
             "Timeout for --wait, in seconds (default: 600)",
+        )
+        .takes("SECONDS"),
+        CliOption::new(
+            LithosSwitchFlag::BootDelay,
+            &["--boot-delay"],
+            "After a reboot, start the sandbox only at the next switch or after this many seconds (default: 0)",
         )
         .takes("SECONDS"),
         options::verbose(LithosSwitchFlag::Verbose, "Print each step"),

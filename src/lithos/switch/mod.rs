@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use self::flags::{LithosSwitchFlag, TOOL};
 use self::wait_ready::SandboxConfigRolloutWaiter;
+use super::boot_delay::BootDelayFiles;
 use super::config::master::DEFAULT_PATH;
 use super::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
 use super::instance::origin::ContainerConfigFingerprints;
@@ -63,6 +64,9 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
         Some(Ok(seconds)) => Duration::from_secs(seconds),
         None => DEFAULT_WAIT_TIMEOUT,
     };
+    let Ok(boot_delay) = parsed.last(LithosSwitchFlag::BootDelay).map_or(Ok(0), str::parse) else {
+        return Ok(TOOL.usage_error("--boot-delay must be a number of seconds"));
+    };
     let master_path = PathBuf::from(parsed.last(LithosSwitchFlag::Master).unwrap_or(DEFAULT_PATH));
     let new = Path::new(new);
     // Read the file only once, so that the validated bytes are installed even if the file changes meanwhile.
@@ -80,7 +84,10 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
     };
     let once = std::env::var(ONCE_VARIABLE).ok();
     let once_files = SingletonDaemonStateFiles::new(name, &target, &master.runtime_dir);
-    if let Err(error) = once_files.record_switch(once.as_deref(), &processes) {
+    let recorded = once_files
+        .record_switch(once.as_deref(), &processes)
+        .and_then(|()| BootDelayFiles::new(name, &target, &master.runtime_dir).record_switch(boot_delay));
+    if let Err(error) = recorded {
         return Ok(report_not_applied(&format!(
             "the supervisor was not reloaded: {error}; fix this and run lithos switch again"
         )));

@@ -67,6 +67,16 @@ pub fn select(
     validate_selection(options, hierarchies, remaining)
 }
 
+/// Returns the v1 hierarchy that has the freezer controller.
+pub fn find_v1_freezer(
+    options: &CgroupDetectionOptions<'_>,
+    sources: &ProcfsCgroupFileContents,
+) -> Option<CgroupHierarchy> {
+    let mounts = layout::parse_mounts(&sources.mountinfo);
+    let mount = mounts.iter().find(|mount| has_controller(mount, "freezer"))?;
+    CgroupHierarchy::v1(mount, Vec::new(), options, sources).ok()
+}
+
 /// Fails if no hierarchy was found or if an explicitly configured controller is missing.
 fn validate_selection(
     options: &CgroupDetectionOptions<'_>,

@@ -78,6 +78,8 @@ struct ProcfsCgroupFileContents {
 #[derive(Debug)]
 pub struct CgroupManager {
     hierarchies: Vec<CgroupHierarchy>,
+    /// The freezer of a host without cgroup v2. A container gets a cgroup in it when it is first frozen.
+    v1_freezer: Option<CgroupHierarchy>,
     missing_controllers: Vec<String>,
 }
 
@@ -102,7 +104,13 @@ impl CgroupManager {
             )));
         }
         let (hierarchies, missing_controllers) = hierarchy::select(options, sources)?;
+        let is_v1_only = hierarchies
+            .iter()
+            .all(|hierarchy| hierarchy.version == CgroupVersion::V1);
         Ok(CgroupManager {
+            v1_freezer: is_v1_only
+                .then(|| hierarchy::find_v1_freezer(options, sources))
+                .flatten(),
             hierarchies,
             missing_controllers,
         })
@@ -156,7 +164,32 @@ impl CgroupManager {
 
     /// Opens the cgroup of `container`. Returns `None` if it does not exist.
     pub fn open(&self, container: &str) -> io::Result<Option<ContainerCgroup>> {
-        ContainerCgroup::open(&self.hierarchies, container)
+        ContainerCgroup::open(self.hierarchies.iter().chain(&self.v1_freezer), container)
+    }
+
+    fn freezer(&self) -> Option<&CgroupHierarchy> {
+        let v2 = self
+            .hierarchies
+            .iter()
+            .find(|hierarchy| hierarchy.version == CgroupVersion::V2);
+        v2.or(self.v1_freezer.as_ref())
+    }
+
+    /// Returns whether this host can freeze containers.
+    pub fn has_freezer(&self) -> bool {
+        self.freezer().is_some()
+    }
+
+    /// Starts or continues to freeze the processes of `cgroup`. Call it repeatedly until it returns `true`.
+    pub fn freeze(&self, cgroup: &ContainerCgroup) -> io::Result<bool> {
+        cgroup.freeze_in(self.freezer().ok_or(io::ErrorKind::Unsupported)?)
+    }
+
+    /// Resumes the processes of `container` if they are frozen.
+    pub fn thaw(&self, container: &str) {
+        if let Ok(Some(cgroup)) = self.open(container) {
+            cgroup.thaw();
+        }
     }
 
     /// Returns the PIDs of the processes in the cgroup of `lithos_tree`, across all hierarchies. Hierarchies
@@ -171,7 +204,7 @@ impl CgroupManager {
     /// of all other cgroups except `supervisor`.
     pub fn scopes(&self) -> io::Result<(Vec<String>, Vec<String>)> {
         let mut names = BTreeSet::new();
-        for branch in &self.hierarchies {
+        for branch in self.hierarchies.iter().chain(&self.v1_freezer) {
             names.extend(branch.child_names()?);
         }
         let (scopes, others): (Vec<_>, Vec<_>) = names

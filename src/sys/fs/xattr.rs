@@ -75,6 +75,18 @@ pub fn set(fd: BorrowedFd<'_>, name: &OsStr, value: &[u8]) -> io::Result<()> {
     .map(drop)
 }
 
+/// Removes the extended attribute `name`.
+pub fn remove(fd: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
+    let name = CString::new(name.as_bytes())?;
+    // SAFETY: `name` is NUL-terminated and outlives the call.
+    let n = unsafe { libc::fremovexattr(fd.as_raw_fd(), name.as_ptr()) };
+    or_retry_by_path(n as isize, fd, |path| {
+        // SAFETY: `path` and `name` are NUL-terminated and outlive the call.
+        unsafe { libc::removexattr(path.as_ptr(), name.as_ptr()) as isize }
+    })
+    .map(drop)
+}
+
 /// Converts `n`, the return value of an `f*xattr` call on `fd`, to a result.
 ///
 /// Those calls fail with `EBADF` on an `O_PATH` descriptor. In that case, this function retries by calling

@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use crate::container::PreparedMountPlan;
+use crate::lithos::freeze::RESUME_SIGNAL;
 use crate::lithos::knot::message::{self, exit};
 use crate::lithos::knot::planning::spec::{ContainerNetworkMode, ListenSocketSpec};
 use crate::lithos::knot::setup::sysctl::{randomize_next_pid, ContainerHostnameAndSysctls};
@@ -103,7 +104,7 @@ impl ContainerInitSetup {
                 ));
             }
         }
-        SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD])
+        SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD, RESUME_SIGNAL])
     }
 
     /// Closes all descriptors that the init process no longer needs, including detached mounts and host

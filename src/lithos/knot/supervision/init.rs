@@ -15,6 +15,7 @@ use super::oom::OomKillMonitor;
 use super::record::ExitRecordWriter;
 use super::relay::ServiceOutputRelay;
 use super::supervise::{MainProcessAction, MainProcessStateMachine};
+use crate::lithos::freeze::RESUME_SIGNAL;
 use crate::lithos::knot::message::{self, ContainerExecRequest, KnotStartChannelMessage};
 use crate::lithos::knot::planning::spec::{
     ContainerProcessSpec, ContainerUidGidSettings, ProcessSupervisionSpec,
@@ -190,6 +191,7 @@ impl ContainerInitProcess {
         self.start_health_checks(&mut health);
         let mut trim_at = Some(Instant::now() + MEMORY_TRIM_DELAY);
         let mut has_unreaped = false;
+        let mut woken_at = Instant::now();
         loop {
             let immediately = has_unreaped.then(Instant::now);
             let oom_deadline = self.oom_monitor.as_ref().and_then(OomKillMonitor::deadline);
@@ -222,12 +224,19 @@ impl ContainerInitProcess {
             if self.relay_output() {
                 trim_at.get_or_insert_with(|| Instant::now() + MEMORY_TRIM_DELAY);
             }
+            // The health checks use a time from before the signals are read. They therefore never see the time that
+            // has passed in a freeze before they are notified of that freeze.
+            let previously_woken_at = std::mem::replace(&mut woken_at, Instant::now());
             let mut received = signals.drain()?;
             received.extend(has_unreaped.then_some(libc::SIGCHLD));
             for signal in received {
                 let actions = match signal {
                     libc::SIGTERM => main.stop(Instant::now()),
                     libc::SIGINT => main.disable_restart(),
+                    RESUME_SIGNAL => {
+                        health.resume_after_freeze(previously_woken_at, Instant::now());
+                        Vec::new()
+                    }
                     _ => self.reap(&mut main, &child, &mut health, &mut has_unreaped)?,
                 };
                 if let Some(code) = self.perform(actions, &mut main, &mut child, &mut health)? {
@@ -243,7 +252,7 @@ impl ContainerInitProcess {
             }
             self.log_oom_kills(now);
             let mut actions = Vec::new();
-            for event in health.poll(now) {
+            for event in health.poll(woken_at) {
                 if let HealthCheckEvent::ExtendStopTimeout(extension) = event {
                     if let Some(at) = main.extend_stop_deadline(extension, now) {
                         self.record.set_stop_deadline(at.saturating_duration_since(now));

@@ -12,6 +12,7 @@ use serde_derive::{Deserialize, Serialize};
 use super::addresses;
 use super::describe::describe_instance;
 use super::volume_paths::VolumePathResolver;
+use crate::lithos::boot_delay::BootDelayFiles;
 use crate::lithos::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
 use crate::lithos::config::{
     self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
@@ -30,6 +31,7 @@ use crate::lithos::tree::lifecycle::{
 use crate::lithos::{history, image, policy};
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::fs::InodeAndBirthTime;
+use crate::sys::time::MonotonicTime;
 
 /// The error text for a configuration file whose read operation hangs. In a message, this text follows the
 /// file's name.
@@ -59,6 +61,8 @@ pub struct LoadedNodeConfig {
     /// The log files of each sandbox with their rotation rules.
     #[serde(rename = "rotated")]
     pub rotation_rules: RotationRulesBySandbox,
+    /// The earliest end of a sandbox's boot delay. The configuration must be read again at that time.
+    pub boot_delay_end: Option<MonotonicTime>,
 }
 
 impl LoadedNodeConfig {
@@ -72,6 +76,7 @@ impl LoadedNodeConfig {
             sandboxes: 0,
             origins: BTreeMap::new(),
             rotation_rules: RotationRulesBySandbox::new(),
+            boot_delay_end: None,
         }
     }
 
@@ -135,6 +140,7 @@ pub fn read_with_progress(
         rotation_rules: BTreeMap::new(),
         logs: SandboxesByLogFile::default(),
         volume_paths: VolumePathResolver::default(),
+        boot_delay_end: None,
     };
     let dir = master.sandboxes_dir(master_path);
     let mut count = 0;
@@ -163,6 +169,7 @@ pub fn read_with_progress(
         sandboxes: count,
         origins: reader.origins,
         rotation_rules: reader.rotation_rules,
+        boot_delay_end: reader.boot_delay_end,
     }
 }
 
@@ -201,6 +208,7 @@ struct ConfigFilesReader<'a> {
     rotation_rules: RotationRulesBySandbox,
     logs: SandboxesByLogFile,
     volume_paths: VolumePathResolver,
+    boot_delay_end: Option<MonotonicTime>,
 }
 
 impl ConfigFilesReader<'_> {
@@ -227,6 +235,13 @@ impl ConfigFilesReader<'_> {
             Some(file) => file.clone(),
             None => sandbox.processes_file(name, self.master, self.master_path),
         };
+        // The delay is read first. Otherwise a concurrent switch could end it for the outdated processes file.
+        let is_delayed = match self.read_boot_delay(name, &file) {
+            Err(error) => {
+                return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {error}")))
+            }
+            Ok(is_delayed) => is_delayed,
+        };
         let processes: ProcessesFileConfig = match config::read(&file) {
             Err(problems) => {
                 return ConfigReadResult::Broken(self.record_problem(format!("sandbox {name}: {problems}")))
@@ -250,6 +265,8 @@ impl ConfigFilesReader<'_> {
                      and waits for verwalter to confirm this node after the boot; if it does not start \
                      soon, check `verwalter status`"
                 ));
+            }
+            if is_delayed || held.contains(process) {
                 return (
                     process.clone(),
                     ConfigReadResult::Good(without_instances(name, entry)),
@@ -274,6 +291,20 @@ impl ConfigFilesReader<'_> {
             history::format_line(UtcDateTime::now(), &processes),
         ));
         ConfigReadResult::Good(entries)
+    }
+
+    /// Returns whether the sandbox `name` is waiting for the end of its boot delay.
+    fn read_boot_delay(&mut self, name: &str, processes_file: &Path) -> Result<bool, String> {
+        let Some(end) = BootDelayFiles::new(name, processes_file, &self.master.runtime_dir).held_until()?
+        else {
+            return Ok(false);
+        };
+        self.boot_delay_end = Some(self.boot_delay_end.map_or(end, |other| other.min(end)));
+        self.warnings.push(format!(
+            "sandbox {name} has a boot delay: it starts at the next lithos switch, or in {}",
+            crate::cli::units::duration(end.duration_since(MonotonicTime::now()))
+        ));
+        Ok(true)
     }
 
     fn add_rotation_rules(&mut self, name: &str, sandbox: &SandboxConfig, processes: &ProcessesFileConfig) {

@@ -15,7 +15,7 @@ use crate::lithos::knot::setup::scratch;
 use crate::lithos::tree::takeover::adoption::command_pid;
 use crate::lithos::tree::HELPER_PROCESS_NAME;
 use crate::sys::at;
-use crate::sys::cgroup::{CgroupManager, ContainerCgroup};
+use crate::sys::cgroup::CgroupManager;
 use crate::sys::fs::force_remove_at;
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::{is_alive, parent_of, running_name};
@@ -174,8 +174,7 @@ impl ContainerCleaner {
 
     /// Resumes a container's processes if its cgroup is frozen.
     pub fn thaw(&self, name: &str) {
-        let scope = self.cgroups.as_ref().and_then(|groups| groups.open(name).ok()?);
-        scope.iter().for_each(ContainerCgroup::thaw);
+        self.cgroups.iter().for_each(|groups| groups.thaw(name));
     }
 
     /// Returns the PID of another `lithos_tree` that uses the same cgroup as this one but a different runtime

@@ -26,6 +26,7 @@ use super::takeover::handover::ContainerReexecSnapshot;
 use crate::daemon::journal::DaemonLogger;
 use crate::lithos::instance::origin::ContainerConfigFingerprints;
 use crate::lithos::knot::message::{self, ContainerExitStatus, RunningContainerStatusRecord};
+use crate::sys::cgroup::CgroupManager;
 use crate::sys::process::{self, ChildWaitStatus};
 use crate::sys::time::MonotonicTime;
 
@@ -362,6 +363,11 @@ impl ContainerManager {
             .values()
             .any(|live| live.readiness_pending)
             .then_some(at);
+    }
+
+    /// Returns `None` if cgroups are disabled.
+    pub fn cgroups(&self) -> Option<&CgroupManager> {
+        self.cleaner.cgroups.as_ref()
     }
 
     /// Sends SIGTERM to a container and returns its kill timeout.

@@ -35,6 +35,7 @@ use crate::daemon::handover::{self, set_inheritable};
 use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
 use crate::daemon::service_manager::ServiceWatchdog;
+use crate::lithos::freeze::server::FreezeServer;
 use crate::lithos::log::lines::OutputLineFormatter;
 use crate::lithos::log::reopen;
 use crate::lithos::{history, init};
@@ -53,6 +54,9 @@ pub struct NodeContainerSupervisor {
     containers: ContainerManager,
     /// The background loader for the configuration.
     config_loader: BackgroundConfigLoader,
+    /// The time at which the configuration is loaded again, because a sandbox's boot delay ends.
+    boot_delay_end: Option<MonotonicTime>,
+    freezes: FreezeServer,
     /// The latest run of each job.
     jobs: JobRunStore,
     /// Schedules the rotation and reopening of log files.
@@ -119,12 +123,17 @@ impl NodeContainerSupervisor {
             }
             self.run_periodic_tasks();
         }
+        self.freezes.interrupt_all(self.containers.cgroups());
         self.shutdown_signal
     }
 
     /// Runs the timer-driven tasks and publishes the metrics. Called after every loop iteration.
     fn run_periodic_tasks(&mut self) {
+        self.freezes.poll(self.containers.cgroups(), &self.lifecycle);
         let now = MonotonicTime::now();
+        if self.boot_delay_end.take_if(|end| *end <= now).is_some() {
+            self.start_config_load();
+        }
         if self.config_loader.deadline().is_some_and(|until| until <= now) {
             let read = self
                 .config_loader
@@ -177,9 +186,10 @@ impl NodeContainerSupervisor {
             names.push(name);
             poll_events.push(poll_event);
         }
-        // The log maintenance descriptor is polled only to interrupt the wait. It needs no
-        // `SupervisorWakeupReason`, because log maintenance runs after every loop iteration anyway.
+        // The descriptors of log maintenance and freezes are polled only to interrupt the wait. They need no
+        // `SupervisorWakeupReason`, because both tasks run after every loop iteration anyway.
         fds.extend(self.logs.fd());
+        fds.extend(self.freezes.fds());
         let ready = match poll::wait(&fds, self.deadline(next_ping_at)) {
             Ok(ready) => ready,
             Err(e) => {
@@ -224,6 +234,7 @@ impl NodeContainerSupervisor {
             self.lifecycle.deadline(),
             self.config_loader.deadline(),
             self.containers.deadline(),
+            self.boot_delay_end,
         ];
         let due = due.into_iter().flatten().min().and_then(|at| {
             let left = at.duration_since(MonotonicTime::now());
@@ -232,7 +243,11 @@ impl NodeContainerSupervisor {
             Instant::now().checked_add(left + Duration::from_millis(1))
         });
         let at_once = self.has_unreaped_children.then(Instant::now);
-        due.into_iter().chain(self.logs.deadline()).chain(at_once).min()
+        due.into_iter()
+            .chain(self.logs.deadline())
+            .chain(self.freezes.deadline())
+            .chain(at_once)
+            .min()
     }
 
     fn handle_signals(&mut self) {
@@ -248,6 +263,7 @@ impl NodeContainerSupervisor {
         }
         if signals.contains(&restart_requests::SIGNAL) {
             self.handle_restart_requests();
+            self.freezes.connect(&self.master_file.master.runtime_dir);
         }
         let reload = [libc::SIGHUP, libc::SIGQUIT, libc::SIGUSR1, libc::SIGUSR2];
         let requests_reload = |signal: &i32| reload.contains(signal) && !init::is_shutdown_signal(*signal);
@@ -383,11 +399,13 @@ impl NodeContainerSupervisor {
                     blocker: behind,
                 } => self.containers.defer_start(&instance, &behind, &self.journal),
                 ContainerSupervisorAction::Stop(name) => {
+                    self.freezes.interrupt(self.containers.cgroups(), &name);
                     if let Some(time) = self.containers.stop(&name, &self.journal) {
                         self.lifecycle.record_stop_request(&name, time, now);
                     }
                 }
                 ContainerSupervisorAction::Kill(name) => {
+                    self.freezes.interrupt(self.containers.cgroups(), &name);
                     if let Some(left) = self.containers.kill(&name, now, &self.journal) {
                         self.lifecycle.record_stop_request(&name, left, now);
                     }
@@ -414,6 +432,7 @@ impl NodeContainerSupervisor {
     fn apply_config(&mut self, read: Option<TimestampedNodeConfig>) {
         let Some((read, begun)) = read else { return };
         self.memory_release_pending = true;
+        self.boot_delay_end = read.boot_delay_end;
         for problem in &read.problems {
             self.journal.error(&format!("configuration: {problem}"));
         }
@@ -487,6 +506,7 @@ impl NodeContainerSupervisor {
             }
         }
         self.config_loader.cancel();
+        self.freezes.interrupt_all(self.containers.cgroups());
         let reason = self.replace_program();
         self.prepare_handover(false);
         self.journal.error(&format!(

@@ -11,6 +11,7 @@ use crate::daemon::journal::DaemonLogger;
 use crate::daemon::pid_file::PidFile;
 use crate::daemon::{executable, metric_files, service_manager};
 use crate::lithos::config::LithosMasterConfig;
+use crate::lithos::freeze::{self, server::FreezeServer};
 use crate::lithos::policy;
 use crate::lithos::running::{KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
 use crate::lithos::tree::configuration::read::LoadedNodeConfig;
@@ -27,7 +28,7 @@ use crate::lithos::tree::output_logs::LogMaintenanceScheduler;
 use crate::lithos::tree::restart_requests;
 use crate::lithos::tree::takeover;
 use crate::lithos::tree::takeover::handover::{self, SupervisorReexecSnapshot};
-use crate::lithos::{init, log};
+use crate::lithos::{boot_delay, init, log};
 use crate::sys::cgroup::{CgroupDetectionOptions, CgroupManager};
 use crate::sys::crash;
 use crate::sys::poll::SignalReceiver;
@@ -126,6 +127,8 @@ pub fn start(parsed: &ParsedArgs<LithosTreeFlag>) -> Result<NodeContainerSupervi
         ),
         containers: ContainerManager::new(launcher, records, cleaner),
         config_loader: BackgroundConfigLoader::default(),
+        boot_delay_end: None,
+        freezes: FreezeServer::default(),
         jobs: JobRunStore::open(&loaded.master.processes_dir(&loaded.path)),
         logs: LogMaintenanceScheduler::default(),
         publisher: SupervisorMetricsPublisher::new(metrics),
@@ -345,7 +348,16 @@ impl NodeContainerSupervisor {
 
     /// Adopts the running containers on a first start or after a previous supervisor died.
     fn adopt(&mut self) {
+        // The previous supervisor may have died during a snapshot.
+        if let Some(cgroups) = self.containers.cgroups() {
+            freeze::thaw_containers(cgroups, "");
+        }
         let runtime = &self.master_file.master.runtime_dir;
+        if let Err(e) = boot_delay::record_supervisor_start(runtime) {
+            self.journal.warn(&format!(
+                "{e}; boot delays may end early, so check free space and permissions in runtime-dir"
+            ));
+        }
         let (lifecycle, containers) = (&mut self.lifecycle, &mut self.containers);
         lifecycle.restore_started_jobs(self.jobs.started_jobs());
         takeover::restore(lifecycle, runtime, &self.journal);

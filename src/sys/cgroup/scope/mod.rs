@@ -1,5 +1,6 @@
 //! A container's cgroup across all hierarchies: setting limits, adding processes and removing the cgroup.
 
+mod freeze;
 mod oom;
 mod teardown;
 
@@ -54,8 +55,8 @@ impl ContainerCgroup {
         Ok(ContainerCgroup::new(name, directories))
     }
 
-    pub(super) fn open(
-        hierarchies: &[CgroupHierarchy],
+    pub(super) fn open<'a>(
+        hierarchies: impl Iterator<Item = &'a CgroupHierarchy>,
         container: &str,
     ) -> io::Result<Option<ContainerCgroup>> {
         let name = scope_name(container)?;

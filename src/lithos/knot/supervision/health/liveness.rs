@@ -116,7 +116,7 @@ impl LivenessChecker {
         self.record_result(result, now)
     }
 
-    fn reset(&mut self, now: Instant) {
+    pub(super) fn reset(&mut self, now: Instant) {
         self.consecutive_failures = 0;
         self.due = now + self.check.interval;
         self.connecting = None;

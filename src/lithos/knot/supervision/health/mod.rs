@@ -153,6 +153,13 @@ impl ServiceHealthMonitor {
         self.readiness.deadline().into_iter().chain(health).min()
     }
 
+    /// Keeps a freeze, which began at some time after `since`, from counting against the service.
+    pub fn resume_after_freeze(&mut self, since: Instant, now: Instant) {
+        self.readiness
+            .postpone_timeout(now.saturating_duration_since(since));
+        self.liveness.iter_mut().for_each(|liveness| liveness.reset(now));
+    }
+
     /// Stops the liveness check, because the process has received its stop signal.
     pub fn mark_stopping(&mut self) {
         self.is_stopping = true;

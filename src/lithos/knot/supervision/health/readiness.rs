@@ -101,6 +101,12 @@ impl ReadinessChecker {
         }
     }
 
+    pub fn postpone_timeout(&mut self, delay: Duration) {
+        if let Some(pending) = &mut self.pending {
+            pending.timeout_at = pending.timeout_at.map(|timeout_at| timeout_at + delay);
+        }
+    }
+
     /// Runs a probe if one is due. `has_notified` is `true` if the service has sent `READY=1`.
     pub fn poll(&mut self, now: Instant, has_notified: bool) -> ReadinessPollResult {
         let Some(pending) = &mut self.pending else {
