@@ -15,6 +15,7 @@
 # load_start DOMAIN NODE…         starts 100 requests per second; see load.py
 # load_stop                       prints the result, and fails if a request has failed
 #
+# A server that is created with SITE_BACKUPS=1 has its own cgroups, which snapshots need. Other servers have backups turned off.
 # The names in SITE_DOMAINS resolve to the first server. Without `pebble`, each Caddy signs its certificates with a shared root key.
 
 SITE_FILES=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -151,14 +152,20 @@ server_install() {
     share "$name" "$disk/root" /root
     service "$name" systemd <<<"ip route add default via $CLUSTER_NET.1; systemctl boot; exec sleep infinity"
 
-    rm -rf "$disk"/etc/{systemd/system,resolv.conf,environment,update-motd.d,ssh/ssh_host_*,ssh/sshd_config.d/*,caddy/*}
+    rm -rf "$disk"/etc/{systemd/system,verwalter-backup,resolv.conf,environment,update-motd.d,ssh/ssh_host_*,ssh/sshd_config.d/*,caddy/*}
     : >"$disk/etc/resolv.conf"
     mkdir -p "$disk"/etc/{systemd/system/multi-user.target.wants,caddy/global.d,lithos}
     for unit in ssh caddy; do
         ln -s "/usr/lib/systemd/system/$unit.service" "$disk/etc/systemd/system/multi-user.target.wants/"
     done
-    # The servers would share the host's cgroups.
-    echo 'cgroup-name: null' >"$disk/etc/lithos/master.yaml"
+    if [ "${SITE_BACKUPS:-}" = 1 ]; then
+        machine_own_cgroups "$name"
+        cp "$MACHINES/cgroups" "$disk/cgroups-script"
+    else
+        # The servers would share the host's cgroups.
+        echo 'cgroup-name: null' >"$disk/etc/lithos/master.yaml"
+        install -D -m 644 /dev/null "$disk/etc/verwalter-backup/disabled"
+    fi
 
     ssh-keygen -q -t ed25519 -N '' -f "$disk/etc/ssh/ssh_host_ed25519_key"
     echo 'SSHD_OPTS=-e' >"$disk/etc/default/ssh"

@@ -6,6 +6,7 @@
 # machine_new NAME…            disks: DIR/NAME/{etc,srv,lib,log}; addresses 10.77.0.11, .12… in this order, known to all by name
 # service NAME PROGRAM         standard input becomes a script that the machine runs from boot on, again when it ends
 # share NAME DIR TARGET        DIR of this machine is at TARGET there, from the next boot on
+# machine_own_cgroups NAME     the machine has its own cgroups and cgroup namespace, from the next boot on
 # machine_start NAME…          boots, and returns when the disks are mounted
 # machine_kill NAME…           as if the power failed: the network notices nothing, all processes are gone
 # machine_address NAME
@@ -90,18 +91,23 @@ service() {
 
 share() { echo "$2 $3" >> "$CLUSTER/$1/shares"; }
 
+machine_own_cgroups() { : > "$CLUSTER/$1/own-cgroups"; }
+
 machine_address() { sed -n "s/ $1\$//p" "$CLUSTER/hosts"; }
 
 machine_start() {
-    local name disk keeper first address
+    local name disk keeper first address launcher
     for name; do
         disk=$CLUSTER/$name
         address=$(machine_address "$name")
         { echo '127.0.0.1 localhost'; cat "$CLUSTER/hosts"; } > "$disk/etc/hosts"
-        with_us unshare --mount --propagation private --uts --ipc --net --pid --fork --kill-child \
+        launcher=()
+        [ ! -e "$disk/own-cgroups" ] || launcher=("$MACHINES/cgroups" boot "$disk")
+        with_us "${launcher[@]}" unshare --mount --propagation private --uts --ipc --net --pid --fork --kill-child \
             "$MACHINES/boot" "$CLUSTER" "$name" 2> "$disk/console"
         keeper=$!
-        until first=$(pgrep -P "$keeper"); do sleep 0.01; done
+        # The launcher has other children before it executes unshare.
+        until first=$(pgrep -P "$keeper") && grep -qs $'^NSpid:.*\t1$' "/proc/$first/status"; do sleep 0.01; done
         echo "$keeper" > "$disk/keeper"
         echo "$first" > "$disk/first"
         # Its hardware address stays the same over a boot, as that of a card does.
@@ -126,6 +132,10 @@ machine_kill() {
         disk=$CLUSTER/$name
         # First the cable: dying processes close their connections. It is gone with a machine that has died by itself.
         outside ip link delete dev "$name" 2> /dev/null || true
+        if [ -s "$disk/cgroups" ]; then
+            kill -KILL "$(cat "$disk/first")" 2> /dev/null || true
+            "$MACHINES/cgroups" remove "$disk" || return
+        fi
         end_process "$(cat "$disk/first")"
         end_process "$(cat "$disk/keeper")"
         rm -f "$disk/first" "$disk/keeper"
@@ -133,8 +143,10 @@ machine_kill() {
 }
 
 on() {
-    local first; first=$(cat "$CLUSTER/$1/first"); shift
-    PATH=/usr/local/bin:$PATH nsenter --target "$first" --mount --uts --ipc --net --pid -- "$@"
+    local first enter=(nsenter)
+    [ ! -s "$CLUSTER/$1/cgroups" ] || enter=("$MACHINES/cgroups" join "$CLUSTER/$1" nsenter --cgroup)
+    first=$(cat "$CLUSTER/$1/first"); shift
+    PATH=/usr/local/bin:$PATH "${enter[@]}" --target "$first" --mount --uts --ipc --net --pid -- "$@"
 }
 
 cluster_split() {
