@@ -27,6 +27,8 @@ pub enum StatusErrorKind {
     RolledBack,
     /// Requests may fail because of the proxy, a certificate or the network of `node`.
     RequestPath,
+    /// An application's backups fail, are stale or are damaged.
+    Backup,
     /// The leader cannot reach `node`.
     NodeUnreachable,
     /// `node` has errors, which it reports to its own agent.

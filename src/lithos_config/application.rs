@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::backup::BackupConfig;
 use super::read_key;
 use crate::config::keys::{keys, HasConfigSchema};
 use crate::config::{ConfigValueSchema, YamlDocument};
@@ -22,6 +23,8 @@ keys! {
         data: Option<String>,
         /// Nodes that each run one instance of every `replicated` service. The first runs `SERVICE-0`. The list must include `data`.
         replica_nodes: Vec<String>,
+        /// Backups of the volumes, or `off`.
+        backup: Option<BackupConfig>,
         /// Maximum number of instances of all services together.
         max_instances: u32 as INSTANCE_LIMIT = 20,
     }

@@ -4,6 +4,7 @@
 //! validate only the keys that they return, so an error in another key does not affect their callers.
 
 pub mod application;
+pub mod backup;
 pub mod host_resources;
 pub mod ids;
 pub mod images;

@@ -18,7 +18,7 @@ Without a command, verwalter runs the daemon; see `verwalter daemon --help`.
 #[rustfmt::skip]
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Check the cluster", &["status", "alerts", "events", "console"]),
-    ("Applications", &["new", "apps", "domains", "maintenance", "port-forward", "apply", "app"]),
+    ("Applications", &["new", "apps", "domains", "maintenance", "port-forward", "move", "recover", "apply", "app"]),
     ("Servers", &["setup", "nodes", "nodes add", "nodes remove", "nodes exclude", "drain", "balance", "check-ports", "clusters"]),
     ("Access", &["keys", "rotate-key", "read-token"]),
     ("On a node", &["init", "join", "prepare", "mesh", "cluster-backup", "login"]),

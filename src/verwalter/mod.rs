@@ -50,6 +50,8 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_alerts", tables(&workstation::node_programs::ALERTS)),
         ("verwalter_console", tables(&workstation::console::TOOL)),
         ("verwalter_maintenance", tables(&workstation::maintenance::TOOL)),
+        ("verwalter_move", tables(&workstation::data::MOVE)),
+        ("verwalter_recover", tables(&workstation::data::RECOVER)),
         ("verwalter_apply", tables(&workstation::apply::TOOL)),
         ("verwalter_apps", tables(&workstation::apps::TOOL)),
         ("verwalter_clusters", tables(&workstation::clusters::TOOL)),

@@ -60,6 +60,18 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         main: workstation::maintenance::main,
     },
     MulticallSubcommand {
+        name: "move",
+        about: "Move an application's volumes to another node",
+        tool: || workstation::data::MOVE.untyped(),
+        main: workstation::data::move_main,
+    },
+    MulticallSubcommand {
+        name: "recover",
+        about: "Restore an application's backup after its data node is lost",
+        tool: || workstation::data::RECOVER.untyped(),
+        main: workstation::data::recover_main,
+    },
+    MulticallSubcommand {
         name: "apps",
         about: "List or remove applications",
         tool: || workstation::apps::TOOL.untyped(),
@@ -160,6 +172,9 @@ pub fn main() -> i32 {
     }
     if program_name == crate::verwalter::distribution::process::PROCESS_NAME {
         return daemon::distribution_main();
+    }
+    if program_name == crate::verwalter::applications::backups::worker::PROCESS_NAME {
+        return cli::backup_worker_main();
     }
     match Path::new(&program_name)
         .file_name()

@@ -23,6 +23,7 @@ const INSTANCES_MISSING: &str = "instances-missing";
 const SCHEDULING_PROBLEM: &str = "scheduling-problem";
 const VERWALTER_ERROR: &str = "verwalter-error";
 const RELEASE_ROLLED_BACK: &str = "release-rolled-back";
+const BACKUP_FAILED: &str = "backup-failed";
 const REQUEST_PATH_BROKEN: &str = "request-path-broken";
 const LITHOS_DOWN: &str = "lithos-down";
 const DISK_FULL: &str = "disk-full";
@@ -43,6 +44,7 @@ pub const RULE_NAMES: [&str; 18] = [
     VERWALTER_ERROR,
     RELEASE_ROLLED_BACK,
     REQUEST_PATH_BROKEN,
+    BACKUP_FAILED,
     LITHOS_DOWN,
     DISK_FULL,
     DISK_READ_ONLY,
@@ -450,6 +452,7 @@ fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
     let (rule, severity) = match error.kind {
         StatusErrorKind::RolledBack => (RELEASE_ROLLED_BACK, Warning),
         StatusErrorKind::RequestPath => (REQUEST_PATH_BROKEN, Critical),
+        StatusErrorKind::Backup => (BACKUP_FAILED, Critical),
         StatusErrorKind::Scheduling => (SCHEDULING_PROBLEM, Warning),
         StatusErrorKind::NoLeader | StatusErrorKind::NodeUnreachable => (VERWALTER_ERROR, Critical),
         StatusErrorKind::NodeHasErrors | StatusErrorKind::Other => (VERWALTER_ERROR, Warning),

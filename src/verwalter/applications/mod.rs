@@ -10,6 +10,8 @@
 //! | `machine` | The state machine that decides releases and jobs |
 //! | `templates` | The built-in templates, which configure lithos, the network and Caddy |
 //! | `node` | The logs, health reports, keys and external programs of one node |
+//! | `backups` | Takes, checks and prunes the backups of volumes |
+//! | `data` | Restores and moves volumes |
 //! | `probes` | The checks of the path that requests take through one node |
 //! | `web` | The daemon's request handlers for the web UI |
 
@@ -17,6 +19,7 @@ pub mod admission;
 pub mod backups;
 pub mod cli;
 pub mod client;
+pub mod data;
 pub mod machine;
 pub mod model;
 pub mod node;

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::records::AppliedRoleStore;
 use super::RoleTemplateVariables;
+use crate::verwalter::applications::model::variables::APPLICATION_TEMPLATE;
 
 /// The deployed container images that this node has not fully received, and the roles (applications) that
 /// wait for them.
@@ -54,6 +55,7 @@ impl ImagesAwaitedByRoles {
             self.waiting.insert(role.clone(), image.clone());
             if let Ok(mut previous) = records.variables(role) {
                 super::once::remove_departed(&mut previous, variables);
+                follow_data(&mut previous, variables);
                 renderable.insert(role.clone(), previous);
             }
         }
@@ -80,6 +82,20 @@ fn collect_strings<'a>(value: &'a Value, strings: &mut BTreeSet<&'a str>) {
         Value::Array(values) => values.iter().for_each(|value| collect_strings(value, strings)),
         Value::Object(values) => values.values().for_each(|value| collect_strings(value, strings)),
         _ => {}
+    }
+}
+
+/// The previous processes of an application must not run with data that has since been replaced or moved.
+fn follow_data(previous: &mut RoleTemplateVariables, scheduled: &RoleTemplateVariables) {
+    let is_application = scheduled
+        .get("template")
+        .is_some_and(|name| name == APPLICATION_TEMPLATE);
+    let Some(data) = scheduled.get("data").filter(|_| is_application) else {
+        return;
+    };
+    let old = previous.insert("data".into(), data.clone());
+    if old.is_some_and(|old| old["active"]["generation"] != data["active"]["generation"]) {
+        previous.remove("entries");
     }
 }
 

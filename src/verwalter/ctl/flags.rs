@@ -26,6 +26,7 @@ pub enum VerwalterCtlOption {
     DryRun,
     /// `--undo`
     Undo,
+    MoveData,
     /// `--no-wait`
     NoWait,
     /// `--to`
@@ -104,6 +105,11 @@ const DRY_RUN: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::DryRun,
     &["--dry-run"],
     "Print what would change without changing anything",
+);
+const MOVE_DATA: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::MoveData,
+    &["--move-data"],
+    "First move the applications' volumes to other nodes (on the owner's workstation)",
 );
 const UNDO: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Undo,
@@ -376,7 +382,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "drain",
             about: "Move all instances off a node and stop scheduling new ones on it",
-            flags: &[NODE, UNDO, NO_WAIT, DRY_RUN, CLUSTER, CLUSTER_KEY],
+            flags: &[NODE, MOVE_DATA, UNDO, NO_WAIT, DRY_RUN, CLUSTER, CLUSTER_KEY],
             positionals: &[PositionalArg {
                 name: "HOST",
                 help: "Node name, as printed by `verwalter nodes`",

@@ -174,6 +174,8 @@ pub fn require_version(version: &str, nodes: impl IntoIterator<Item = String>) -
 pub struct ActiveConfiguration {
     pub revisions: ConfigRevisions,
     pub applications: ApplicationSettingsByName,
+    /// The node that has the volumes of each application, which differs from its `data` after a move.
+    pub data_nodes: BTreeMap<String, String>,
     /// For each application that has a release, the hash of the sandbox settings that containers read at their start.
     pub startup_fingerprints: BTreeMap<String, u64>,
     /// The applications with containers that still use an earlier sandbox, on any reachable node.

@@ -18,6 +18,7 @@ use crate::config::keys::HasConfigSchema;
 use crate::lithos_config::master::LithosDirectories;
 use crate::secrets::openssh;
 use crate::verwalter::applications::admission::sandbox_rules;
+use crate::verwalter::applications::model::status::ApplicationStatus;
 use crate::verwalter::applications::node::wireguard_key;
 use crate::verwalter::applications::templates::topology::SavedNetworkState;
 use crate::verwalter::ctl::flags::EXIT_PROBLEMS_FOUND;
@@ -28,6 +29,7 @@ use crate::verwalter::mesh::{
     daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR,
 };
 use crate::verwalter::remote::DEFAULT_PORT;
+use crate::verwalter::schedule::disk;
 use crate::verwalter::schedule::exclusion::EXCLUSION_FILE;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
@@ -140,6 +142,10 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
         .into_iter()
         .flatten()
         .filter(|peer| peer["is_alive"] == true);
+    let schedule = disk::load(storage).ok().flatten();
+    let statuses = schedule
+        .map(|schedule| ApplicationStatus::all(schedule.data()))
+        .unwrap_or_default();
     Ok(NodeMeshState {
         live_peer_names: Some(
             live.filter_map(|peer| peer["hostname"].as_str().map(String::from))
@@ -150,7 +156,15 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
         peer_names: names.map(String::from).collect(),
         data_nodes: applications
             .into_iter()
-            .map(|(name, settings)| (name, settings.data))
+            .map(|(name, settings)| {
+                (
+                    name.clone(),
+                    statuses
+                        .get(&name)
+                        .and_then(ApplicationStatus::data_node)
+                        .or(settings.data),
+                )
+            })
             .collect(),
         wireguard_key: wireguard_key::public_key(storage)?,
         cantal_networks: daemon_options::cantal_networks(),

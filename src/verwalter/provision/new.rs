@@ -261,8 +261,7 @@ fn sandbox_file(
         let node = data_node(inventory, data)?;
         if let Some(old) = settings.data.as_ref().filter(|old| **old != node) {
             print_stderr(&format!(
-                "Warning: the volumes stay on {old}, and their services will wait. Copy /var/lib/lithos-data/{name} \
-                 to {node}, and then run: verwalter action {name} data host={node}\n"
+                "Warning: if the volumes are on {old}, their services wait until you run `verwalter move {name} {node}`\n"
             ));
         }
         details.push(format!("data on {node}"));

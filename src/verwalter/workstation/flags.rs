@@ -25,6 +25,8 @@ pub enum WorkstationOption {
     Key,
     KnownHosts,
     NoBrowser,
+    Backup,
+    AllowEmptyVolumes,
 }
 
 pub type WorkstationArgs = ParsedArgs<WorkstationOption>;

@@ -7,6 +7,7 @@ pub mod apply;
 pub mod apps;
 pub mod clusters;
 pub mod console;
+pub mod data;
 pub mod domains;
 mod flags;
 pub mod keys;
@@ -30,11 +31,15 @@ fn select_cluster(parsed: &WorkstationArgs) -> Result<OwnedCluster, String> {
     OwnedCluster::select(parsed.last(WorkstationOption::Cluster))
 }
 
-/// Returns the applications that the nodes have, which an outdated checkout may lack.
+/// Returns the applications that the nodes have, which an outdated checkout may lack, with their actual data nodes.
 fn active_applications(cluster: &OwnedCluster) -> Result<ApplicationSettingsByName, String> {
     let active = cluster.fetch()?;
     require_upgrade(active.configuration.is_none().then_some(active.node))?;
-    Ok(active.configuration.unwrap_or_default().applications)
+    let mut active = active.configuration.unwrap_or_default();
+    for (name, settings) in &mut active.applications {
+        settings.data = active.data_nodes.remove(name).or(settings.data.take());
+    }
+    Ok(active.applications)
 }
 
 /// Prints the `fields` of the objects in `rows` as a table, or the whole objects with `--json`.

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 
-use super::{node_programs, rotate_key, session};
+use super::{data, node_programs, rotate_key, session};
 use crate::cli::ParsedArgs;
 use crate::cluster::KEY_FILE;
 use crate::verwalter::ctl::flags::{VerwalterCtlOption, TOOL};
@@ -11,6 +11,19 @@ use crate::verwalter::{ctl, remote};
 
 pub fn main() -> i32 {
     TOOL.run(|parsed| {
+        if parsed.has(VerwalterCtlOption::MoveData) {
+            if parsed.has(VerwalterCtlOption::Undo) || !uses_ssh(&parsed) {
+                return Ok(TOOL
+                    .usage_error("--move-data works only on the owner's workstation, and not with --undo"));
+            }
+            let (cluster, is_dry_run) = (
+                parsed.last(VerwalterCtlOption::Cluster),
+                parsed.has(VerwalterCtlOption::DryRun),
+            );
+            if let code @ 1.. = data::evacuate(cluster, parsed.positional(1), is_dry_run)? {
+                return Ok(code);
+            }
+        }
         if !uses_ssh(&parsed) {
             return ctl::run(&parsed);
         }

@@ -152,6 +152,7 @@ fn read(name: &str, path: &Path, was_application: bool) -> Result<Option<Applica
             .map_err(|problem| format!("{}: {problem}", path.display()))?,
         maintenance: config.maintenance,
         data: config.data,
+        backup: config.backup,
         replica_nodes: config.replica_nodes,
         max_instances: config.max_instances,
     };

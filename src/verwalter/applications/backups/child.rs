@@ -107,7 +107,7 @@ impl Drop for WatchedChild {
         }
         while matches!(self.0.try_wait(), Ok(None)) {
             if Instant::now() > deadline {
-                let _ = process::kill(-pid, libc::SIGKILL);
+                let _ = process::kill_group(pid, libc::SIGKILL);
             }
             std::thread::sleep(CHECK_INTERVAL / 10);
         }

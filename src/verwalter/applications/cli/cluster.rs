@@ -10,6 +10,7 @@ use crate::verwalter::distribution::client::report::{decode_report, report_reque
 use crate::verwalter::transport::ClusterConnection;
 
 /// The application that a command addresses, and the means to reach it.
+#[derive(Clone)]
 pub struct ApplicationTarget {
     pub application: String,
     pub connection: ClusterConnection,

@@ -19,10 +19,15 @@ use crate::lithos_config::master::LithosDirectories;
 use crate::secrets::openssh;
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::sys::{poll, process, tty};
+use crate::verwalter::applications::backups::settings::BackupSettings;
+use crate::verwalter::applications::data;
+use crate::verwalter::applications::data::receiver::{self, NODE_LOGIN};
+use crate::verwalter::applications::data::session::DataSession;
 use crate::verwalter::applications::model::output_log;
 use crate::verwalter::applications::node::log_reader::ApplicationLogReader;
 use crate::verwalter::applications::node::protocol::{
-    ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest,
+    ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest, DataCommand,
+    RestoreRequest,
 };
 use crate::verwalter::distribution::accept::DeployAcceptanceRules;
 use crate::verwalter::events::ClusterEventLog;
@@ -47,11 +52,16 @@ pub fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, S
 
 /// Prints the valid keys in the format of `authorized_keys`.
 pub fn print_authorized_keys() -> Result<i32, String> {
-    print_text(&authorized_keys(
-        &read_rules(&VerwalterDaemonDirs::of_this_node()?)?,
-        &executable::current_path()?,
-        UnixTime::now(),
-    ))
+    let (rules, program) = (
+        read_rules(&VerwalterDaemonDirs::of_this_node()?)?,
+        executable::current_path()?,
+    );
+    let mut text = authorized_keys(&rules, &program, UnixTime::now());
+    for node in BackupSettings::load().unwrap_or_default().nodes.values() {
+        let (program, key) = (program.display(), &node.public_key);
+        text += &format!("restrict,command=\"exec sudo -n {program} app enter {NODE_LOGIN}\" {key}\n");
+    }
+    print_text(&text)
 }
 
 fn authorized_keys(rules: &DeployAcceptanceRules, program: &Path, now: UnixTime) -> String {
@@ -108,12 +118,40 @@ fn authorize(
             signer.name
         ));
     }
+    if let ApplicationSshAction::Data { command, .. } = &request.action {
+        match command {
+            DataCommand::Move { .. }
+            | DataCommand::Restore(RestoreRequest {
+                is_recovery: true, ..
+            }) if !signer.is_owner() => {
+                return Err(format!(
+                    "key {} cannot change the data node; use an owner's key",
+                    signer.name
+                ));
+            }
+            // The key gains access to the other application's data.
+            DataCommand::Restore(restore) if restore.source != *application => {
+                let source = ApplicationSshRequest {
+                    application: restore.source.clone(),
+                    ..request.clone()
+                };
+                authorize(rules, sandboxes, fingerprint, &source, now)?;
+            }
+            _ => {}
+        }
+    }
     Ok(signer.name.clone())
 }
 
 /// Serves the request in `SSH_ORIGINAL_COMMAND` for the key with `fingerprint`.
 pub fn serve(fingerprint: &str) -> Result<i32, String> {
     let command = std::env::var("SSH_ORIGINAL_COMMAND").unwrap_or_default();
+    if fingerprint == NODE_LOGIN {
+        return receiver::serve(
+            &command,
+            read_rules(&VerwalterDaemonDirs::of_this_node()?)?.disk_reserve,
+        );
+    }
     if command.starts_with(RELAY_PREFIX) {
         return relay::serve(fingerprint, &command);
     }
@@ -166,6 +204,15 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
                 return Ok(0);
             }
             pipe(stream, || check().map(drop))
+        }
+        ApplicationSshAction::Data { command, unreachable } => {
+            let session = DataSession::open(
+                application,
+                &dirs.storage,
+                &dirs.cluster_key,
+                read_rules(&dirs)?.disk_reserve,
+            )?;
+            data::serve(&session, command, unreachable)
         }
         ApplicationSshAction::Exec { service, arguments } => {
             record(
@@ -316,7 +363,25 @@ mod tests {
             service: "web".into(),
             arguments: Vec::new(),
         };
+        let restore = |source: &str, is_recovery| ApplicationSshAction::Data {
+            command: DataCommand::Restore(RestoreRequest {
+                source: source.into(),
+                id: "1".into(),
+                is_recovery,
+                allows_empty_volumes: false,
+            }),
+            unreachable: Vec::new(),
+        };
         for (key, application, action, now, refusal) in [
+            (&*ci, "shop", &restore("shop", false), BEFORE_EXPIRY, None),
+            (&ci, "shop", &restore("shop", true), BEFORE_EXPIRY, Some("owner")),
+            (
+                &ci,
+                "shop",
+                &restore("blog", false),
+                BEFORE_EXPIRY,
+                Some("but not blog"),
+            ),
             (&*ci, "shop", &run, BEFORE_EXPIRY, None),
             (&ci, "signed", &logs, BEFORE_EXPIRY, None),
             (&owner, "signed", &run, AFTER_EXPIRY, None),

@@ -19,6 +19,11 @@ pub enum VerwalterAppOption {
     DetachVolume,
     DowngradeDataStores,
     DryRun,
+    Check,
+    From,
+    Undo,
+    Yes,
+    AllowEmptyVolumes,
 }
 
 const TO: CliOption<VerwalterAppOption> = CliOption::new(
@@ -79,6 +84,32 @@ const DRY_RUN: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::DryRun,
     &["--dry-run"],
     "Print the plan without changing anything",
+);
+const CHECK: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Check,
+    &["--check"],
+    "Also read all stored backups to find damage, and prune them",
+);
+const FROM: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::From,
+    &["--from"],
+    "Restore a backup of this application",
+)
+.takes("APP");
+const UNDO: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Undo,
+    &["--undo"],
+    "Return to the volumes that the last restore has replaced",
+);
+const ALLOW_EMPTY_VOLUMES: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::AllowEmptyVolumes,
+    &["--allow-empty-volumes"],
+    "Start with empty volumes in place of those that the backup lacks",
+);
+const YES: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Yes,
+    &["-y", "--yes"],
+    "Do not ask for confirmation",
 );
 const JSON_SECRETS: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Json,
@@ -198,6 +229,30 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
             positionals: &[APP, SERVICES],
         },
         CliSubcommandSpec {
+            name: "backup",
+            about: "Back up the volumes now",
+            flags: &[TO, KEY, KNOWN_HOSTS, CHECK],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
+            name: "backups",
+            about: "List the backups of the volumes",
+            flags: &[TO, KEY, KNOWN_HOSTS, JSON],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
+            name: "restore",
+            about: "Replace the volumes with a backup",
+            flags: &[TO, KEY, KNOWN_HOSTS, FROM, UNDO, ALLOW_EMPTY_VOLUMES, YES],
+            positionals: &[APP, optional("ID", "Backup to restore (default: the latest)")],
+        },
+        CliSubcommandSpec {
+            name: "dump",
+            about: "Write a backup to standard output as a tar archive",
+            flags: &[TO, KEY, KNOWN_HOSTS],
+            positionals: &[APP, required("ID", "Backup to download")],
+        },
+        CliSubcommandSpec {
             name: "describe",
             about: "Print the running release with its processes and volumes as JSON",
             flags: &[TO, KEY, KNOWN_HOSTS],
@@ -251,7 +306,7 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
                 ),
                 (
                     "11",
-                    "rollback, cancel, restart, stop, start: the wait timed out.",
+                    "rollback, cancel, restart, stop, start, restore: the wait timed out.",
                 ),
                 ("255", "run, exec: the ssh connection failed."),
                 ("other", "run, exec: the exit code of the command."),

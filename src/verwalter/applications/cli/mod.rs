@@ -5,6 +5,7 @@
 
 pub mod cluster;
 mod daemon_dirs;
+pub mod data;
 mod describe;
 pub mod encrypt;
 mod enter;
@@ -27,6 +28,7 @@ use self::cluster::ApplicationTarget;
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
 use super::admission::release_rules::DOWNGRADE_VARIABLE;
+use super::backups::worker;
 use super::client::redeploy::{self, RedeployAction};
 use super::node::protocol::ApplicationLogQuery;
 use crate::cli::output::{print, stdout_error};
@@ -34,6 +36,7 @@ use crate::cli::ParsedArgs;
 use crate::sys::calendar;
 use crate::sys::time::UnixTime;
 use crate::verwalter::ctl::rollout_timeout;
+use crate::verwalter::distribution::accept::DiskSpaceReserve;
 use crate::verwalter::distribution::client::DeployOptions;
 use crate::verwalter::distribution::manifest::is_application_name;
 use crate::verwalter::transport::openssh::SshCredentials;
@@ -48,6 +51,12 @@ pub fn main() -> i32 {
         "enter" => enter::serve(parsed.positional(1)),
         _ => run_on_workstation(&parsed),
     })
+}
+
+/// Runs the daemon's backup worker. A node with invalid rules still takes backups, with the default reserve.
+pub fn backup_worker_main() -> i32 {
+    let rules = daemon_dirs::VerwalterDaemonDirs::of_this_node().and_then(|dirs| enter::read_rules(&dirs));
+    worker::main(rules.map_or(DiskSpaceReserve::Percent(10), |rules| rules.disk_reserve))
 }
 
 fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, String> {
@@ -87,6 +96,7 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
             tables::releases_json(&target.query()?.overview)
         )),
         "releases" => print_text(&tables::releases_text(application, &target.query()?.overview)),
+        "backup" | "backups" | "restore" | "dump" => data::main(parsed, target),
         "logs" => print_logs(parsed, &target),
         "run" => run::run(&target, parsed.positional(2), parsed.positionals_from(3)),
         "exec" => run::exec(&target, parsed.positional(2), parsed.positionals_from(3)),

@@ -1,6 +1,7 @@
 //! `verwalter app run` and `exec`, which run a program of an application on one of its nodes.
 
 use std::io::{self, IsTerminal};
+use std::process::Command;
 
 use super::cluster::{ApplicationClusterView, ApplicationTarget};
 use super::{exit_code, ssh, tables};
@@ -92,13 +93,24 @@ fn run_on_node(
     let host = view.hosts.get(node).unwrap_or(node);
     // A terminal would corrupt binary data, and could not pass on the end of the input.
     let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
-    let mut child = ssh::command(target, node, host, action, has_terminal)?
-        .spawn()
-        .map_err(ssh::spawn_error)?;
+    let code = wait_for_ssh(&mut ssh::command(target, node, host, action, has_terminal)?)?;
+    if code == ssh::SSH_FAILURE {
+        crate::report!(
+            "ssh exited with code {code}. Unless the program itself exited with that code, the \
+             connection to {node} failed or was lost; {}",
+            ssh::failure_hint(host)
+        );
+    }
+    Ok(code)
+}
+
+/// Runs `ssh`, and closes its connection if this process is told to stop.
+pub fn wait_for_ssh(command: &mut Command) -> Result<i32, String> {
+    let mut child = command.spawn().map_err(ssh::spawn_error)?;
     let failure = |e: io::Error| format!("cannot wait for ssh: {e}");
     let signals =
         SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGCHLD]).map_err(failure)?;
-    let code = loop {
+    loop {
         let stop_signal = signals
             .drain()
             .map_err(failure)?
@@ -111,18 +123,10 @@ fn run_on_node(
             return Ok(128 + signal);
         }
         match child.try_wait().map_err(failure)? {
-            Some(status) => break exit_code(status),
+            Some(status) => return Ok(exit_code(status)),
             None => poll::wait(&[signals.fd()], None).map_err(failure)?,
         };
-    };
-    if code == ssh::SSH_FAILURE {
-        crate::report!(
-            "ssh exited with code {code}. Unless the program itself exited with that code, the \
-             connection to {node} failed or was lost; {}",
-            ssh::failure_hint(host)
-        );
     }
-    Ok(code)
 }
 
 /// Returns a node on which `command` is scheduled, and prefers one that has responded. The scheduler places a

@@ -8,8 +8,10 @@ use serde_json::{json, Map, Value};
 use super::cluster::ApplicationClusterView;
 use crate::application::process::ReleaseProcessKind;
 use crate::cli::columns::table;
+use crate::cli::units;
 use crate::sys::calendar::UtcDateTime;
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::data::DataStatus;
 use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationJobStatus};
 use crate::verwalter::applications::server::report::{
     ApplicationReport, ApplicationReportProcess, ApplicationReportRelease,
@@ -39,7 +41,7 @@ pub fn incoming_version(report: &ApplicationReport) -> Option<(&str, &'static st
     preparing.or(rollout.map(|rollout| (&*rollout.to, "rolling out")))
 }
 
-fn format_time(time: UnixTime) -> String {
+pub fn format_time(time: UnixTime) -> String {
     UtcDateTime::from_seconds(time.as_secs() as i64).to_string()
 }
 
@@ -87,8 +89,12 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
     let kept = report
         .status
         .kept_service_notes(application, current_version(report).unwrap_or_default());
-    let problems = problems(view)
-        .into_iter()
+    let problems = report
+        .status
+        .data
+        .iter()
+        .filter_map(data_summary)
+        .chain(problems(view))
         .chain(kept)
         .map(|problem| sanitize_for_terminal(&problem) + "\n");
     let problems: String = problems.collect();
@@ -120,6 +126,28 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         sanitize_for_terminal(&heading.join(" ")),
         table(&rows)
     )
+}
+
+fn data_summary(data: &DataStatus) -> Option<String> {
+    if let Some(operation) = &data.operation {
+        return Some(format!(
+            "services are stopped for a {} to {}",
+            operation.kind, operation.target
+        ));
+    }
+    let Some(time) = data.last_backup_at else {
+        return data.is_backed_up.then(|| "last backup: none yet".into());
+    };
+    Some(format!(
+        "last backup: {} ago, on {}{}",
+        units::seconds(UnixTime::now().duration_since(time).as_secs()),
+        Vec::from_iter(data.backup_copies.clone()).join(", "),
+        if data.is_backed_up {
+            ""
+        } else {
+            " (backups are off)"
+        }
+    ))
 }
 
 fn service_nodes(process: &ApplicationReportProcess) -> String {
@@ -223,6 +251,7 @@ pub fn processes_json(application: &str, view: &ApplicationClusterView) -> Value
         "incoming_version": incoming_version(report).map(|(version, _)| version),
         "domains": report.domains,
         "data_node": report.data_node,
+        "last_backup_at": report.status.data.as_ref().and_then(|data| data.last_backup_at),
         "processes": Map::from_iter(processes),
         "unreachable_nodes": Vec::from_iter(view.unreachable_nodes()),
         "problems": problems(view),

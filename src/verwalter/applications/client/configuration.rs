@@ -84,6 +84,7 @@ fn setting_since_0_13(sandbox: &SandboxConfig) -> Option<&'static str> {
         ("ports", !application.ports.is_empty()),
         ("replica-nodes", !application.replica_nodes.is_empty()),
         ("unlogged", sandbox.sites.values().any(|site| site.unlogged)),
+        ("backup", application.backup.is_some()),
         ("maintenance", application.maintenance.is_some()),
         (
             "a wildcard domain",

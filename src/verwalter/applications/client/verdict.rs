@@ -54,7 +54,14 @@ impl RolloutMonitor {
             .iter()
             .filter(|problem| problem.broken_domain.is_none())
             .map(|problem| format!("warning: {}", problem.message));
-        let lines = jobs.chain(problems);
+        let snapshot = status.data.iter().filter(|_| is_waiting).filter_map(|data| {
+            Some(format!(
+                "backing up the volumes on {} before job {}",
+                data.node,
+                data.snapshot_request.as_ref()?.job
+            ))
+        });
+        let lines = snapshot.chain(jobs).chain(problems);
         lines.filter(|line| self.printed.insert(line.clone())).collect()
     }
 

@@ -1,40 +1,70 @@
 //! Keeps the processes with a volume on the node that has their data.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
 use serde_derive::{Deserialize, Serialize};
 
+use super::input::ObservedNode;
 use super::ReleaseMachine;
+use crate::verwalter::applications::model::data::{
+    ActiveData, DataAssignment, DataReport, DataStatus, RetirementReason,
+};
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+/// A node reports files that were copied to it within this time.
+const REPORT_DELAY: Duration = Duration::from_secs(4);
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct DataNodeRecord {
-    host: String,
+    pub host: String,
     /// The machine ID, which changes when the node is reinstalled.
-    id: String,
+    pub id: String,
+    pub active: ActiveData,
+    /// The sandbox's `data` at the time of a move. It is ignored, so that an old checkout cannot undo the move.
+    pub overridden: Option<String>,
+    /// The former data nodes that have not set their directory aside yet, by machine ID.
+    pub retiring: BTreeMap<String, RetirementReason>,
 }
 
 impl<'a> ReleaseMachine<'a> {
     /// Returns the node on which processes with a volume may run. It may be unreachable.
     pub(super) fn data_node(&self) -> Result<&'a String, String> {
-        let Some(host) = &self.settings.data else {
+        let (name, record) = (&self.input.name, self.records.data.as_ref());
+        let moved = record.filter(|data| data.overridden.is_some() && data.overridden == self.settings.data);
+        let Some(host) = moved.map(|data| &data.host).or(self.settings.data.as_ref()) else {
             return Err("it has a volume, but the sandbox names no node as `data`; add one and deploy the configuration".into());
         };
         let confirm = || {
-            format!("after restoring the data on {host}, or to start empty, run: verwalter action {} data host={host}", self.input.name)
+            let missing = match self.volumes_missing_on(host) {
+                Some(volumes) => format!(" (it lacks {volumes}; to start empty, add volumes=empty)"),
+                None => ", or to start empty".into(),
+            };
+            format!("After copying the data to {host} yourself{missing}, run: verwalter action {name} data host={host}")
         };
-        match (&self.records.data, self.input.nodes.get(host)) {
+        match (record, self.input.nodes.get_key_value(host)) {
             (Some(data), _) if data.host != *host => Err(format!(
-                "its data is on {}, but the sandbox names {host}; {}",
+                "its data is on {}, but the sandbox names {host}; run `verwalter {} {name} {host}`. {}",
                 data.host,
+                if self.data_holder().is_some() {
+                    "move"
+                } else {
+                    "recover"
+                },
                 confirm()
             )),
-            (Some(data), Some(node)) if node.is_up && node.id != data.id => Err(format!(
-                "{host} was reinstalled and may have lost the data; {}",
+            (Some(data), Some((_, node))) if node.is_up && node.id != data.id => Err(format!(
+                "{host} was reinstalled and may have lost the data; run `verwalter recover {name}`. {}",
                 confirm()
             )),
-            (_, None) => Err(format!(
+            (Some(_), None) => Err(format!(
+                "its data node {host} is not in the cluster; add it, or run `verwalter recover {name}`"
+            )),
+            (None, None) => Err(format!(
                 "its data node {host} is not in the cluster; add it, or change `data` in the sandbox"
             )),
-            (None, Some(node)) if !node.is_up => Err(unreachable_error(host)),
-            (_, Some(_)) => Ok(host),
+            (None, Some((_, node))) if !node.is_up => Err(self.unreachable_error(host)),
+            (_, Some((host, _))) => Ok(host),
         }
     }
 
@@ -46,48 +76,229 @@ impl<'a> ReleaseMachine<'a> {
             .ok()?;
         match self.input.node_if_up(host) {
             Some(node) => {
-                self.records.data = Some(DataNodeRecord {
-                    host: host.clone(),
-                    id: node.id.clone(),
-                })
+                let data = self.records.data.get_or_insert_default();
+                (data.host, data.id) = (host.clone(), node.id.clone());
             }
-            None => self.effects.error(Some(process), unreachable_error(host)),
+            None => self.effects.error(Some(process), self.unreachable_error(host)),
         }
         Some(host)
     }
 
-    /// Handles `verwalter action APP data host=NODE`.
-    pub(super) fn confirm_data_node(&mut self) {
-        let host = self
-            .settings
+    fn unreachable_error(&self, host: &str) -> String {
+        format!(
+            "its data node {host} is unreachable; check its network and its verwalter. Only if its disk is lost, \
+             restore a backup with `verwalter recover {}`",
+            self.input.name
+        )
+    }
+
+    /// Returns the installation that has the data, if it is reachable.
+    pub(super) fn data_holder(&self) -> Option<&'a ObservedNode> {
+        let data = self.records.data.as_ref()?;
+        self.input
+            .node_if_up(&data.host)
+            .filter(|node| node.id == data.id)
+    }
+
+    /// Returns the report of the data node, once it has the current generation.
+    pub(super) fn data_report(&self) -> Option<&'a DataReport> {
+        let generation = self.records.data.as_ref()?.active.generation;
+        self.data_holder()?
             .data
             .as_ref()
-            .filter(|host| self.input.has_action("data", host));
-        let Some((host, node)) = host.and_then(|host| Some((host, self.input.node_if_up(host)?))) else {
+            .filter(|report| report.generation == generation)
+    }
+
+    /// Lists the volumes whose absence on `host` makes a plain confirmation look like a mistake: they still exist
+    /// on the data node. In a cluster without backups, a completely empty directory counts as intended, as in 0.11.
+    fn volumes_missing_on(&self, host: &str) -> Option<String> {
+        let (source, target) = (self.data_report()?, self.input.nodes.get(host)?.data.as_ref()?);
+        let used = &self.records.data.as_ref()?.active.volumes;
+        let missing = &(used & &source.volumes) - &target.volumes;
+        let is_suspicious = target.has_backups || !target.volumes.is_empty();
+        (is_suspicious && !missing.is_empty()).then(|| Vec::from_iter(missing).join(", "))
+    }
+
+    /// Handles `verwalter action APP data host=NODE`.
+    pub(super) fn confirm_data_node(&mut self) {
+        let (input, pending) = (self.input, self.records.data_confirmation.take());
+        let action = input.actions.iter().find(|action| action.action == "data");
+        let Some((host, since)) = action.map(|action| (action.host.clone(), self.now)).or(pending) else {
             return;
         };
-        let records = &mut self.records;
-        if records.data.as_ref().is_none_or(|data| data.id != node.id) {
-            // The new node's volumes may be empty, so the next deployment must run the migrations again.
-            records.succeeded.clear();
-            for (_, run) in records
-                .runs
-                .iter_mut()
-                .filter(|(name, run)| run.is_release_job(name))
-            {
-                (run.is_outdated, records.needs_jobs) = (true, true);
+        let recorded = self.records.data.as_ref().map(|data| &data.host);
+        let is_expected = self.settings.data.as_ref() == Some(&host) || recorded == Some(&host);
+        let Some(node) = input
+            .node_if_up(&host)
+            .filter(|_| is_expected && self.records.data_operation.is_none())
+        else {
+            return;
+        };
+        let may_be_empty = action.is_some_and(|action| action.volumes.as_deref() == Some("empty"));
+        if !may_be_empty && recorded != Some(&host) && self.data_report().is_some() {
+            let since = since.min(self.now);
+            if !self.has_elapsed(since, REPORT_DELAY) || !node.has_reported {
+                self.records.data_confirmation = Some((host, since));
+                return;
+            }
+            if let Some(volumes) = self.volumes_missing_on(&host) {
+                let refusal = format!("{host} was refused as the data node, because it lacks {volumes}");
+                return self.effects.changes.push(refusal);
             }
         }
-        records.data = Some(DataNodeRecord {
-            host: host.clone(),
-            id: node.id.clone(),
-        });
+        let is_complete = self.data_report().zip(self.records.data.as_ref());
+        let is_complete =
+            is_complete.is_none_or(|(report, data)| data.active.volumes.is_subset(&report.volumes));
+        let is_lost = self.data_holder().is_none() && self.settings.replica_nodes.is_empty();
+        let previous = self.records.data.clone().unwrap_or_default();
+        if previous.id != node.id || !is_complete {
+            self.require_jobs();
+        }
+        let active = ActiveData {
+            generation: previous.active.generation + u64::from(previous.id != node.id),
+            ..ActiveData::default()
+        };
+        self.set_data_node(
+            &host,
+            &node.id,
+            active,
+            is_lost.then_some(RetirementReason::Superseded),
+        );
         self.effects
             .changes
             .push(format!("the operator confirmed {host} as the data node"));
     }
-}
 
-fn unreachable_error(host: &str) -> String {
-    format!("its data node {host} is unreachable; check its network and its verwalter. Only if its disk is lost, change `data` in the sandbox and restore a backup")
+    /// `retirement` applies to the previous data node.
+    pub(super) fn set_data_node(
+        &mut self,
+        host: &str,
+        id: &str,
+        active: ActiveData,
+        retirement: Option<RetirementReason>,
+    ) {
+        let previous = self.records.data.take().unwrap_or_default();
+        let mut retiring = previous.retiring;
+        retiring.extend(retirement.map(|reason| (previous.id, reason)));
+        retiring.retain(|other, reason| {
+            // The target of a move was lost before the source had retired, so the source may have the only copy.
+            if retirement == Some(RetirementReason::Superseded) {
+                *reason = RetirementReason::Superseded;
+            }
+            !other.is_empty() && other != id
+        });
+        let overridden = self.settings.data.clone().filter(|configured| configured != host);
+        self.records.data = Some(DataNodeRecord {
+            host: host.into(),
+            id: id.into(),
+            active,
+            overridden,
+            retiring,
+        });
+    }
+
+    /// The volumes may be empty or old, so the next deployment must run the migrations again.
+    pub(super) fn require_jobs(&mut self) {
+        let records = &mut self.records;
+        records.succeeded.clear();
+        records.backups.request = None;
+        for (_, run) in records
+            .runs
+            .iter_mut()
+            .filter(|(name, run)| run.is_release_job(name))
+        {
+            (run.is_outdated, records.needs_jobs) = (true, true);
+        }
+    }
+
+    /// Records which volumes exist, and reports missing and superseded data.
+    pub(super) fn observe_data(&mut self) {
+        let (input, report, used) = (self.input, self.data_report(), self.used_volumes());
+        let Some(data) = &mut self.records.data else {
+            return;
+        };
+        let (name, volumes) = (&input.name, &mut data.active.volumes);
+        if let Some(report) = report {
+            *volumes = &(&*volumes | &report.volumes) & &used;
+            for volume in volumes.difference(&report.volumes) {
+                let host = &data.host;
+                self.effects.error(None, format!(
+                    "the volume {volume} is missing on {host}; mount its disk, or run `vagga --on {name} _restore`. \
+                     To start with an empty volume, run: verwalter action {name} data host={host} volumes=empty"
+                ));
+            }
+        }
+        for (host, node) in &input.nodes {
+            let Some(report) = &node.data else { continue };
+            let assignment = input.previous.roles.get(host).and_then(|role| role.data.as_ref());
+            if matches!(assignment, Some(DataAssignment::Retired(_)))
+                && node.is_applied
+                && report.volumes.is_empty()
+            {
+                data.retiring.remove(&node.id);
+            }
+            for path in &report.superseded {
+                self.effects.warn(None, format!(
+                    "{host} has superseded data in {path}, which may contain writes that the application lacks; \
+                     save what you need, and then delete or move that directory"
+                ));
+            }
+        }
+    }
+
+    fn used_volumes(&self) -> BTreeSet<String> {
+        let releases =
+            [&*self.state.running, self.state.target()].map(|version| self.records.release(version));
+        let mounts = releases
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .flat_map(|process| process.spec.volumes.values());
+        mounts
+            .filter_map(|path| path.split('/').next())
+            .map(String::from)
+            .collect()
+    }
+
+    pub(super) fn data_assignment(&self, host: &str) -> Option<DataAssignment> {
+        let (data, id) = (self.records.data.as_ref()?, self.records.connected.get(host)?);
+        Some(match data.retiring.get(id) {
+            _ if *id == data.id => DataAssignment::Active(data.active.clone()),
+            // A moved directory expires, so it stays in place until the new data node has activated its copy.
+            Some(RetirementReason::Moved) if self.data_report().is_none() => DataAssignment::Elsewhere,
+            Some(reason) => DataAssignment::Retired(*reason),
+            None => DataAssignment::Elsewhere,
+        })
+    }
+
+    pub(super) fn data_status(&self) -> Option<DataStatus> {
+        let operation = self
+            .records
+            .data_operation
+            .as_ref()
+            .map(|pending| pending.operation.clone());
+        let unclaimed = || DataNodeRecord {
+            host: self.settings.data.clone().unwrap_or_default(),
+            ..DataNodeRecord::default()
+        };
+        let data = self
+            .records
+            .data
+            .clone()
+            .or_else(|| operation.is_some().then(unclaimed))?;
+        let backups = &self.records.backups;
+        Some(DataStatus {
+            node: data.host,
+            machine_id: data.id,
+            generation: data.active.generation,
+            volumes: data.active.volumes,
+            is_lost: self.data_holder().is_none(),
+            release: self.state.running.clone(),
+            is_backed_up: backups.enabled_since.is_some(),
+            backup: self.settings.backup.clone().unwrap_or_default(),
+            last_backup_at: backups.newest_time(),
+            backup_copies: backups.newest_copies(),
+            snapshot_request: self.pending_snapshot().cloned(),
+            operation,
+        })
+    }
 }

@@ -7,6 +7,7 @@ use super::output::{NodeRole, PlacedService};
 use super::process::ScheduledProcess;
 use super::ReleaseMachine;
 use crate::application::process::ReleaseProcessKind;
+use crate::verwalter::applications::model::data::DataAssignment;
 use crate::verwalter::applications::model::status::ApplicationJobState;
 use crate::verwalter::applications::model::variables::ScheduledProcessKind;
 
@@ -45,11 +46,14 @@ impl ReleaseMachine<'_> {
             self.add_services(&host, &version, &mut role)?;
             self.add_commands(&host, &version, &mut role)?;
             self.add_jobs(&host, &mut role)?;
+            role.data = self
+                .data_assignment(&host)
+                .filter(|data| *data != DataAssignment::Elsewhere || !role.entries.is_empty());
             role.machine_id = self
                 .records
                 .connected
                 .get(&host)
-                .filter(|_| !role.entries.is_empty())
+                .filter(|_| !role.entries.is_empty() || role.data.is_some())
                 .cloned();
             role.images = self.records.images(&version).cloned().collect();
             roles.insert(host, role);
@@ -121,6 +125,9 @@ impl ReleaseMachine<'_> {
                 });
                 entry.instances = u32::from(!entry.awaits_exits);
             }
+            if self.is_paused(service) {
+                entry.instances = 0;
+            }
             entry.addresses = self.node_addresses(host, name, daemon.instances + u32::from(entry.surge))?;
             daemon.image = Some(entry.image.clone());
             role.entries.insert(name.clone(), entry);
@@ -129,7 +136,8 @@ impl ReleaseMachine<'_> {
     }
 
     fn add_commands(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
-        let has_data = self.data_node().is_ok_and(|data_node| data_node == host);
+        let has_data = self.records.data_operation.is_none()
+            && self.data_node().is_ok_and(|data_node| data_node == host);
         let is_drained = self.input.nodes.get(host).is_some_and(|node| node.is_drained);
         let commands = self.records.release(version).iter().filter(|(name, process)| {
             let is_here = if process.spec.has_volume {

@@ -7,6 +7,7 @@ use serde_derive::Deserialize;
 use super::output::ApplicationSchedule;
 use super::process::{ScheduledRelease, VariableSets};
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::data::DataReport;
 use crate::verwalter::applications::model::input::{
     ApplicationSettings, ReportedJobRun, ServiceInstanceCounts,
 };
@@ -57,6 +58,7 @@ pub struct ObservedNode {
     pub memory_mib: Option<f64>,
     pub services: BTreeMap<String, ServiceInstanceCounts>,
     pub jobs: BTreeMap<String, ReportedJobRun>,
+    pub data: Option<DataReport>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -82,6 +84,7 @@ pub struct UploadedRelease {
     pub restart_of: Option<String>,
     pub stopped_services: BTreeSet<String>,
     pub skip_jobs: bool,
+    pub skip_backup: bool,
     pub downgrade_data_stores: bool,
     /// Whether this copy of the running release cancels the release in progress.
     pub cancel: bool,
@@ -96,6 +99,8 @@ pub struct NodeAction {
     pub action: String,
     pub host: String,
     pub version: Option<String>,
+    pub volumes: Option<String>,
+    pub request: Option<String>,
 }
 
 impl StepInput {

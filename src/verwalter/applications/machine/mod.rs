@@ -5,7 +5,9 @@
 //! the scheduler, and chooses the nodes through [`ServicePlacer`]. `ARCHITECTURE.md` has the phase diagram.
 
 mod addresses;
+mod backups;
 mod data_node;
+mod data_operation;
 mod data_stores;
 mod entries;
 mod health;
@@ -68,13 +70,22 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
     machine.record_ready_images();
     machine.observe_jobs();
     machine.handle_requests();
+    machine.observe_data();
+    machine.run_data_operation();
+    machine.observe_backups();
     machine.release_unused_addresses();
-    machine.prepare();
+    // Releases and jobs wait while the services are stopped for a restore or a move.
+    let is_suspended = machine.records.data_operation.is_some();
+    if !is_suspended {
+        machine.prepare();
+    }
     machine.keep_recovered_data_stores();
     machine.place_services(placer)?;
-    machine.judge_running_release();
-    machine.roll_out();
-    machine.run_scheduled_commands();
+    if !is_suspended {
+        machine.judge_running_release();
+        machine.roll_out();
+        machine.run_scheduled_commands();
+    }
     machine.into_output()
 }
 

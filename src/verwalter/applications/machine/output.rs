@@ -9,6 +9,7 @@ use super::process::VariableSets;
 use super::state::CrashWatch;
 use super::stored::{StoredRollout, StoredState};
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::data::DataAssignment;
 use crate::verwalter::applications::model::status::{ApplicationProblemSeverity, ApplicationStatus};
 use crate::verwalter::applications::model::variables::{ApplicationNetwork, ScheduledProcessEntry};
 
@@ -56,6 +57,8 @@ pub struct NodeRole {
     /// The installation of the node for which the entries are meant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub machine_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<DataAssignment>,
     /// The images that the node must retain.
     pub images: BTreeSet<String>,
     /// The placement, in the form that the toolbox reads in its next run.

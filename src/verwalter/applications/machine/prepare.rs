@@ -37,7 +37,7 @@ impl ReleaseMachine<'_> {
             since,
             unhealthy_since: None,
         };
-        if let Some(reason) = self.job_failure() {
+        if let Some(reason) = self.job_failure().or_else(|| self.snapshot_failure()) {
             return self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, reason);
         }
         if self.awaits_first_placement(since) {
@@ -170,7 +170,7 @@ impl ReleaseMachine<'_> {
             .runs
             .iter()
             .any(|(other, run)| run.is_busy() && (other == name || run.is_release_job(other)));
-        if !must_wait && self.start_dependencies(job, walk) {
+        if !must_wait && self.start_dependencies(job, walk) && self.request_snapshot(name) {
             self.announce_run(name, &job.spec, &version);
         }
         false

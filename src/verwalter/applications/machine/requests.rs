@@ -136,6 +136,7 @@ impl ReleaseMachine<'_> {
             .archived_results
             .retain(|(archived, _)| archived != version);
         records.skips_jobs = request != Request::Deploy || release.skip_jobs;
+        records.backups.skips_snapshot = release.skip_backup;
         self.state.candidate = version.into();
         self.start_preparing();
         if request == Request::Cancel && self.state.running.is_empty() {
@@ -150,6 +151,7 @@ impl ReleaseMachine<'_> {
     }
 
     fn start_preparing(&mut self) {
+        self.records.backups.request = None;
         self.state.phase = Phase::Preparing {
             since: self.now,
             unhealthy_since: None,

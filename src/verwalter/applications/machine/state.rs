@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::backups::BackupRecords;
 use super::data_node::DataNodeRecord;
+use super::data_operation::PendingDataOperation;
 use super::data_stores::ReadyImage;
 use super::health::DependencyOutage;
 use super::jobs::JobRun;
@@ -15,6 +17,7 @@ use super::process::{ScheduledRelease, VariableSets};
 use super::removal::RetainedState;
 use super::timers::CommandTimer;
 use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::data::DataOutcome;
 use crate::verwalter::applications::model::status::ApplicationReleaseResult;
 
 /// The progress of the newest release.
@@ -164,6 +167,11 @@ pub struct ApplicationRecords {
     pub vacated_nodes: BTreeMap<String, VacatedNode>,
 
     pub data: Option<DataNodeRecord>,
+    /// The node and the time of an `action APP data` that waits for the node's next report.
+    pub data_confirmation: Option<(String, UnixTime)>,
+    pub data_operation: Option<PendingDataOperation>,
+    pub data_outcome: Option<DataOutcome>,
+    pub backups: BackupRecords,
     /// The machine ID of each node that has created the application's network.
     pub connected: BTreeMap<String, String>,
     /// The last byte of each service's address.

@@ -168,6 +168,8 @@ impl ReleaseMachine<'_> {
                 .collect(),
             recent_rollbacks: records.rolled_back_at.keys().cloned().collect(),
             needs_jobs: records.needs_jobs,
+            data: self.data_status(),
+            data_outcome: records.data_outcome.clone(),
             ..ApplicationStatus::default()
         };
         for (name, run) in records

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::data::DataReport;
 use super::published_ports::PublishedPort;
+use crate::lithos_config::backup::BackupConfig;
 use crate::lithos_config::sites::SiteConfig;
 use crate::metrics::job::JobState;
 use crate::sys::time::UnixTime;
@@ -33,6 +35,8 @@ pub struct ApplicationSettings {
     /// The node of each replica, by replica number.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replica_nodes: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupConfig>,
     pub max_instances: u32,
 }
 
@@ -84,6 +88,9 @@ pub struct NodeApplicationReport {
     pub services: Option<BTreeMap<String, BTreeMap<String, ServiceInstanceCounts>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wireguard: Option<WireguardEndpoint>,
+    /// Indexed by application.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub data_directories: BTreeMap<String, DataReport>,
 }
 
 impl NodeApplicationReport {

@@ -1,5 +1,6 @@
 //! The data that the scheduler and the nodes exchange about an application.
 
+pub mod data;
 pub mod input;
 pub mod network_settings;
 pub mod output_log;

@@ -10,6 +10,7 @@ use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::data::{DataOutcome, DataStatus};
 use crate::sys::time::UnixTime;
 use crate::verwalter::events::ClusterEvent;
 
@@ -78,6 +79,12 @@ pub struct ApplicationStatus {
     /// The data stores that a rollback has left unchanged, each with the release of its image.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub kept_services: BTreeMap<String, String>,
+    /// `None` until the application has used a volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<DataStatus>,
+    /// The result of the last restore, move or recovery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_outcome: Option<DataOutcome>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -215,6 +222,11 @@ impl ApplicationStatus {
             )
         });
         notes.collect()
+    }
+
+    /// Returns the node that has the volumes. After a move, the sandbox's `data` may name another one.
+    pub fn data_node(&self) -> Option<String> {
+        self.data.as_ref().map(|data| data.node.clone())
     }
 
     pub fn add_error(&mut self, message: String) {

@@ -16,6 +16,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::data::DataAssignment;
 use super::published_ports::PublishedPort;
 use super::variable_sets::VariableSet;
 use crate::lithos_config::sites::SiteConfig;
@@ -38,6 +39,7 @@ pub struct ApplicationRoleVariables {
     pub hosts: BTreeMap<String, Ipv4Addr>,
     /// The variables of the entries, by digest.
     pub variable_sets: BTreeMap<String, VariableSet>,
+    pub data: Option<DataAssignment>,
 }
 
 /// An entry of a lithos processes file.

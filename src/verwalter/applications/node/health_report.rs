@@ -65,6 +65,7 @@ impl ApplicationReportCollector {
             jobs: self.read_jobs(&previous.jobs, now),
             services: Some(services.collect()),
             wireguard,
+            ..NodeApplicationReport::default()
         }
     }
 

@@ -1,5 +1,6 @@
 //! The logs, health reports, keys and external programs of one node.
 
+pub mod data_directory;
 pub mod health_report;
 pub mod log_reader;
 pub mod programs;

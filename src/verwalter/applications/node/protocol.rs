@@ -41,6 +41,32 @@ pub enum ApplicationSshAction {
         service: String,
         arguments: Vec<String>,
     },
+    Data {
+        command: DataCommand,
+        /// The nodes that the workstation could not reach.
+        unreachable: Vec<String>,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DataCommand {
+    Backup { with_check: bool },
+    List,
+    Dump { id: String },
+    Restore(RestoreRequest),
+    Undo { allows_empty_volumes: bool },
+    Move { target: String },
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct RestoreRequest {
+    /// The application whose backup is restored.
+    pub source: String,
+    pub id: String,
+    /// Whether the node that gets the request replaces a lost data node.
+    pub is_recovery: bool,
+    pub allows_empty_volumes: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -116,6 +142,16 @@ impl ApplicationSshRequest {
                 format!("port-forward {application} {service} {port}")
             }
             ApplicationSshAction::Exec { service, .. } => format!("exec {application} {service}"),
+            ApplicationSshAction::Data { command, .. } => match command {
+                DataCommand::Backup { .. } => format!("back up {application}"),
+                DataCommand::List => format!("list the backups of {application}"),
+                DataCommand::Dump { id } => format!("download backup {id:?} of {application}"),
+                DataCommand::Restore(RestoreRequest { source, id, .. }) => {
+                    format!("restore backup {id:?} of {source} into {application}")
+                }
+                DataCommand::Undo { .. } => format!("undo the restore of {application}"),
+                DataCommand::Move { target } => format!("move {application} to {target:?}"),
+            },
         }
     }
 
@@ -144,6 +180,12 @@ impl ApplicationSshRequest {
                 if !is_process_name(service) =>
             {
                 Err(format!("invalid service name {service:?}"))
+            }
+            ApplicationSshAction::Data {
+                command: DataCommand::Restore(restore),
+                ..
+            } if !is_application_name(&restore.source) => {
+                Err(format!("invalid application name {:?}", restore.source))
             }
             _ => Ok(request),
         }

@@ -37,6 +37,10 @@ pub struct ApplicationReport {
     /// The service of each domain. An empty name selects the release's only web service.
     pub domains: BTreeMap<String, String>,
     pub data_node: Option<String>,
+    /// Whether the responding node is drained.
+    pub is_drained: bool,
+    /// The responding node's free space for volumes.
+    pub free_bytes: Option<u64>,
     /// The releases, newest first.
     pub releases: Vec<ApplicationReportRelease>,
     /// The public key for which secrets are encrypted, as in a `.pub` file.

@@ -14,6 +14,7 @@ use super::report::{
 use crate::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RUN_COMMAND_PREFIX};
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
+use crate::sys::fs::space;
 use crate::verwalter::applications::admission::release_rules::{
     stopped_services, CANCEL_JOB_VARIABLE, CANCEL_VARIABLE,
 };
@@ -21,6 +22,7 @@ use crate::verwalter::applications::admission::volume_rules::processes_with_volu
 use crate::verwalter::applications::model::output_log;
 use crate::verwalter::applications::model::status::ApplicationStatus;
 use crate::verwalter::applications::model::variables::ApplicationRoleVariables;
+use crate::verwalter::applications::node::data_directory::DataDirectory;
 use crate::verwalter::distribution::manifest::SignedReleaseManifest;
 use crate::verwalter::distribution::process::routes::DistributionApiRejection;
 use crate::verwalter::distribution::process::{deploy_api, reports, ImageDistributionProcess};
@@ -38,6 +40,8 @@ const MAX_JOB_OUTPUT_LINES: usize = 50;
 #[derive(Default)]
 struct ScheduledApplicationState {
     wait_reason: Option<String>,
+    /// An object whose keys are the drained nodes.
+    drained: Value,
     /// The application's role on each node.
     roles: BTreeMap<String, ApplicationRoleVariables>,
 }
@@ -72,6 +76,7 @@ impl ScheduledApplicationState {
         let rollout = RoleRolloutProgress::for_role(&data, application)?;
         Ok(ScheduledApplicationState {
             wait_reason: rollout.and_then(|rollout| rollout.wait_reason),
+            drained: data.get("drained").cloned().unwrap_or_default(),
             roles,
         })
     }
@@ -129,7 +134,11 @@ pub fn handle_request(
         domains: settings
             .map(|settings| settings.domains.clone())
             .unwrap_or_default(),
-        data_node: settings.and_then(|settings| settings.data.clone()),
+        data_node: status.data_node().or_else(|| settings?.data.clone()),
+        is_drained: scheduled.drained.get(node).is_some(),
+        free_bytes: DataDirectory::of(application)
+            .ok()
+            .and_then(|directory| Some(space(&directory.path).ok()?.available)),
         releases: releases
             .map(|release| describe_release(process, release, &status))
             .collect(),

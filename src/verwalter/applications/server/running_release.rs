@@ -163,11 +163,11 @@ fn describe_volumes(
         .get(Path::new("/"))
         .cloned()
         .unwrap_or_default();
-    let node = process
-        .applications
-        .get(application)
-        .and_then(|settings| settings.data.as_deref())
-        .unwrap_or("the data node");
+    let status = reports::application_status(process, application).unwrap_or_default();
+    let node = status
+        .data_node()
+        .or_else(|| process.applications.get(application)?.data.clone());
+    let node = node.as_deref().unwrap_or("the data node");
     let volumes = mounts.iter().map(|(name, mount)| {
         format!(
             "the volume {name} from {mount} (its data stays in {} on {node})",

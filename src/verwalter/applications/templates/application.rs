@@ -13,14 +13,20 @@ use crate::application::process::is_process_name;
 use crate::daemon::executable;
 use crate::lithos_config::host_resources::SandboxHostPaths;
 use crate::lithos_config::master::LithosDirectories;
+use crate::verwalter::applications::backups::settings::BackupSettings;
+use crate::verwalter::applications::model::data::DataAssignment;
 use crate::verwalter::applications::model::variable_sets::VariableField;
 use crate::verwalter::applications::model::variables::{
-    ApplicationRoleVariables, ScheduledProcessEntry, NETWORK_ROLE,
+    ApplicationRoleVariables, ScheduledProcessEntry, ScheduledProcessKind, NETWORK_ROLE,
 };
+use crate::verwalter::applications::node::data_directory::DataDirectory;
 use crate::verwalter::render::RoleRenderError;
 
 /// The time between an instance's removal from the load balancer and its SIGTERM.
 const DRAIN_TIMEOUT_SECS: u32 = 2;
+/// After a boot, the services wait this many seconds for a leader's schedule. The data may have been recovered on
+/// another node, or migrated by a newer release.
+const BOOT_DELAY_OPTION: &str = "--boot-delay=15";
 
 pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRenderError> {
     let input = steps.session.input;
@@ -42,6 +48,9 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
     let hosts = hosts_file(&variables).map_err(refused)?;
     let processes = processes_file(&variables).map_err(refused)?;
     let paths = read_host_paths(application).map_err(refused)?;
+    let directory = DataDirectory::of(application)
+        .ok()
+        .filter(|_| !steps.is_dry_run());
     if !steps.is_dry_run() {
         // The daemon renders the network role first, so the network is missing only if that role failed.
         let saved = SavedNetworkState::load(&input.storage_dir).map_err(refused)?;
@@ -52,6 +61,13 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
                 "the network of {application} is not set up on this node; see the errors of {application} \
                  and {NETWORK_ROLE} in `verwalter status`"
             )));
+        }
+        if let Some(directory) = &directory {
+            match &variables.data {
+                Some(DataAssignment::Active(data)) => directory.activate(data),
+                _ => directory.create(),
+            }
+            .map_err(failed)?;
         }
         let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());
         for dir in data_dir.into_iter().chain(paths.hosts_file.parent()) {
@@ -73,10 +89,44 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         }
     }
     steps.write(&paths.hosts_file, &hosts, 0o644).map_err(failed)?;
-    let processes = steps.write_input("processes.yaml", &processes).map_err(failed)?;
+    let generation_check = check_generation(directory.as_ref(), &variables);
+    let processes = if generation_check.is_ok() {
+        &processes
+    } else {
+        "{}\n"
+    };
+    let processes = steps.write_input("processes.yaml", processes).map_err(failed)?;
+    let may_be_replaced =
+        variables.data.is_some() && BackupSettings::load().is_ok_and(|settings| settings.nodes.len() > 1);
+    let mut arguments = vec!["switch"];
+    arguments.extend(may_be_replaced.then_some(BOOT_DELAY_OPTION));
+    arguments.extend([application, &processes]);
     steps
-        .run(&lithos, &["switch", application, &processes])
-        .map_err(failed)
+        .run(&lithos, &arguments)
+        .and(generation_check)
+        .map_err(failed)?;
+    // This comes last, because lithos would create empty volumes for the previous processes file.
+    if let (Some(directory), Some(DataAssignment::Retired(reason))) = (directory, variables.data) {
+        directory.retire(reason).map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Fails if services would run with outdated data, as after the server was reset to an old disk image.
+fn check_generation(
+    directory: Option<&DataDirectory>,
+    variables: &ApplicationRoleVariables,
+) -> Result<(), String> {
+    let is_running =
+        |entry: &ScheduledProcessEntry| entry.kind != ScheduledProcessKind::Command && entry.instances > 0;
+    match (directory, &variables.data) {
+        (Some(directory), Some(DataAssignment::Active(data)))
+            if variables.entries.values().any(is_running) =>
+        {
+            directory.verify(&directory.path, data.generation, &BTreeSet::new())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The group keeps its permissions, so that an operator can admit a backup program.

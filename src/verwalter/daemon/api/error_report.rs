@@ -9,6 +9,7 @@ use super::access::SENSITIVE_ERRORS;
 use super::status::status_errors;
 use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind, REPORT_PATH};
 use crate::cluster::{api_client, ClockReading};
+use crate::verwalter::applications::model::data::BACKUP_SUBJECT;
 use crate::verwalter::applications::model::status::ApplicationStatus;
 use crate::verwalter::daemon::outgoing_requests::OutgoingRequestKind;
 use crate::verwalter::daemon::VerwalterDaemon;
@@ -129,6 +130,7 @@ impl VerwalterDaemon {
                 (_, Some(ClusterProblemKind::Unreachable)) => StatusErrorKind::NodeUnreachable,
                 (_, Some(ClusterProblemKind::Errors)) => StatusErrorKind::NodeHasErrors,
                 _ if subject == "leader" => StatusErrorKind::NoLeader,
+                _ if subject.ends_with(BACKUP_SUBJECT) => StatusErrorKind::Backup,
                 _ if is_scheduling_problem(&subject) => StatusErrorKind::Scheduling,
                 _ => StatusErrorKind::Other,
             };

@@ -112,6 +112,14 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
         ("cluster-key", access::missing_key_warning(daemon)),
         ("election", daemon.network.election_progress(now.monotonic)),
         ("lithos", daemon.instances.old_lithos_warning()),
+        (
+            "backups",
+            daemon
+                .instances
+                .data_monitor
+                .as_ref()
+                .and_then(|monitor| monitor.warning()),
+        ),
         ("wireguard", daemon.instances.wireguard_key_error()),
         (
             "forwarding",

@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::cluster::{ClockReading, MachineId};
 use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
 use crate::sys::time::MonotonicTime;
+use crate::verwalter::applications::backups::monitor::DataMonitor;
 use crate::verwalter::applications::model::input::NodeApplicationReport;
 use crate::verwalter::applications::node::health_report::ApplicationReportCollector;
 use crate::verwalter::applications::probes::RequestPathReport;
@@ -64,6 +65,8 @@ pub struct InstanceHealthTracker {
     /// The service instances on this node.
     local_services: InstancesByRole,
     application_collector: ApplicationReportCollector,
+    /// `None` in a dry run.
+    pub data_monitor: Option<DataMonitor>,
     /// Whether this node has a sandbox with the key `application`.
     has_applications: bool,
     local_applications: NodeApplicationReport,
@@ -121,6 +124,7 @@ impl InstanceHealthTracker {
                 &options.lithos,
                 options.address.ip(),
             ),
+            data_monitor: (!options.dry_run).then(|| DataMonitor::new(options.id)),
             has_applications: false,
             local_applications: NodeApplicationReport::default(),
             request_path: RequestPathReport::default(),
@@ -287,7 +291,12 @@ impl InstanceHealthTracker {
         if now.monotonic + TIMER_SLACK >= self.next_scan_at {
             self.scan(network, now);
             self.scan_applications(network, now);
-            let interval = if self.local_applications.is_in_transition() {
+            let interval = if self.local_applications.is_in_transition()
+                || self
+                    .data_monitor
+                    .as_ref()
+                    .is_some_and(DataMonitor::has_open_request)
+            {
                 TRANSITION_SCAN_INTERVAL
             } else {
                 SCAN_INTERVAL
@@ -331,13 +340,16 @@ impl InstanceHealthTracker {
     }
 
     fn scan_applications(&mut self, network: &ClusterProtocolDriver, now: ClockReading) {
-        let report = if self.has_applications {
+        let mut report = if self.has_applications {
             let peer = network.peers().keys().find_map(|id| network.address(*id));
             self.application_collector
                 .collect(&self.local_applications, &self.local_services, peer, now.wall)
         } else {
             NodeApplicationReport::default()
         };
+        if let (Some(monitor), Some(schedule)) = (&mut self.data_monitor, network.exchange().last()) {
+            report.data_directories = monitor.scan(schedule, self.was_applied, now);
+        }
         if report != self.local_applications {
             self.local_applications = report;
             (self.update_pending, self.has_role_changes) = (true, true);

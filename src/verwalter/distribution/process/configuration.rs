@@ -39,7 +39,14 @@ pub(super) fn describe(
     let mut startup_fingerprints = sandboxes.map(|dir| startup_fingerprints(dir)).unwrap_or_default();
     startup_fingerprints
         .retain(|name, _| applications.contains_key(name) && !store.for_application(name).is_empty());
+    let data_node = |name: &String| {
+        Some((
+            name.clone(),
+            super::reports::application_status(process, name)?.data_node()?,
+        ))
+    };
     ActiveConfiguration {
+        data_nodes: applications.keys().filter_map(data_node).collect(),
         revisions,
         applications,
         startup_fingerprints,

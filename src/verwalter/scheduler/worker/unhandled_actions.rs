@@ -12,6 +12,7 @@ use serde_json::{json, Map, Value};
 
 use super::code::SchedulerSourceFiles;
 use super::outcome::OperatorActionResponses;
+use crate::verwalter::applications::model::data::OPERATION_ACTION;
 use crate::verwalter::applications::model::status::STATE_KEY;
 use crate::verwalter::roles;
 use crate::verwalter::schedule::rollout::RoleRolloutProgress;
@@ -108,7 +109,7 @@ fn check_toolbox_action(button: &Value, state: &Value, schedule: &Map<String, Va
         action @ ("data" | "drain" | "off") if !button["host"].is_string() => {
             Some(format!("action {action:?} needs host=NODE"))
         }
-        "balance" | "drain" | "off" => None,
+        "balance" | "drain" | "off" | OPERATION_ACTION => None,
         "move" => check_move(role, button, state).err(),
         "data" => check_data(role, button, state, schedule),
         "rolling-restart" => check_operation("restart", role, state, schedule),
@@ -123,12 +124,13 @@ fn check_toolbox_action(button: &Value, state: &Value, schedule: &Map<String, Va
     }
 }
 
-/// Returns an error message unless `action APP data host=NODE` has made that node the data node.
+/// Returns an error message unless `action APP data host=NODE` was accepted.
 fn check_data(role: &str, button: &Value, state: &Value, schedule: &Map<String, Value>) -> Option<String> {
     let (host, configured) = (&button["host"], &state["applications"][role]["data"]);
-    let recorded = schedule
-        .get(STATE_KEY)
-        .map(|memory| &memory["applications"][role]["data"]["host"]);
+    let is_recorded = schedule.get(STATE_KEY).is_some_and(|memory| {
+        let records = &memory["applications"][role];
+        records["data"]["host"] == *host || records["data_confirmation"][0] == *host
+    });
     let mut peers = state["peers"].as_object().into_iter().flat_map(Map::values);
     let is_up = state["current_host"] == *host
         || peers.any(|peer| peer["hostname"] == *host && peer["alive"] == true);
@@ -136,9 +138,9 @@ fn check_data(role: &str, button: &Value, state: &Value, schedule: &Map<String, 
         Some(format!(
             "{role:?} is not an application; to move the volume of another role, use the action \"move\""
         ))
-    } else if configured != host {
+    } else if configured != host && !is_recorded {
         Some(format!("the sandbox of {role} does not name {host} as `data`; change sandboxes/{role}.yaml and deploy the configuration first"))
-    } else if !is_up || recorded != Some(host) {
+    } else if !is_up || !is_recorded {
         Some(format!(
             "node {host} is not up; `verwalter nodes` lists the nodes"
         ))

@@ -107,7 +107,7 @@ impl SimulatedCluster {
         self.input.actions.push(NodeAction {
             action: "data".into(),
             host,
-            version: None,
+            ..NodeAction::default()
         });
         self.migrations.clear();
     }

@@ -16,7 +16,7 @@ local function observe_node(plan, name, host, node)
         is_network_applied = (previous_roles[network.ROLE] or {})[host] ~= nil and health.is_applied(node, network.ROLE),
         has_network_errors = (node.role_errors or {})[network.ROLE] ~= nil, has_reported = node.services ~= nil,
         has_crash_loop = (((node.instances or {})[name] or {}).crashing or 0) > 0,
-        services = (node.services or {})[name], jobs = (node.jobs or {})[name],
+        services = (node.services or {})[name], jobs = (node.jobs or {})[name], data = (node.data_directories or {})[name],
     }
 end
 
@@ -36,7 +36,10 @@ local function actions(state, name)
     return func.map_to_array(function(_, action)
         local button = type(action) == "table" and action.button
         if type(button) ~= "table" or button.role ~= name then return nil end
-        return { action = text(button.action) or "", host = text(button.host), version = text(button.version) }
+        return {
+            action = text(button.action) or "", host = text(button.host), version = text(button.version),
+            volumes = text(button.volumes), request = text(button.request),
+        }
     end, state.actions or {})
 end
 

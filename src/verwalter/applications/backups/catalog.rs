@@ -1,0 +1,233 @@
+//! The backups of an application in all repositories.
+//!
+//! Each repository has its own restic snapshot of a backup. The snapshot's tags describe the backup, so that a
+//! repository needs no other record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::child::{time_limit, ProgressCheck, WatchedChild};
+use super::repository::{is_missing_repository, ResticRepository, QUERY_TIMEOUT};
+use crate::lithos_config::ids::IdMappingConfig;
+use crate::sys::time::UnixTime;
+
+pub const SCHEDULED: &str = "scheduled";
+pub const MANUAL: &str = "manual";
+/// The job's name follows.
+pub const BEFORE_JOB: &str = "before ";
+/// Each restic process needs about 100 MB of memory.
+const MAX_PARALLEL_QUERIES: usize = 3;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeBackup {
+    pub id: String,
+    pub time: UnixTime,
+    pub reason: String,
+    pub pause_ms: u64,
+    pub bytes: u64,
+    pub generation: u64,
+    pub release: String,
+    pub architecture: String,
+    pub volumes: BTreeSet<String>,
+    pub uid_map: Vec<IdMappingConfig>,
+    pub gid_map: Vec<IdMappingConfig>,
+    /// The ID of the restic snapshot at each destination.
+    pub copies: BTreeMap<String, String>,
+    /// The last successful check of a repository that has this backup.
+    pub verified_at: Option<UnixTime>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupCatalog {
+    /// The ID of the backup that a restore uses by default.
+    pub latest: Option<String>,
+    /// Newest first.
+    pub backups: Vec<VolumeBackup>,
+    /// The destinations that could not be read.
+    pub errors: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+struct ResticSnapshot {
+    id: String,
+    #[serde(default)]
+    tags: Vec<String>,
+}
+
+impl VolumeBackup {
+    pub fn tags(&self) -> Vec<String> {
+        let mut tags = vec![
+            format!("id={}", self.id),
+            format!("time={}", self.time.as_millis()),
+            format!("reason={}", self.reason),
+            format!("pause-ms={}", self.pause_ms),
+            format!("bytes={}", self.bytes),
+            format!("generation={}", self.generation),
+            format!("release={}", self.release),
+            format!("architecture={}", self.architecture),
+        ];
+        tags.extend(self.volumes.iter().map(|name| format!("volume={name}")));
+        for (name, map) in [("uid-map", &self.uid_map), ("gid-map", &self.gid_map)] {
+            tags.extend(
+                map.iter()
+                    .map(|ids| format!("{name}={}:{}:{}", ids.inside, ids.outside, ids.count)),
+            );
+        }
+        // restic splits a tag at each comma, with which a file name could otherwise forge an ID map.
+        tags.into_iter().map(|tag| tag.replace(',', "_")).collect()
+    }
+
+    /// Returns `None` for a snapshot that somebody else has added to the repository.
+    fn from_tags(tags: &[String]) -> Option<VolumeBackup> {
+        let values = |name: &'static str| {
+            tags.iter()
+                .filter_map(move |tag| tag.strip_prefix(name)?.strip_prefix('='))
+        };
+        let text = |name| values(name).next().map(String::from);
+        let number = |name| values(name).next()?.parse::<u64>().ok();
+        let mapping = |text: &str| {
+            let mut ids = text.split(':').map_while(|id| id.parse().ok());
+            Some(IdMappingConfig {
+                inside: ids.next()?,
+                outside: ids.next()?,
+                count: ids.next()?,
+            })
+        };
+        Some(VolumeBackup {
+            id: text("id")?,
+            time: UnixTime::from_millis(number("time")?),
+            reason: text("reason")?,
+            pause_ms: number("pause-ms")?,
+            bytes: number("bytes")?,
+            generation: number("generation")?,
+            release: text("release")?,
+            architecture: text("architecture")?,
+            volumes: values("volume").map(String::from).collect(),
+            uid_map: values("uid-map").map(mapping).collect::<Option<_>>()?,
+            gid_map: values("gid-map").map(mapping).collect::<Option<_>>()?,
+            ..VolumeBackup::default()
+        })
+    }
+}
+
+impl BackupCatalog {
+    /// `generation` is the current one, if the cluster knows the application's data.
+    pub fn read(
+        repositories: &[ResticRepository],
+        generation: Option<u64>,
+        check: ProgressCheck,
+    ) -> BackupCatalog {
+        let mut catalog = BackupCatalog::default();
+        for group in repositories.chunks(MAX_PARALLEL_QUERIES) {
+            let start = |repository: &ResticRepository| {
+                WatchedChild::spawn(&mut repository.command(&["--no-lock", "snapshots", "--json"]))
+            };
+            for (child, repository) in Vec::from_iter(group.iter().map(start)).into_iter().zip(group) {
+                let mut limit = time_limit(QUERY_TIMEOUT);
+                let output = child.and_then(|child| {
+                    child
+                        .finish(&mut || limit().and_then(|()| check()))?
+                        .into_result()
+                });
+                let added = output.and_then(|json| catalog.add(&repository.destination, &json));
+                if let Some(reason) = added.err().filter(|reason| !is_missing_repository(reason)) {
+                    catalog.errors.insert(repository.destination.clone(), reason);
+                }
+            }
+        }
+        catalog.sort(generation);
+        catalog
+    }
+
+    fn add(&mut self, destination: &str, json: &str) -> Result<(), String> {
+        let snapshots: Option<Vec<ResticSnapshot>> =
+            serde_json::from_str(json).map_err(|e| format!("invalid output of restic: {e}"))?;
+        for snapshot in snapshots.into_iter().flatten() {
+            let Some(backup) = VolumeBackup::from_tags(&snapshot.tags) else {
+                continue;
+            };
+            let known = self.backups.iter().position(|known| known.id == backup.id);
+            let mut backup = known.map_or(backup, |index| self.backups.swap_remove(index));
+            backup.copies.insert(destination.into(), snapshot.id);
+            self.backups.push(backup);
+        }
+        Ok(())
+    }
+
+    /// A superseded node that is cut off keeps taking backups, so the generation counts before the time. A higher
+    /// generation than the current one belongs to a removed application of the same name.
+    fn sort(&mut self, generation: Option<u64>) {
+        self.backups.sort_by_key(|backup| std::cmp::Reverse(backup.time));
+        let rank = |backup: &&VolumeBackup| {
+            (
+                generation.is_none_or(|current| backup.generation <= current),
+                backup.generation,
+                backup.time,
+            )
+        };
+        self.latest = self
+            .backups
+            .iter()
+            .max_by_key(rank)
+            .map(|backup| backup.id.clone());
+    }
+
+    /// Returns the backup `id`, or the latest one.
+    pub fn find(&self, application: &str, id: Option<&str>) -> Result<&VolumeBackup, String> {
+        let wanted = id.or(self.latest.as_deref());
+        self.backups.iter().find(|backup| Some(&*backup.id) == wanted).ok_or_else(|| {
+            let id = id.map(|id| format!(" {id:?}")).unwrap_or_default();
+            format!("no reachable destination has a backup{id} of {application}; see `vagga --on {application} _backups`")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn copies_are_merged_and_the_current_generation_is_preferred() {
+        let backup = |id: &str, secs, generation| VolumeBackup {
+            id: id.into(),
+            time: UnixTime::from_secs(secs),
+            generation,
+            volumes: ["db".into()].into(),
+            uid_map: vec![IdMappingConfig {
+                inside: 0,
+                outside: 2_000_000_000,
+                count: 65536,
+            }],
+            ..VolumeBackup::default()
+        };
+        let (current, diverged) = (backup("current", 1, 2), backup("diverged", 2, 1));
+        assert_eq!(VolumeBackup::from_tags(&current.tags()).as_ref(), Some(&current));
+        let mut catalog = BackupCatalog::default();
+        catalog
+            .add(
+                "alpha",
+                &json!([{"id": "a", "tags": current.tags()}, {"id": "foreign"}]).to_string(),
+            )
+            .unwrap();
+        catalog
+            .add(
+                "beta",
+                &json!([{"id": "b", "tags": current.tags()}, {"id": "c", "tags": diverged.tags()}])
+                    .to_string(),
+            )
+            .unwrap();
+        for generation in [None, Some(2), Some(3)] {
+            catalog.sort(generation);
+            assert_eq!(
+                json!(catalog.find("shop", None).unwrap().copies),
+                json!({"alpha": "a", "beta": "b"})
+            );
+        }
+        assert_eq!(catalog.backups.len(), 2);
+    }
+}

@@ -1,0 +1,354 @@
+//! Takes one backup on the data node: a snapshot, followed by an upload to each destination.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_derive::Deserialize;
+
+use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB, MANUAL, SCHEDULED};
+use super::child::{self, time_limit, ProgressCheck, WatchedChild};
+use super::lock::BackupLock;
+use super::repository::ResticRepository;
+use super::settings::BackupSettings;
+use super::state::BackupState;
+use crate::cli::units;
+use crate::daemon::executable;
+use crate::sys::fs::space;
+use crate::sys::time::UnixTime;
+use crate::sys::{inheritance, random};
+use crate::verwalter::applications::model::data::{DataOutcome, DataStatus};
+use crate::verwalter::applications::node::data_directory::{self, io_error, DataDirectory};
+use crate::verwalter::distribution::accept::DiskSpaceReserve;
+
+const LITHOS_EXIT_PAUSE_EXCEEDED: i32 = 10;
+/// A release or a person waits for these attempts. Each one has less to copy than the one before.
+const URGENT_SNAPSHOT_ATTEMPTS: u32 = 3;
+pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+pub struct BackupRun {
+    pub(super) directory: DataDirectory,
+    pub(super) status: DataStatus,
+    pub(super) settings: BackupSettings,
+    pub(super) state: BackupState,
+    pub(super) lock: BackupLock,
+    reserve: DiskSpaceReserve,
+}
+
+/// The output of `lithos snapshot`.
+#[derive(Deserialize)]
+struct SnapshotSummary {
+    taken_at: UnixTime,
+    pause_ms: u64,
+    bytes: u64,
+}
+
+pub fn random_id() -> Result<String, String> {
+    let bytes = random::bytes().map_err(|e| format!("cannot generate random numbers: {e}"))?;
+    Ok(format!("{:08x}", u32::from_ne_bytes(bytes)))
+}
+
+impl BackupRun {
+    pub fn open(
+        directory: DataDirectory,
+        status: DataStatus,
+        reserve: DiskSpaceReserve,
+        lock: BackupLock,
+    ) -> Result<BackupRun, String> {
+        let (settings, mut state) = (BackupSettings::load()?, BackupState::load(&directory));
+        state.set_destinations(&settings.destinations(&status.node));
+        Ok(BackupRun {
+            directory,
+            status,
+            settings,
+            state,
+            lock,
+            reserve,
+        })
+    }
+
+    /// Does the work that is due, for the daemon.
+    pub fn run_unattended(&mut self) -> Result<(), String> {
+        let request = self
+            .status
+            .snapshot_request
+            .clone()
+            .filter(|_| self.state.has_open_request(&self.status));
+        if let Some(request) = request {
+            self.store_irreplaceable_snapshot();
+            self.take_snapshot(&format!("{BEFORE_JOB}{}", request.job), &mut || Ok(()));
+            let error = self.state.snapshot_error.clone();
+            self.state.requested_snapshot = Some(DataOutcome {
+                id: request.id,
+                error,
+                is_serving: false,
+            });
+        } else if self.state.needs_snapshot(&self.status, UnixTime::now())
+            && self.store_irreplaceable_snapshot()
+        {
+            self.take_snapshot(SCHEDULED, &mut || Ok(()));
+        }
+        self.save();
+        inheritance::lower_priority();
+        self.upload(&mut || Ok(()));
+        self.count_failure();
+        self.maintain_if_due();
+        self.result()
+    }
+
+    /// Takes a backup for a person, and optionally reads and prunes all repositories.
+    pub fn run_manually(&mut self, with_check: bool, check: ProgressCheck) -> Result<(), String> {
+        self.store_irreplaceable_snapshot();
+        self.take_snapshot(MANUAL, check);
+        check()?;
+        self.save();
+        if let Some(backup) = &self.state.snapshot {
+            let names = self.state.outdated_destinations().join(", ");
+            crate::report!("storing {} on {names}", units::size(backup.bytes));
+        }
+        self.upload(check);
+        check()?;
+        self.count_failure();
+        if with_check {
+            crate::report!("checking the repositories");
+            self.maintain(true, check)?;
+        }
+        self.result()
+    }
+
+    /// Returns the new backup and the destinations that have it, if any has.
+    pub fn stored_backup(&self) -> Option<(&VolumeBackup, Vec<&str>)> {
+        let backup = self.state.snapshot.as_ref()?;
+        let copies = self
+            .state
+            .destinations
+            .iter()
+            .filter(|(_, state)| state.newest == Some(backup.time));
+        Some((backup, Vec::from_iter(copies.map(|(name, _)| &**name))))
+            .filter(|(_, copies)| !copies.is_empty())
+    }
+
+    fn result(&self) -> Result<(), String> {
+        match [self.state.run_errors(), self.state.repository_errors()]
+            .concat()
+            .join("\n")
+        {
+            errors if errors.is_empty() => Ok(()),
+            errors => Err(errors),
+        }
+    }
+
+    fn count_failure(&mut self) {
+        self.state.failures = if self.state.run_errors().is_empty() {
+            0
+        } else {
+            self.state.failures.saturating_add(1)
+        };
+        self.state.attempted_at = UnixTime::now();
+        self.save();
+    }
+
+    /// On a full disk, the copy of the state in memory still reaches the daemon.
+    pub(super) fn save(&self) {
+        if let Err(reason) = self.state.save(&self.directory) {
+            crate::report!("warning: {reason}");
+        }
+    }
+
+    /// The snapshot from before a job may be the only copy of the data that the job has destroyed.
+    fn has_irreplaceable_snapshot(&self) -> bool {
+        self.state
+            .snapshot
+            .as_ref()
+            .is_some_and(|backup| backup.reason.starts_with(BEFORE_JOB))
+            && self.stored_backup().is_none()
+            && self.directory.snapshot_dir().exists()
+    }
+
+    /// Returns whether the snapshot directory can be overwritten without a loss.
+    fn store_irreplaceable_snapshot(&mut self) -> bool {
+        if self.has_irreplaceable_snapshot() {
+            self.upload(&mut || Ok(()));
+        }
+        !self.has_irreplaceable_snapshot()
+    }
+
+    fn take_snapshot(&mut self, reason: &str, check: ProgressCheck) {
+        self.state.snapshot = None;
+        let result = self
+            .state
+            .save(&self.directory)
+            .and_then(|()| self.create_snapshot(reason, check));
+        let node = &self.status.node;
+        self.state.snapshot_error = result
+            .as_ref()
+            .err()
+            .map(|e| format!("cannot take a snapshot on {node}: {e}"));
+        self.state.snapshot = result.ok();
+    }
+
+    fn create_snapshot(&self, reason: &str, check: ProgressCheck) -> Result<VolumeBackup, String> {
+        let (directory, status) = (&self.directory, &self.status);
+        directory.verify(&directory.path, status.generation, &status.volumes)?;
+        let disk = space(&directory.work_dir).map_err(|e| io_error("read", &directory.work_dir)(e.into()))?;
+        let mut lithos = snapshot_command(directory, &self.lock)?;
+        lithos.arg(format!("--keep-free={}", self.reserve.bytes_for(disk.size)));
+        lithos.args(
+            status
+                .backup
+                .max_pause
+                .map(|millis| format!("--max-pause={millis}ms")),
+        );
+        let mut attempts = if reason == SCHEDULED {
+            1
+        } else {
+            URGENT_SNAPSHOT_ATTEMPTS
+        };
+        let json = loop {
+            let output = WatchedChild::spawn(&mut lithos)?.finish(check)?;
+            attempts -= 1;
+            if output.exit_code != Some(LITHOS_EXIT_PAUSE_EXCEEDED) {
+                break output.into_result()?;
+            } else if attempts == 0 {
+                return Err("the services would pause for longer than `max-pause`; raise it under `backup` in the sandbox, or put the volumes on btrfs".into());
+            }
+        };
+        let summary: SnapshotSummary =
+            serde_json::from_str(&json).map_err(|e| format!("invalid output of lithos: {e}"))?;
+        let (files, ids) = (directory.snapshot_dir().join("data"), directory.id_maps()?);
+        // A restore may have replaced the data directory meanwhile.
+        directory.verify(&files, status.generation, &status.volumes)?;
+        Ok(VolumeBackup {
+            id: random_id()?,
+            time: summary.taken_at,
+            reason: reason.into(),
+            pause_ms: summary.pause_ms,
+            bytes: summary.bytes,
+            generation: status.generation,
+            release: status.release.clone(),
+            architecture: std::env::consts::ARCH.into(),
+            volumes: data_directory::volumes(&files),
+            uid_map: ids.uid_map,
+            gid_map: ids.gid_map,
+            ..VolumeBackup::default()
+        })
+    }
+
+    /// Every destination gets its copy from the snapshot, so a damaged repository cannot affect the others.
+    fn upload(&mut self, check: ProgressCheck) {
+        let (Some(backup), outdated) = (self.state.snapshot.clone(), self.state.outdated_destinations())
+        else {
+            return;
+        };
+        let mut repositories = ResticRepository::all(&self.settings, &self.directory.application);
+        repositories.retain(|repository| outdated.contains(&repository.destination));
+        repositories.sort_by_key(|repository| {
+            self.state.destinations[&repository.destination]
+                .upload_error
+                .is_some()
+        });
+        for repository in repositories {
+            // A waiting backup replaces a scheduled one. It also need not wait for a destination that is failing.
+            let name = &repository.destination;
+            let may_yield = backup.reason == SCHEDULED
+                || backup.reason != MANUAL
+                    && self.state.destinations[name].upload_error.is_some()
+                    && !self.has_irreplaceable_snapshot();
+            let mut check = || {
+                check().and_then(|()| {
+                    if may_yield {
+                        self.lock.check_waiters()
+                    } else {
+                        Ok(())
+                    }
+                })
+            };
+            let result = self.upload_to(&repository, &backup, &mut check);
+            if result.is_err() && check().is_err() {
+                return;
+            }
+            let state = self.state.destinations.entry(name.clone()).or_default();
+            state.newest = result.is_ok().then_some(backup.time).or(state.newest);
+            state.upload_error = result
+                .err()
+                .map(|reason| format!("cannot store the backup on {name}: {reason}"));
+            self.save();
+        }
+    }
+
+    fn upload_to(
+        &self,
+        repository: &ResticRepository,
+        backup: &VolumeBackup,
+        check: ProgressCheck,
+    ) -> Result<(), String> {
+        self.check_space(repository)?;
+        let state = &self.state.destinations[&repository.destination];
+        // restic retries an unreachable destination for a long time, whereas this query has a timeout.
+        if state.newest.is_none() || state.upload_error.is_some() || state.check_error.is_some() {
+            repository.create_if_missing()?;
+        }
+        let mut restic =
+            repository.command(&["backup", "--quiet", "--host", &self.directory.application, "."]);
+        restic.args(backup.tags().iter().map(|tag| format!("--tag={tag}")));
+        restic
+            .current_dir(self.directory.snapshot_dir().join("data"))
+            .stdin(self.lock.share()?);
+        let (mut limit, mut checked_at) = (time_limit(TRANSFER_TIMEOUT), Instant::now());
+        let result = repository.run(&mut restic, &mut || {
+            if checked_at.elapsed() > SPACE_CHECK_INTERVAL {
+                self.check_space(repository)?;
+                checked_at = Instant::now();
+            }
+            limit().and_then(|()| check())
+        });
+        if result.is_err() && check().is_ok() {
+            self.forget_incomplete(repository, backup);
+        }
+        result.map(drop)
+    }
+
+    /// restic saves a snapshot even if it could not read some files.
+    fn forget_incomplete(&self, repository: &ResticRepository, backup: &VolumeBackup) {
+        let catalog = BackupCatalog::read(std::slice::from_ref(repository), None, &mut || Ok(()));
+        for id in catalog
+            .backups
+            .iter()
+            .filter(|stored| stored.id == backup.id)
+            .flat_map(|stored| stored.copies.values())
+        {
+            if let Err(reason) = repository.query(&["forget", id]) {
+                crate::report!(
+                    "warning: cannot remove the incomplete backup {} from {}: {reason}",
+                    backup.id,
+                    repository.destination
+                );
+            }
+        }
+    }
+
+    fn check_space(&self, repository: &ResticRepository) -> Result<(), String> {
+        match repository.space()? {
+            Some(disk) if disk.available <= self.reserve.bytes_for(disk.size) => Err(format!(
+                "its disk is full, apart from the reserve of {}; free some space, or lower `keep` under `backup` in the sandbox",
+                units::size(self.reserve.bytes_for(disk.size))
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn snapshot_command(directory: &DataDirectory, lock: &BackupLock) -> Result<Command, String> {
+    let mut lithos = Command::new(executable::sibling("lithos")?);
+    lithos
+        .args(["snapshot", &directory.application, "--to"])
+        .arg(directory.snapshot_dir())
+        .stdin(lock.share()?);
+    Ok(lithos)
+}
+
+/// Frees the space of the snapshot on a node that no longer takes the application's backups.
+pub fn remove_snapshot(directory: &DataDirectory, lock: &BackupLock) -> Result<(), String> {
+    BackupState::default().save(directory)?;
+    child::run(snapshot_command(directory, lock)?.arg("--remove"), &mut || Ok(())).map(drop)
+}

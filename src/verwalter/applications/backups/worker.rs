@@ -1,0 +1,69 @@
+//! The process in which the daemon takes a backup or deletes expired directories.
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::lock::BackupLock;
+use super::run::{remove_snapshot, BackupRun};
+use super::state::runtime_file;
+use crate::sys::fs::{lock, remove_tree, FileLock};
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::data::DataStatus;
+use crate::verwalter::applications::node::data_directory::{io_error, DataDirectory};
+use crate::verwalter::distribution::accept::DiskSpaceReserve;
+
+/// The arguments are the application and a [`WorkerTask`] as JSON.
+pub const PROCESS_NAME: &str = "verwalter-backup";
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WorkerTask {
+    BackUp(Box<DataStatus>),
+    Clean { removes_snapshot: bool },
+}
+
+impl WorkerTask {
+    pub fn request_id(&self) -> Option<&str> {
+        match self {
+            WorkerTask::BackUp(status) => Some(&status.snapshot_request.as_ref()?.id),
+            WorkerTask::Clean { .. } => None,
+        }
+    }
+}
+
+pub fn main(reserve: DiskSpaceReserve) -> i32 {
+    let [application, task] = [1, 2].map(|index| std::env::args().nth(index).unwrap_or_default());
+    let result = run(&application, &task, reserve);
+    i32::from(
+        result
+            .map_err(|reason| crate::report!("backup of {application}: {reason}"))
+            .is_err(),
+    )
+}
+
+fn run(application: &str, task: &str, reserve: DiskSpaceReserve) -> Result<(), String> {
+    let task: WorkerTask = serde_json::from_str(task).map_err(|e| format!("invalid task: {e}"))?;
+    let directory = DataDirectory::of(application)?;
+    let lock = BackupLock::acquire(application, task.request_id().is_some())?;
+    match task {
+        WorkerTask::BackUp(status) => BackupRun::open(directory, *status, reserve, lock)?.run_unattended(),
+        WorkerTask::Clean {
+            removes_snapshot: true,
+        } => remove_snapshot(&directory, &lock),
+        WorkerTask::Clean {
+            removes_snapshot: false,
+        } => {
+            let _versions = lock_versions(application)?;
+            directory
+                .expired_versions(UnixTime::now())
+                .iter()
+                .try_for_each(|path| remove_tree(path).map_err(io_error("remove", path)))
+        }
+    }
+}
+
+/// Excludes other processes from the versions of the data directory.
+pub fn lock_versions(application: &str) -> Result<FileLock, String> {
+    let path = runtime_file(application, "versions.lock")?;
+    let held = lock(&path, true, false).map_err(io_error("lock", &path))?;
+    held.ok_or_else(|| format!("another restore or move of {application} is running; wait for its end"))
+}

@@ -1,0 +1,238 @@
+//! The workstation's side of `verwalter app backup`, `backups`, `restore` and `dump`.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use super::cluster::{ApplicationClusterView, ApplicationTarget};
+use super::flags::VerwalterAppOption;
+use super::tables::format_time;
+use super::{print_text, run, ssh, TOOL};
+use crate::cli::columns::table;
+use crate::cli::output::print_stderr;
+use crate::cli::{units, ParsedArgs};
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::backups::catalog::{BackupCatalog, VolumeBackup};
+use crate::verwalter::applications::node::protocol::{ApplicationSshAction, DataCommand, RestoreRequest};
+
+/// An application, with the state of its nodes at the start of a command.
+pub struct DataClient {
+    pub target: ApplicationTarget,
+    pub view: ApplicationClusterView,
+}
+
+pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) -> Result<i32, String> {
+    let client = DataClient::connect(target)?;
+    match parsed.positional(0) {
+        "backup" => client.run(
+            client.data_node()?,
+            DataCommand::Backup {
+                with_check: parsed.has(VerwalterAppOption::Check),
+            },
+        ),
+        "dump" => client.run(
+            client.any_node(),
+            DataCommand::Dump {
+                id: parsed.positional(2).into(),
+            },
+        ),
+        "restore" => restore(parsed, &client),
+        _ if parsed.has(VerwalterAppOption::Json) => {
+            print_text(&format!("{:#}\n", serde_json::json!(client.catalog()?)))
+        }
+        _ => print_text(&backups_text(&client.target.application, &client.catalog()?)),
+    }
+}
+
+impl DataClient {
+    pub fn connect(target: ApplicationTarget) -> Result<DataClient, String> {
+        Ok(DataClient {
+            view: target.query()?,
+            target,
+        })
+    }
+
+    /// Fails unless the node that has the data is reachable.
+    pub fn data_node(&self) -> Result<&String, String> {
+        let (application, overview) = (&self.target.application, &self.view.overview);
+        let node = overview
+            .data_node
+            .as_ref()
+            .ok_or_else(|| format!("{application} has no data node; add `data` to its sandbox"))?;
+        if self.view.reports.contains_key(node)
+            && !overview.status.data.as_ref().is_some_and(|data| data.is_lost)
+        {
+            return Ok(node);
+        }
+        Err(format!("the data node {node} is unreachable or was reinstalled; if its disk is lost, run `verwalter recover {application}`"))
+    }
+
+    /// Only the data node knows when the repositories were checked.
+    fn any_node(&self) -> &String {
+        self.data_node().unwrap_or(&self.view.overview.node)
+    }
+
+    fn action(&self, command: DataCommand) -> ApplicationSshAction {
+        ApplicationSshAction::Data {
+            command,
+            unreachable: self.view.unreachable_nodes().cloned().collect(),
+        }
+    }
+
+    /// Runs `command` on `node`, which prints the progress and the result.
+    pub fn run(&self, node: &String, command: DataCommand) -> Result<i32, String> {
+        match run::wait_for_ssh(self.ssh(node, command)?.stdin(Stdio::null()))? {
+            ssh::SSH_FAILURE => Err(format!(
+                "the connection to {node} failed or was lost; see `vagga --on {} _ps` and `verwalter events` before you try again",
+                self.target.application
+            )),
+            code => Ok(code),
+        }
+    }
+
+    fn ssh(&self, node: &String, command: DataCommand) -> Result<std::process::Command, String> {
+        ssh::command(
+            &self.target,
+            node,
+            self.view.hosts.get(node).unwrap_or(node),
+            self.action(command),
+            false,
+        )
+    }
+
+    /// Prints a warning for each destination that cannot be read.
+    pub fn catalog(&self) -> Result<BackupCatalog, String> {
+        let node = self.any_node();
+        let output = self
+            .ssh(node, DataCommand::List)?
+            .stdin(Stdio::null())
+            .stderr(Stdio::inherit())
+            .output()
+            .map_err(ssh::spawn_error)?;
+        let mut catalog: BackupCatalog =
+            serde_json::from_slice(&output.stdout).map_err(|_| format!("{node} cannot list the backups"))?;
+        let unreachable = self
+            .view
+            .unreachable_nodes()
+            .filter(|node| Some(*node) != self.view.overview.data_node.as_ref());
+        catalog
+            .errors
+            .extend(unreachable.map(|node| (node.clone(), "the node is unreachable".into())));
+        for (destination, reason) in &catalog.errors {
+            crate::report!("warning: cannot list the backups on {destination}: {reason}");
+        }
+        Ok(catalog)
+    }
+
+    /// Returns a line about the code, if the running release is not the one that wrote `backup`.
+    pub fn release_note(&self, backup: &VolumeBackup) -> Option<String> {
+        let (application, overview) = (&self.target.application, &self.view.overview);
+        let running = &overview.status.data.as_ref()?.release;
+        // A restart or a rollback repeats an earlier release under a new name.
+        let original = |version: &String| {
+            overview
+                .releases
+                .iter()
+                .fold(version.clone(), |version, release| {
+                    match release.rollback_of.as_ref().or(release.restart_of.as_ref()) {
+                        Some(earlier) if release.version == version => earlier.clone(),
+                        _ => version,
+                    }
+                })
+        };
+        (!running.is_empty() && !backup.release.is_empty() && original(running) != original(&backup.release)).then(|| {
+            format!(
+                "The backup belongs to release {0}, but {running} is running, and the next deployment runs its jobs again.\n\
+                 To return to the matching code, run: vagga --on {application} _rollback {0}\n",
+                backup.release
+            )
+        })
+    }
+}
+
+fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Result<i32, String> {
+    let (application, node) = (&client.target.application, client.data_node()?);
+    let (id, source) = (parsed.positionals.get(2), parsed.last(VerwalterAppOption::From));
+    let allows_empty_volumes = parsed.has(VerwalterAppOption::AllowEmptyVolumes);
+    let confirm = |replacement: &str| {
+        print_text(&format!(
+            "This stops {application} and replaces its volumes on {node} with {replacement}.\n"
+        ))?;
+        if parsed.has(VerwalterAppOption::Yes) {
+            return Ok(());
+        }
+        require_answer("To continue, type the application's name: ", application)
+    };
+    if parsed.has(VerwalterAppOption::Undo) {
+        if id.is_some() || source.is_some() {
+            return Ok(TOOL.usage_error("--undo takes no backup ID and no --from"));
+        }
+        confirm("those from before the last restore")?;
+        return client.run(node, DataCommand::Undo { allows_empty_volumes });
+    }
+    let source = source.unwrap_or(application);
+    let catalog = if source == application {
+        client.catalog()?
+    } else {
+        DataClient::connect(ApplicationTarget {
+            application: source.into(),
+            ..client.target.clone()
+        })?
+        .catalog()?
+    };
+    let backup = catalog.find(source, id.map(String::as_str))?;
+    confirm(&format!("{source}'s backup {}", describe(backup)))?;
+    let request = RestoreRequest {
+        source: source.into(),
+        id: backup.id.clone(),
+        is_recovery: false,
+        allows_empty_volumes,
+    };
+    let code = client.run(node, DataCommand::Restore(request))?;
+    if let Some(note) = client
+        .release_note(backup)
+        .filter(|_| source == application && code != 1)
+    {
+        print_text(&note)?;
+    }
+    Ok(code)
+}
+
+pub fn describe(backup: &VolumeBackup) -> String {
+    let age = units::seconds(UnixTime::now().duration_since(backup.time).as_secs());
+    format!(
+        "{} ({}, {}, {age} ago)",
+        backup.id,
+        backup.reason,
+        format_time(backup.time)
+    )
+}
+
+pub fn require_answer(prompt: &str, expected: &str) -> Result<(), String> {
+    print_stderr(prompt);
+    let mut answer = String::new();
+    match std::io::stdin().read_line(&mut answer) {
+        Ok(_) if answer.trim() == expected => Ok(()),
+        _ => Err(format!("nothing was changed; type {expected}, or pass --yes")),
+    }
+}
+
+fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
+    if catalog.backups.is_empty() {
+        return format!(
+            "no backup of {application} was found; take one with `vagga --on {application} _backup`\n"
+        );
+    }
+    let mut rows = vec![["ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED"].map(String::from)];
+    rows.extend(catalog.backups.iter().map(|backup| {
+        [
+            backup.id.clone(),
+            format_time(backup.time),
+            backup.reason.clone(),
+            units::size(backup.bytes),
+            format!("{:.1}s", Duration::from_millis(backup.pause_ms).as_secs_f64()),
+            Vec::from_iter(backup.copies.keys().cloned()).join(", "),
+            backup.verified_at.map_or("-".into(), format_time),
+        ]
+    }));
+    table(&rows)
+}

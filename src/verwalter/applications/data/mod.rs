@@ -1,0 +1,58 @@
+//! Serves a workstation's requests about an application's volumes, in an SSH session on a node.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `session` | the application's status, requests to the leader, and progress messages |
+//! | `staging` | the directory into which a restore or move writes |
+//! | `switch` | stops the services and makes a staged directory the data directory |
+//! | `restore` | lists and unpacks backups |
+//! | `transfer`, `receiver` | the two ends of a move |
+
+pub mod receiver;
+mod restore;
+pub mod session;
+mod staging;
+mod switch;
+mod transfer;
+
+use std::time::Duration;
+
+use self::session::{print_line, DataSession};
+use super::backups::lock::BackupLock;
+use super::backups::run::BackupRun;
+use super::node::protocol::DataCommand;
+
+/// `unreachable` lists the nodes whose backups are not worth waiting for.
+pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String]) -> Result<i32, String> {
+    match command {
+        DataCommand::Backup { with_check } => back_up(session, *with_check),
+        DataCommand::List => restore::list(session, unreachable),
+        DataCommand::Dump { id } => restore::dump(session, id, unreachable),
+        DataCommand::Restore(request) => restore::restore(session, request, unreachable),
+        DataCommand::Undo { allows_empty_volumes } => restore::undo(session, *allows_empty_volumes),
+        DataCommand::Move { target } => transfer::move_to(session, target),
+    }
+}
+
+fn back_up(session: &DataSession, with_check: bool) -> Result<i32, String> {
+    let application = &session.directory.application;
+    let lock = BackupLock::acquire(application, true)?;
+    let status = session.own_data()?;
+    if status.node.is_empty() {
+        return Err(format!(
+            "{application} has no volumes; deploy a release that has one"
+        ));
+    }
+    let mut run = BackupRun::open(session.directory.clone(), status, session.reserve, lock)?;
+    crate::report!("taking a snapshot on {}", session.node);
+    let result = run.run_manually(with_check, &mut session::progress(|| "still working".into()));
+    if let Some((backup, copies)) = run.stored_backup() {
+        let pause = Duration::from_millis(backup.pause_ms).as_secs_f64();
+        print_line(&format!(
+            "backup {} is on {} (pause: {pause:.1}s)",
+            backup.id,
+            copies.join(", ")
+        ));
+    }
+    result.map(|()| 0)
+}

@@ -1,0 +1,121 @@
+//! The surroundings of a request: the local daemon, the leader, and the workstation that waits for the result.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use serde_json::{json, Value};
+
+use crate::cli::{output, units};
+use crate::cluster::api_client::DaemonApiClient;
+use crate::cluster::ClusterSecretKey;
+use crate::sys::poll;
+use crate::verwalter::applications::model::data::DataStatus;
+use crate::verwalter::applications::model::status::ApplicationStatus;
+use crate::verwalter::applications::node::data_directory::DataDirectory;
+use crate::verwalter::distribution::accept::DiskSpaceReserve;
+use crate::verwalter::remote::{explain_error, parse_address, DEFAULT_PORT};
+use crate::verwalter::schedule::disk;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// This leaves time to renew an operation's lease with the next leader.
+const ACTION_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCAL_DAEMON: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, DEFAULT_PORT);
+
+pub struct DataSession {
+    pub directory: DataDirectory,
+    pub reserve: DiskSpaceReserve,
+    /// The name of this node.
+    pub node: String,
+    machine_id: Value,
+    storage: PathBuf,
+    cluster_key: PathBuf,
+}
+
+impl DataSession {
+    pub fn open(
+        application: &str,
+        storage: &Path,
+        cluster_key: &Path,
+        reserve: DiskSpaceReserve,
+    ) -> Result<DataSession, String> {
+        let (_, status) = connect(cluster_key)?;
+        Ok(DataSession {
+            directory: DataDirectory::of(application)?,
+            reserve,
+            node: status["hostname"].as_str().unwrap_or_default().into(),
+            machine_id: status["id"].clone(),
+            storage: storage.into(),
+            cluster_key: cluster_key.into(),
+        })
+    }
+
+    pub fn status(&self) -> Result<ApplicationStatus, String> {
+        let schedule = disk::load(&self.storage)?;
+        let status = schedule
+            .and_then(|schedule| ApplicationStatus::all(schedule.data()).remove(&self.directory.application));
+        Ok(status.unwrap_or_default())
+    }
+
+    /// Fails if another installation has the data. Returns the default if the application has no data yet.
+    pub fn own_data(&self) -> Result<DataStatus, String> {
+        match self.status()?.data {
+            Some(data) if self.machine_id != data.machine_id => Err(format!(
+                "{} does not have the data; see `vagga --on {} _ps`",
+                self.node, self.directory.application
+            )),
+            data => Ok(data.unwrap_or_default()),
+        }
+    }
+
+    /// Returns once a majority of the nodes has stored the action's effect.
+    pub fn send_action(&self, action: &str, argument: &str, value: &str) -> Result<(), String> {
+        let (mut client, status) = connect(&self.cluster_key)?;
+        if status["leader"].is_null() {
+            return Err("the cluster has no leader; see `verwalter status`".into());
+        }
+        let leader = status["leader"]["addr"]
+            .as_str()
+            .and_then(parse_address)
+            .unwrap_or(LOCAL_DAEMON.into());
+        let body = json!({"button": {"role": self.directory.application, "action": action, argument: value}});
+        client
+            .post(leader, "/v1/wait_action", &body)
+            .map(drop)
+            .map_err(explain_error)
+    }
+}
+
+fn connect(cluster_key: &Path) -> Result<(DaemonApiClient, Value), String> {
+    let mut client = DaemonApiClient::new(Some(ClusterSecretKey::read(cluster_key)?), ACTION_TIMEOUT)?;
+    let status = client
+        .get(SocketAddr::from(LOCAL_DAEMON), "/v1/status")
+        .map_err(explain_error)?;
+    Ok((client, status))
+}
+
+/// A lost connection must not interrupt a change halfway.
+pub fn print_line(line: &str) {
+    let _ = output::print(&format!("{line}\n"));
+}
+
+/// Returns a check that prints `describe()` at intervals, and fails once the workstation has disconnected.
+pub fn progress(describe: impl Fn() -> String) -> impl FnMut() -> Result<(), String> {
+    let (started_at, mut next) = (Instant::now(), PROGRESS_INTERVAL);
+    move || {
+        if poll::has_hung_up(io::stderr().as_fd()) {
+            return Err("the command was interrupted".into());
+        }
+        if started_at.elapsed() >= next {
+            crate::report!(
+                "{} ({})",
+                describe(),
+                units::seconds(started_at.elapsed().as_secs())
+            );
+            next = started_at.elapsed() + PROGRESS_INTERVAL;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,225 @@
+//! Drives one operation of `machine::data_operation`: stops the services, commits, and waits until they serve.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use super::session::{print_line, progress, DataSession};
+use crate::verwalter::applications::backups::child::ProgressCheck;
+use crate::verwalter::applications::backups::run::random_id;
+use crate::verwalter::applications::model::data::{
+    DataOperation, DataOperationKind, DataOperationPhase, DataRequest, DataStatus, OPERATION_ACTION,
+    OPERATION_LEASE,
+};
+use crate::verwalter::applications::model::status::ApplicationStatus;
+use crate::verwalter::applications::node::data_directory::{self, DataDirectory};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
+const JOB_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+/// lithos may report a service as stopped shortly before its last process has exited.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The data was replaced, but the services have not become ready.
+const EXIT_NOT_READY: i32 = 11;
+
+pub struct DataSwitch<'a> {
+    session: &'a DataSession,
+    pub operation: DataOperation,
+    /// Whether the leader may have committed, so that the new directory must not be deleted.
+    pub may_be_committed: bool,
+}
+
+impl<'a> DataSwitch<'a> {
+    pub fn new(
+        session: &'a DataSession,
+        kind: DataOperationKind,
+        target: &str,
+        directory: String,
+        current: &DataStatus,
+    ) -> Result<DataSwitch<'a>, String> {
+        let operation = DataOperation {
+            id: random_id()?,
+            kind,
+            target: target.into(),
+            directory,
+            replaced_generation: current.generation,
+            generation: current.generation + 1,
+            phase: DataOperationPhase::Stopping,
+        };
+        Ok(DataSwitch {
+            session,
+            operation,
+            may_be_committed: false,
+        })
+    }
+
+    /// Calls `while_stopped` when nothing uses the volumes, and commits if it succeeds.
+    pub fn run(
+        &mut self,
+        while_stopped: impl FnOnce(ProgressCheck) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let id = self.operation.id.clone();
+        // After the timeout, the leader's refusal names the obstacle.
+        self.wait(
+            JOB_TIMEOUT,
+            &mut progress(|| "waiting for a job or an earlier operation".into()),
+            |status| {
+                !status.jobs.values().any(|job| job.is_active())
+                    && status.data.as_ref().is_none_or(|data| data.operation.is_none())
+            },
+        )?;
+        if let Err(reason) = self.stop_services(while_stopped) {
+            // Without this request, the lease expires.
+            let _ = self.send(&DataRequest::Abort(id));
+            return Err(format!("{reason}\nThe application keeps its current data."));
+        }
+        self.may_be_committed = true;
+        let deadline = Instant::now() + 2 * OPERATION_LEASE;
+        while Instant::now() < deadline {
+            // The request is repeated, because a change of the leader can lose it.
+            let _ = self.send(&DataRequest::Commit(id.clone()));
+            let is_decided = |status: &ApplicationStatus| {
+                status
+                    .data_outcome
+                    .as_ref()
+                    .is_some_and(|outcome| outcome.id == id)
+            };
+            if self.wait(OPERATION_LEASE / 10, &mut || Ok(()), is_decided)? {
+                return Ok(());
+            }
+        }
+        Err(format!("the leader has not confirmed the {}, which may still take effect; see `verwalter status` and `verwalter events`", self.operation.kind))
+    }
+
+    fn stop_services(
+        &self,
+        while_stopped: impl FnOnce(ProgressCheck) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let id = &self.operation.id;
+        crate::report!("stopping the services");
+        self.send(&DataRequest::Begin(self.operation.clone()))?;
+        let (mut renewed_at, mut progress) =
+            (Instant::now(), progress(|| "the services are interrupted".into()));
+        let mut check = || {
+            if renewed_at.elapsed() > OPERATION_LEASE / 4 {
+                match self.send(&DataRequest::Renew(id.clone())) {
+                    Ok(()) => renewed_at = Instant::now(),
+                    Err(reason) if renewed_at.elapsed() > OPERATION_LEASE => return Err(reason),
+                    Err(_) => {}
+                }
+            }
+            progress()
+        };
+        let have_stopped = self.wait(STOP_TIMEOUT, &mut check, |status| {
+            let operation = status.data.as_ref().and_then(|data| data.operation.as_ref());
+            operation.is_some_and(|operation| {
+                operation.id == *id && operation.phase == DataOperationPhase::Stopped
+            })
+        })?;
+        if !have_stopped {
+            return Err("the services do not stop; see `verwalter status`".into());
+        }
+        let directory = &self.session.directory;
+        if !self.wait(EXIT_TIMEOUT, &mut check, |_| !is_mounted_by_container(directory))? {
+            return Err(format!(
+                "a command of {} still uses a volume; end it and try again",
+                directory.application
+            ));
+        }
+        while_stopped(&mut check).and_then(|()| check())
+    }
+
+    /// Returns the exit code of the whole command.
+    pub fn wait_until_serving(&self) -> Result<i32, String> {
+        let (application, target) = (&self.session.directory.application, &self.operation.target);
+        crate::report!("starting the services");
+        let is_serving = self.wait(
+            START_TIMEOUT,
+            &mut progress(|| "waiting for the services to become ready".into()),
+            |status| {
+                status
+                    .data_outcome
+                    .as_ref()
+                    .is_some_and(|outcome| outcome.id == self.operation.id && outcome.is_serving)
+            },
+        )?;
+        if !is_serving {
+            crate::report!(
+                "the data is on {target}, but the services are not ready; see `vagga --on {application} _ps`"
+            );
+            return Ok(EXIT_NOT_READY);
+        }
+        match self.session.status()?.data {
+            Some(data) if !data.release.is_empty() => {
+                print_line(&format!("{application} is running with its data on {target}"))
+            }
+            _ => print_line(&format!("the data of {application} is on {target}")),
+        }
+        Ok(0)
+    }
+
+    fn send(&self, request: &DataRequest) -> Result<(), String> {
+        self.session.send_action(
+            OPERATION_ACTION,
+            "request",
+            &serde_json::json!(request).to_string(),
+        )
+    }
+
+    /// Returns `false` after the timeout. Fails if the leader has refused or aborted the operation.
+    fn wait(
+        &self,
+        timeout: Duration,
+        check: ProgressCheck,
+        is_done: impl Fn(&ApplicationStatus) -> bool,
+    ) -> Result<bool, String> {
+        let deadline = Instant::now() + timeout;
+        while Instant::now() < deadline {
+            check()?;
+            let status = self.session.status()?;
+            let outcome = status
+                .data_outcome
+                .as_ref()
+                .filter(|outcome| outcome.id == self.operation.id);
+            if let Some(error) = outcome.and_then(|outcome| outcome.error.clone()) {
+                return Err(error);
+            } else if is_done(&status) {
+                return Ok(true);
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(false)
+    }
+}
+
+/// The scheduler does not know about one-off commands, whose writes would go to the old directory.
+fn is_mounted_by_container(directory: &DataDirectory) -> bool {
+    let name = directory.path.file_name().unwrap_or_default().to_string_lossy();
+    // The table has the source of a mount relative to its file system, so only the end of the path is known.
+    let sources = Vec::from_iter(
+        data_directory::volumes(&directory.path)
+            .iter()
+            .map(|volume| directory.path.join(volume)),
+    );
+    let is_volume = |root: &str| {
+        let ancestors = std::path::Path::new(root).ancestors();
+        let mut volumes =
+            ancestors.filter(|path| path.parent().is_some_and(|parent| parent.ends_with(&*name)));
+        volumes.any(|path| {
+            sources
+                .iter()
+                .any(|source| source.file_name() == path.file_name())
+        })
+    };
+    fs::read_dir("/proc")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .any(|process| {
+            let table = fs::read(process.path().join("mountinfo")).unwrap_or_default();
+            String::from_utf8_lossy(&table)
+                .lines()
+                .filter_map(|line| line.split(' ').nth(3))
+                .any(is_volume)
+        })
+}

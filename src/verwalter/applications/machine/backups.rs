@@ -1,0 +1,126 @@
+//! Requests a snapshot before a release's jobs, and reports failed and stale backups.
+//!
+//! The data node takes the backups without a leader. The leader judges their age, so a dead timer is noticed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::state::Phase;
+use super::{period_start, ReleaseMachine};
+use crate::cli::units;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::data::{DataOutcome, SnapshotRequest, BACKUP_SUBJECT};
+
+const STALE_AFTER_INTERVALS: u32 = 3;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupRecords {
+    pub enabled_since: Option<UnixTime>,
+    /// The last report of the data node, which outlasts that node.
+    copies: BTreeMap<String, UnixTime>,
+    /// Whether the candidate was deployed with `--no-backup`.
+    pub skips_snapshot: bool,
+    pub request: Option<SnapshotRequest>,
+}
+
+impl BackupRecords {
+    pub fn newest_time(&self) -> Option<UnixTime> {
+        self.copies.values().copied().max()
+    }
+
+    pub fn newest_copies(&self) -> BTreeSet<String> {
+        let newest = self
+            .copies
+            .iter()
+            .filter(|(_, time)| Some(**time) == self.newest_time());
+        newest.map(|(destination, _)| destination.clone()).collect()
+    }
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn observe_backups(&mut self) {
+        let (config, report) = (
+            self.settings.backup.clone().unwrap_or_default(),
+            self.data_report(),
+        );
+        let has_volume = self
+            .records
+            .release(&self.state.running)
+            .values()
+            .any(|process| process.spec.has_volume);
+        let records = &mut self.records.backups;
+        let is_possible = report.map_or(records.enabled_since.is_some(), |report| report.has_backups);
+        if config.is_off() || !has_volume || !is_possible {
+            records.enabled_since = None;
+            return;
+        }
+        let since = *records
+            .enabled_since
+            .insert(period_start(records.enabled_since, self.now));
+        if let Some(report) = report.filter(|report| !report.copies.is_empty()) {
+            records.copies.clone_from(&report.copies);
+        }
+        let mut copies = records.copies.clone();
+        let limit = config.interval() * STALE_AFTER_INTERVALS;
+        if copies.is_empty() {
+            copies.insert("any destination".into(), since);
+        }
+        copies.retain(|_, time| self.has_elapsed(since.max(*time), limit));
+        let stale = (!copies.is_empty()).then(|| {
+            format!(
+                "no backup has reached {} for more than {}; run `vagga --on {} _backup` to see the reason",
+                Vec::from_iter(copies.into_keys()).join(" or "),
+                units::duration(limit),
+                self.input.name
+            )
+        });
+        for problem in report
+            .into_iter()
+            .flat_map(|report| report.backup_errors.clone())
+            .chain(stale)
+        {
+            self.effects.warn(Some(BACKUP_SUBJECT), problem);
+        }
+    }
+
+    /// Returns whether `job` may start. One snapshot serves all jobs of a release, because only the data before
+    /// the first one matches the previous release.
+    pub(super) fn request_snapshot(&mut self, job: &str) -> bool {
+        let records = &mut self.records.backups;
+        if records.enabled_since.is_none() || records.skips_snapshot {
+            return true;
+        }
+        let id = format!("{}@{}", self.state.candidate, self.now.as_millis());
+        records
+            .request
+            .get_or_insert(SnapshotRequest { id, job: job.into() });
+        self.snapshot_outcome()
+            .is_some_and(|outcome| outcome.error.is_none())
+    }
+
+    fn snapshot_outcome(&self) -> Option<&DataOutcome> {
+        let request = self.records.backups.request.as_ref()?;
+        self.data_report()?
+            .requested_snapshot
+            .as_ref()
+            .filter(|outcome| outcome.id == request.id)
+    }
+
+    pub(super) fn pending_snapshot(&self) -> Option<&SnapshotRequest> {
+        self.records
+            .backups
+            .request
+            .as_ref()
+            .filter(|_| matches!(self.state.phase, Phase::Preparing { .. }))
+    }
+
+    pub(super) fn snapshot_failure(&self) -> Option<String> {
+        let (job, error) = (
+            &self.pending_snapshot()?.job,
+            self.snapshot_outcome()?.error.as_ref()?,
+        );
+        Some(format!("job {job} did not run, because the backup before it failed: {error}. To deploy without a backup, pass --no-backup"))
+    }
+}

@@ -1,0 +1,267 @@
+//! Replaces the data directory in a restore, a move or a recovery.
+//!
+//! A process on a node prepares the new directory and drives the operation: it asks for the services to stop, and
+//! then commits. If that process dies, its lease expires and the operation is aborted. The services start only
+//! after a majority of the nodes has stored the commit or the abort, so no later leader can decide differently.
+
+use serde_derive::{Deserialize, Serialize};
+
+use super::process::ScheduledProcess;
+use super::ReleaseMachine;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::data::DataOperationKind::{Move, Recovery, Restore};
+use crate::verwalter::applications::model::data::DataOperationPhase::{
+    Aborted, Committed, Stopped, Stopping,
+};
+use crate::verwalter::applications::model::data::{
+    ActiveData, DataOperation, DataOutcome, DataRequest, RetirementReason, OPERATION_ACTION, OPERATION_LEASE,
+};
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PendingDataOperation {
+    pub operation: DataOperation,
+    target_id: String,
+    renewed_at: UnixTime,
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn run_data_operation(&mut self) {
+        let is_serving = self
+            .records
+            .data_outcome
+            .as_ref()
+            .is_some_and(|outcome| outcome.is_serving || self.is_serving());
+        if let Some(outcome) = &mut self.records.data_outcome {
+            outcome.is_serving = is_serving;
+        }
+        // The requests come last, because the reports and `is_replicated` refer to the previous schedule.
+        if let Some(pending) = self.records.data_operation.take() {
+            self.records.data_operation = self.advance_operation(pending);
+        }
+        let actions = self
+            .input
+            .actions
+            .iter()
+            .filter(|action| action.action == OPERATION_ACTION);
+        for request in actions.filter_map(|action| serde_json::from_str(action.request.as_ref()?).ok()) {
+            self.handle_data_request(request);
+        }
+    }
+
+    /// A restore also restarts the services without a volume, whose caches would not match the older data.
+    pub(super) fn is_paused(&self, process: &ScheduledProcess) -> bool {
+        let pending = self.records.data_operation.as_ref();
+        pending.is_some_and(|pending| process.spec.has_volume || pending.operation.kind != Move)
+    }
+
+    fn handle_data_request(&mut self, request: DataRequest) {
+        let id = match &request {
+            DataRequest::Begin(operation) => return self.begin_operation(operation),
+            DataRequest::Renew(id) | DataRequest::Commit(id) | DataRequest::Abort(id) => id,
+        };
+        let Some(pending) = self
+            .records
+            .data_operation
+            .as_mut()
+            .filter(|pending| pending.operation.id == *id)
+        else {
+            return;
+        };
+        match (request, pending.operation.phase) {
+            (DataRequest::Renew(_), _) => pending.renewed_at = self.now,
+            (DataRequest::Commit(_), Stopped) => pending.operation.phase = Committed,
+            (DataRequest::Abort(_), Stopping | Stopped) => pending.operation.phase = Aborted,
+            _ => {}
+        }
+    }
+
+    fn begin_operation(&mut self, operation: &DataOperation) {
+        match self.check_operation(operation) {
+            Ok(target_id) => {
+                self.effects.wake_at(self.now + OPERATION_LEASE);
+                self.effects.changes.push(format!(
+                    "services stop for a {} to {}",
+                    operation.kind, operation.target
+                ));
+                let operation = DataOperation {
+                    phase: Stopping,
+                    ..operation.clone()
+                };
+                self.records.data_operation = Some(PendingDataOperation {
+                    operation,
+                    target_id,
+                    renewed_at: self.now,
+                });
+            }
+            Err(reason) => self.record_outcome(operation, Some(reason)),
+        }
+    }
+
+    /// Returns the machine ID of the target.
+    fn check_operation(&self, operation: &DataOperation) -> Result<String, String> {
+        let (name, target, data) = (&self.input.name, &operation.target, self.records.data.as_ref());
+        let generation = data.map_or(0, |data| data.active.generation);
+        if !self.settings.replica_nodes.is_empty() {
+            return Err(format!(
+                "{name} has replicated services, whose data only their own tools can replace"
+            ));
+        }
+        if self.records.data_operation.is_some() || operation.replaced_generation != generation {
+            return Err(format!(
+                "another restore or move of {name} has begun; wait for its end"
+            ));
+        }
+        let mut runs = self.records.runs.iter();
+        if let Some((job, _)) =
+            runs.find(|(_, run)| run.is_active() && self.input.node_if_up(&run.node).is_some())
+        {
+            return Err(format!(
+                "the job {job} is running; wait for it, or run `vagga --on {name} _cancel {job}`"
+            ));
+        }
+        match (operation.kind, data, self.data_holder()) {
+            (Restore, ..) if self.data_node()? != target => {
+                return Err(format!("{target} is not the data node of {name}"))
+            }
+            (Move, Some(data), None) => {
+                return Err(format!(
+                    "the leader cannot reach {}; see `verwalter status`",
+                    data.host
+                ))
+            }
+            (Recovery, Some(data), Some(_)) => {
+                return Err(format!(
+                    "{} is reachable again, and still has the data",
+                    data.host
+                ))
+            }
+            _ => {}
+        }
+        match self
+            .input
+            .node_if_up(target)
+            .filter(|_| self.records.connected.contains_key(target))
+        {
+            Some(node) if node.is_drained && operation.kind != Restore => Err(format!(
+                "{target} is drained; choose another node, or run `verwalter drain --undo {target}`"
+            )),
+            Some(node) => Ok(node.id.clone()),
+            None => Err(format!("{target} cannot run {name} now; see `verwalter status`")),
+        }
+    }
+
+    fn advance_operation(&mut self, mut pending: PendingDataOperation) -> Option<PendingDataOperation> {
+        pending.renewed_at = pending.renewed_at.min(self.now);
+        let operation = &mut pending.operation;
+        let has_target = self
+            .input
+            .node_if_up(&operation.target)
+            .is_some_and(|node| node.id == pending.target_id);
+        match operation.phase {
+            Stopping | Stopped if self.has_elapsed(pending.renewed_at, OPERATION_LEASE) || !has_target => {
+                operation.phase = Aborted
+            }
+            _ if !self.input.is_replicated => {}
+            Stopping if self.have_services_stopped(operation) => operation.phase = Stopped,
+            Stopping | Stopped => {}
+            Committed => {
+                self.switch_data(operation, &pending.target_id);
+                return None;
+            }
+            Aborted => {
+                let reason = format!(
+                    "the {} was interrupted, and the data is unchanged",
+                    operation.kind
+                );
+                self.effects.changes.push(reason.clone());
+                self.record_outcome(operation, Some(reason));
+                return None;
+            }
+        }
+        Some(pending)
+    }
+
+    /// Only the data node is indispensable. Another node that is down or cannot apply its role has no volumes.
+    fn have_services_stopped(&self, operation: &DataOperation) -> bool {
+        let holder = self
+            .records
+            .data
+            .as_ref()
+            .filter(|_| operation.kind != Recovery)
+            .map(|data| &data.host);
+        self.input
+            .previous
+            .roles
+            .iter()
+            .all(|(host, role)| match self.input.node_if_up(host) {
+                Some(node) if node.is_applied && node.has_reported => {
+                    node.services.iter().all(|(name, counts)| {
+                        *counts == Default::default()
+                            || role.entries.get(name).is_some_and(|entry| entry.instances > 0)
+                    })
+                }
+                node => holder != Some(host) && node.is_none_or(|node| node.errors > 0),
+            })
+    }
+
+    fn switch_data(&mut self, operation: &DataOperation, target_id: &str) {
+        let DataOperation {
+            kind,
+            target,
+            generation,
+            ..
+        } = operation;
+        let mut active = ActiveData {
+            generation: *generation,
+            source: Some(operation.directory.clone()),
+            is_restored: *kind == Restore,
+            ..ActiveData::default()
+        };
+        match (kind, &self.records.data) {
+            (Move, Some(data)) => active.volumes.clone_from(&data.active.volumes),
+            (Move, None) => {}
+            (Restore | Recovery, _) => self.require_jobs(),
+        }
+        let retirement = match kind {
+            Restore => None,
+            Move => Some(RetirementReason::Moved),
+            Recovery => Some(RetirementReason::Superseded),
+        };
+        self.set_data_node(target, target_id, active, retirement);
+        self.effects.changes.push(format!(
+            "the {kind} is complete: generation {generation} of the data is on {target}"
+        ));
+        self.record_outcome(operation, None);
+    }
+
+    fn record_outcome(&mut self, operation: &DataOperation, error: Option<String>) {
+        self.records.data_outcome = Some(DataOutcome {
+            id: operation.id.clone(),
+            error,
+            is_serving: false,
+        });
+    }
+
+    /// Returns whether every service is ready and receives connections from all reachable nodes.
+    fn is_serving(&self) -> bool {
+        let previous = &self.input.previous;
+        let has_backend = |name: &String| {
+            let service = previous
+                .network
+                .as_ref()
+                .and_then(|network| network.services.get(name));
+            service.is_some_and(|service| service.nodes.values().any(|node| node.weight > 0))
+        };
+        let is_ready = |host: &String| {
+            self.input.node_if_up(host).is_none_or(|node| {
+                node.is_applied && node.is_network_applied && !self.readiness(host, |_| true).is_degraded
+            })
+        };
+        self.data_report().is_some()
+            && previous.roles.keys().all(is_ready)
+            && self
+                .records
+                .services(&self.state.running)
+                .all(|(name, _)| has_backend(name))
+    }
+}

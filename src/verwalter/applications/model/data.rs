@@ -1,0 +1,151 @@
+//! The messages between the scheduler and the nodes about an application's volumes.
+//!
+//! The *generation* counts the replacements of the data directory: each restore, move and recovery increments it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_derive::{Deserialize, Serialize};
+
+use crate::lithos_config::backup::BackupConfig;
+use crate::sys::time::UnixTime;
+
+/// The scheduler action whose argument `request` is a [`DataRequest`] as JSON text.
+pub const OPERATION_ACTION: &str = "data-operation";
+/// An operation is aborted unless the process that drives it renews it within this time.
+pub const OPERATION_LEASE: Duration = Duration::from_secs(30);
+/// Problems of backups appear under this name, which no process can have.
+pub const BACKUP_SUBJECT: &str = "volume backups";
+
+/// The field `data` of an application's status.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataStatus {
+    pub node: String,
+    pub machine_id: String,
+    pub generation: u64,
+    /// The volumes in use that are known to have existed.
+    pub volumes: BTreeSet<String>,
+    /// Whether the installation that has the data is unreachable or gone.
+    pub is_lost: bool,
+    /// The running release.
+    pub release: String,
+    pub is_backed_up: bool,
+    pub backup: BackupConfig,
+    pub last_backup_at: Option<UnixTime>,
+    pub backup_copies: BTreeSet<String>,
+    pub snapshot_request: Option<SnapshotRequest>,
+    pub operation: Option<DataOperation>,
+}
+
+/// The snapshot for which a release job waits.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SnapshotRequest {
+    pub id: String,
+    pub job: String,
+}
+
+/// Makes a directory on `target` the application's data directory.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct DataOperation {
+    pub id: String,
+    pub kind: DataOperationKind,
+    pub target: String,
+    /// The name of the directory, which is complete before the operation is committed.
+    pub directory: String,
+    pub replaced_generation: u64,
+    pub generation: u64,
+    #[serde(default)]
+    pub phase: DataOperationPhase,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DataOperationKind {
+    Restore,
+    Move,
+    Recovery,
+}
+
+impl std::fmt::Display for DataOperationKind {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DataOperationPhase {
+    #[default]
+    Stopping,
+    Stopped,
+    Committed,
+    Aborted,
+}
+
+/// The variants other than `Begin` hold the ID of the operation.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DataRequest {
+    Begin(DataOperation),
+    Renew(String),
+    Commit(String),
+    Abort(String),
+}
+
+/// The result of an operation or of a [`SnapshotRequest`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataOutcome {
+    pub id: String,
+    pub error: Option<String>,
+    /// Whether all services have become ready after the operation.
+    pub is_serving: bool,
+}
+
+/// The role variable `data`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DataAssignment {
+    Active(ActiveData),
+    /// This node's directory is outdated, and must be set aside.
+    Retired(RetirementReason),
+    Elsewhere,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ActiveData {
+    pub generation: u64,
+    /// The directory from which an operation has created this generation.
+    pub source: Option<String>,
+    /// Whether the generation has replaced an earlier one on the same node.
+    pub is_restored: bool,
+    /// The volumes that must not be created again, because they would be empty.
+    pub volumes: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RetirementReason {
+    /// The new data node has everything.
+    Moved,
+    /// The directory may have writes that exist nowhere else.
+    Superseded,
+}
+
+/// One node's report on its data directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataReport {
+    pub generation: u64,
+    pub volumes: BTreeSet<String>,
+    /// The paths of the directories that were set aside as [`RetirementReason::Superseded`].
+    pub superseded: Vec<String>,
+    /// Whether `verwalter setup` has enabled backups on the node.
+    pub has_backups: bool,
+    pub requested_snapshot: Option<DataOutcome>,
+    pub backup_errors: Vec<String>,
+    /// The time of the newest backup that each destination has.
+    pub copies: BTreeMap<String, UnixTime>,
+}

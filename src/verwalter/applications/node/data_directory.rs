@@ -1,0 +1,323 @@
+//! An application's data directory, and the work directory beside it.
+//!
+//! For `/var/lib/lithos-data/shop`, the work directory is `/var/lib/lithos-data/.shop`. It holds the snapshot for
+//! backups, and other versions of the data directory under the name `KIND-UNIXTIME-SUFFIX`.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{chown, DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::config::document::read_limited;
+use crate::lithos_config::host_resources::SandboxHostPaths;
+use crate::lithos_config::images::SandboxImageConfig;
+use crate::lithos_config::master::LithosDirectories;
+use crate::sys::fs::{btrfs, remove_tree, replace};
+use crate::sys::path::ConfinedRootDir;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::model::data::{ActiveData, RetirementReason};
+
+const GENERATION_FILE: &str = ".generation";
+/// lithos does not create the volumes in this list.
+const REQUIRED_VOLUMES_FILE: &str = ".required-volumes";
+const MAX_MARKER_BYTES: u64 = 1 << 16;
+const MAX_VOLUMES: usize = 1000;
+const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// A restore or move is still writing the directory.
+pub const PARTIAL: &str = "partial";
+/// The directory is complete and durable, and may become the data directory.
+pub const STAGED: &str = "staged";
+/// A restore has replaced the directory. The suffix is the generation of that restore.
+pub const PREVIOUS: &str = "previous";
+const MOVED: &str = "moved";
+/// Only the owner deletes such a directory.
+pub const SUPERSEDED: &str = "superseded";
+
+#[derive(Debug, Clone)]
+pub struct DataDirectory {
+    pub application: String,
+    pub path: PathBuf,
+    pub work_dir: PathBuf,
+}
+
+impl DataDirectory {
+    pub fn of(application: &str) -> Result<DataDirectory, String> {
+        let sandbox = LithosDirectories::of_this_host().sandbox_file(application);
+        match SandboxHostPaths::read(&sandbox)?.writable_paths.get(Path::new("/")) {
+            Some(path) if path.ends_with(application) => Ok(DataDirectory::at(application, path)),
+            // A directory with another name may be shared with other programs of the host.
+            _ => Err(format!(
+                "the volumes of {application} cannot be backed up or moved; set `writable-paths: {{/: DIR/{application}}}` in its sandbox"
+            )),
+        }
+    }
+
+    fn at(application: &str, path: &Path) -> DataDirectory {
+        let path = fs::read_link(path).map_or(path.into(), |target| path.with_file_name("").join(target));
+        DataDirectory {
+            application: application.into(),
+            work_dir: path.with_file_name(format!(".{application}")),
+            path,
+        }
+    }
+
+    /// Reads the sandbox's settings that include the ID maps.
+    pub fn id_maps(&self) -> Result<SandboxImageConfig, String> {
+        let path = LithosDirectories::of_this_host().sandbox_file(&self.application);
+        SandboxImageConfig::parse(&path, &read_limited(&path).map_err(io_error("read", &path))?)
+    }
+
+    pub fn snapshot_dir(&self) -> PathBuf {
+        self.work_dir.join("snapshot")
+    }
+
+    /// On btrfs, the directory is a subvolume, whose snapshots need no freeze.
+    pub fn create(&self) -> Result<(), String> {
+        if self.path.exists() {
+            return Ok(());
+        }
+        let parent = DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(self.path.with_file_name(""));
+        parent
+            .and_then(|()| btrfs::create_directory(&self.path))
+            .map_err(io_error("create", &self.path))
+    }
+
+    pub fn create_work_dir(&self) -> Result<(), String> {
+        let parent = DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(self.path.with_file_name(""));
+        parent
+            .and_then(|()| {
+                DirBuilder::new()
+                    .recursive(true)
+                    .mode(0o700)
+                    .create(&self.work_dir)
+            })
+            .map_err(io_error("create", &self.work_dir))
+    }
+
+    /// Returns the path of the version `name`, which comes from another node.
+    pub fn version(&self, name: &str) -> Result<PathBuf, String> {
+        if name.split('-').count() == 3
+            && name
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+        {
+            return Ok(self.work_dir.join(name));
+        }
+        Err(format!("invalid name of a data directory: {name:?}"))
+    }
+
+    /// Returns the names of the versions of one kind, oldest first.
+    pub fn versions(&self, kind: &str) -> Vec<String> {
+        Vec::from_iter(
+            list(&self.work_dir)
+                .into_iter()
+                .filter(|name| name.split('-').next() == Some(kind)),
+        )
+    }
+
+    pub fn expired_versions(&self, now: UnixTime) -> Vec<PathBuf> {
+        let is_expired = |name: &String| match Vec::from_iter(name.split('-'))[..] {
+            [PARTIAL | STAGED | PREVIOUS | MOVED, time, _] => time
+                .parse()
+                .is_ok_and(|secs| now.as_secs().saturating_sub(secs) > RETENTION.as_secs()),
+            _ => false,
+        };
+        list(&self.work_dir)
+            .into_iter()
+            .filter(is_expired)
+            .map(|name| self.work_dir.join(name))
+            .collect()
+    }
+
+    /// Makes `data` this node's data directory. After a power cut, the next call completes the work.
+    pub fn activate(&self, data: &ActiveData) -> Result<(), String> {
+        let generation = if data.generation > 0 {
+            format!("{}\n", data.generation)
+        } else {
+            String::new()
+        };
+        if let Some(name) = &data.source {
+            let source = self.version(name)?;
+            if source.exists() {
+                write_marker(&source, GENERATION_FILE, &generation)?;
+                if let Ok(old) = fs::metadata(&self.path) {
+                    chown(&source, Some(old.uid()), Some(old.gid()))
+                        .and_then(|()| fs::set_permissions(&source, old.permissions()))
+                        .map_err(io_error("change", &source))?;
+                }
+                self.set_aside(
+                    if data.is_restored { PREVIOUS } else { SUPERSEDED },
+                    data.generation,
+                )?;
+                self.rename(&source, &self.path)?;
+            }
+        } else {
+            self.create()?;
+            write_marker(&self.path, GENERATION_FILE, &generation)?;
+        }
+        self.create()?;
+        write_marker(
+            &self.path,
+            REQUIRED_VOLUMES_FILE,
+            &String::from_iter(data.volumes.iter().map(|name| format!("{name}\n"))),
+        )
+    }
+
+    pub fn retire(&self, reason: RetirementReason) -> Result<(), String> {
+        let kind = match reason {
+            RetirementReason::Moved => MOVED,
+            RetirementReason::Superseded => SUPERSEDED,
+        };
+        self.set_aside(kind, generation(&self.path))?;
+        self.create()
+    }
+
+    fn set_aside(&self, kind: &str, suffix: u64) -> Result<(), String> {
+        // A read error must not make the directory look empty.
+        let entries = match fs::read_dir(&self.path) {
+            Err(e) if e.kind() == ErrorKind::NotFound => return Ok(()),
+            entries => entries
+                .and_then(io::Result::<Vec<_>>::from_iter)
+                .map_err(io_error("read", &self.path))?,
+        };
+        if entries
+            .iter()
+            .all(|entry| is_marker(&entry.file_name().to_string_lossy()))
+        {
+            return remove_tree(&self.path).map_err(io_error("remove", &self.path));
+        }
+        self.create_work_dir()?;
+        self.rename(
+            &self.path,
+            &self
+                .work_dir
+                .join(format!("{kind}-{}-{suffix}", UnixTime::now().as_secs())),
+        )
+    }
+
+    /// Renames a version durably.
+    pub fn rename(&self, from: &Path, to: &Path) -> Result<(), String> {
+        fs::rename(from, to)
+            .and_then(|()| File::open(&self.work_dir)?.sync_all())
+            .and_then(|()| File::open(self.path.with_file_name(""))?.sync_all())
+            .map_err(io_error("rename", from))
+    }
+
+    /// Fails unless `dir`, the data directory or its snapshot, has the expected generation and volumes.
+    pub fn verify(&self, dir: &Path, expected: u64, required: &BTreeSet<String>) -> Result<(), String> {
+        let problem = match (generation(dir), required.difference(&volumes(dir)).next()) {
+            (found, _) if found != expected => {
+                format!("has generation {found} of the data instead of {expected}")
+            }
+            (_, Some(volume)) => format!("lacks the volume {volume}"),
+            _ => return Ok(()),
+        };
+        Err(format!(
+            "{} {problem}; mount the right disk, or run `vagga --on {} _restore`",
+            self.path.display(),
+            self.application
+        ))
+    }
+}
+
+pub fn generation(dir: &Path) -> u64 {
+    read_marker(dir, GENERATION_FILE)
+        .trim()
+        .parse()
+        .unwrap_or_default()
+}
+
+pub fn volumes(dir: &Path) -> BTreeSet<String> {
+    list(dir).into_iter().filter(|name| !is_marker(name)).collect()
+}
+
+fn is_marker(name: &str) -> bool {
+    [GENERATION_FILE, REQUIRED_VOLUMES_FILE].contains(&name)
+}
+
+fn list(dir: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .take(MAX_VOLUMES);
+    entries
+        .map(|entry| entry.file_name().to_string_lossy().into())
+        .collect()
+}
+
+/// A container may be able to replace a marker, for example with a symlink.
+fn read_marker(dir: &Path, name: &str) -> String {
+    let file = ConfinedRootDir::open(dir).and_then(|root| root.open_read(name));
+    file.and_then(|file| io::read_to_string(io::Read::take(file, MAX_MARKER_BYTES)))
+        .unwrap_or_default()
+}
+
+/// An unchanged marker is not written, so that a node with a full disk can apply its role.
+fn write_marker(dir: &Path, name: &str, text: &str) -> Result<(), String> {
+    let path = dir.join(name);
+    if read_marker(dir, name) == text {
+        return Ok(());
+    }
+    replace(&path, text.as_bytes(), 0o644).map_err(io_error("write", &path))
+}
+
+pub fn io_error<'a>(verb: &'a str, path: &'a Path) -> impl Fn(io::Error) -> String + 'a {
+    move |e| {
+        format!(
+            "cannot {verb} {}: {e}; check the disk and its free space",
+            path.display()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::fs::tests::TestTempDir;
+
+    #[test]
+    fn an_interrupted_activation_completes_and_keeps_the_old_data() {
+        for was_interrupted in [false, true] {
+            let root = TestTempDir::new();
+            let directory = DataDirectory::at("shop", &root.0.join("shop"));
+            fs::create_dir_all(directory.path.join("old")).unwrap();
+            fs::create_dir_all(directory.work_dir.join("staged-1-a/new")).unwrap();
+            if was_interrupted {
+                directory.set_aside(PREVIOUS, 4).unwrap();
+            }
+            let data = ActiveData {
+                generation: 4,
+                source: Some("staged-1-a".into()),
+                is_restored: true,
+                volumes: ["new".into()].into(),
+            };
+            for _ in 0..2 {
+                directory.activate(&data).unwrap();
+                assert_eq!(directory.verify(&directory.path, 4, &data.volumes), Ok(()));
+            }
+            let previous = directory.work_dir.join(directory.versions(PREVIOUS).concat());
+            assert_eq!(volumes(&previous), ["old".into()].into());
+
+            directory.retire(RetirementReason::Superseded).unwrap();
+            directory.activate(&data).unwrap();
+            assert!(directory.verify(&directory.path, 4, &BTreeSet::new()).is_err());
+            assert_eq!(directory.versions(SUPERSEDED).len(), 1);
+            assert!(directory.expired_versions(UnixTime::now()).is_empty());
+            assert_eq!(
+                directory.expired_versions(UnixTime::now() + 2 * RETENTION),
+                [previous]
+            );
+            assert!(directory.version("staged-1-a/../..").is_err());
+        }
+    }
+}

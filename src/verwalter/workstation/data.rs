@@ -1,0 +1,210 @@
+//! `verwalter move`, `recover` and `drain --move-data`, which give an application another data node.
+
+use super::flags::{required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER, YES};
+use super::{active_applications, select_cluster};
+use crate::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity};
+use crate::verwalter::applications::cli::cluster::ApplicationTarget;
+use crate::verwalter::applications::cli::data::{describe, require_answer, DataClient};
+use crate::verwalter::applications::node::protocol::{DataCommand, RestoreRequest};
+use crate::verwalter::provision::apply::OwnedCluster;
+use crate::verwalter::provision::{print_line, quorum};
+
+const EXIT_NO_BACKUP: i32 = 3;
+
+const MANUAL: ManPageContent = ManPageContent {
+    section: 1,
+    description: &[],
+    lists: &[(
+        "EXIT STATUS",
+        &[
+            ("0", "The application runs with its data on the new node."),
+            ("1", "A step failed, or the command was declined."),
+            ("2", "Invalid usage."),
+            ("3", "recover: the application has no backup."),
+            (
+                "11",
+                "The data is on the new node, but the services have not become ready.",
+            ),
+        ],
+    )],
+    see_also: &["verwalter(8)"],
+};
+
+pub const MOVE: WorkstationProgram = WorkstationProgram {
+    flags: &[CLUSTER],
+    positionals: &[APP, required("NODE", "The new data node")],
+    manual: MANUAL,
+    ..CliProgramSpec::new(
+        "verwalter move",
+        "moves an application's volumes to another node, with a short interruption",
+    )
+};
+
+pub const RECOVER: WorkstationProgram = WorkstationProgram {
+    flags: &[
+        CliOption::new(
+            WorkstationOption::Backup,
+            &["--backup"],
+            "The backup to restore (default: the latest)",
+        )
+        .takes("ID"),
+        CliOption::new(
+            WorkstationOption::AllowEmptyVolumes,
+            &["--allow-empty-volumes"],
+            "Start with empty volumes in place of those that the backup lacks",
+        ),
+        YES,
+        CLUSTER,
+    ],
+    positionals: &[
+        APP,
+        PositionalArg {
+            arity: PositionalArgArity::Optional,
+            ..required("NODE", "The new data node (default: one that has the backup)")
+        },
+    ],
+    manual: MANUAL,
+    ..CliProgramSpec::new(
+        "verwalter recover",
+        "restores an application's backup on another node after its data node is lost",
+    )
+};
+
+pub fn move_main() -> i32 {
+    MOVE.run(|parsed| {
+        move_data(
+            &connect(&select_cluster(&parsed)?, parsed.positional(0))?,
+            Some(parsed.positional(1)),
+        )
+    })
+}
+
+pub fn recover_main() -> i32 {
+    RECOVER.run(|parsed| recover(&parsed))
+}
+
+/// Moves the data of every application off `node`. Returns the exit code of the first move that fails.
+pub fn evacuate(selected: Option<&str>, node: &str, is_dry_run: bool) -> Result<i32, String> {
+    let cluster = OwnedCluster::select(selected)?;
+    let applications = active_applications(&cluster)?.into_iter();
+    for (name, _) in applications.filter(|(_, settings)| settings.data.as_deref() == Some(node)) {
+        print_line(&format!(
+            "{} the data of {name}",
+            if is_dry_run { "would move" } else { "moving" }
+        ));
+        let code = if is_dry_run {
+            0
+        } else {
+            move_data(&connect(&cluster, &name)?, None)?
+        };
+        if code != 0 {
+            return Ok(code);
+        }
+    }
+    Ok(0)
+}
+
+fn connect(cluster: &OwnedCluster, application: &str) -> Result<DataClient, String> {
+    match active_applications(cluster)?.get(application) {
+        None => Err(format!("unknown application {application:?}; `verwalter apps` lists the applications")),
+        Some(settings) if !settings.replica_nodes.is_empty() => {
+            Err(format!("{application} has replicated services, which copy their own data; replace the node in `replica-nodes` instead"))
+        }
+        Some(_) => DataClient::connect(ApplicationTarget {
+            application: application.into(),
+            connection: cluster.connection()?.clone(),
+            known_hosts: cluster.known_hosts(),
+            key_file: cluster.inventory.owner_key_path()?,
+        }),
+    }
+}
+
+/// Returns the reachable nodes that are not drained, with the most free space first. `requested` must be one of them.
+fn candidates<'a>(client: &'a DataClient, requested: Option<&str>) -> Result<Vec<&'a String>, String> {
+    let mut reports = Vec::from_iter(client.view.reports.values().filter(|report| !report.is_drained));
+    reports.retain(|report| requested.is_none_or(|node| node == report.node));
+    reports.sort_by_key(|report| std::cmp::Reverse(report.free_bytes));
+    match requested {
+        Some(node) if reports.is_empty() => Err(format!(
+            "node {node:?} is unknown, unreachable or drained; see `verwalter nodes`"
+        )),
+        _ => Ok(reports.into_iter().map(|report| &report.node).collect()),
+    }
+}
+
+fn no_node_error() -> String {
+    "no other node can take the data; add one with `verwalter nodes add`".into()
+}
+
+fn move_data(client: &DataClient, requested: Option<&str>) -> Result<i32, String> {
+    let source = client.data_node()?;
+    if requested == Some(source) {
+        print_line(&format!(
+            "the data of {} is already on {source}",
+            client.target.application
+        ));
+        return Ok(0);
+    }
+    let target = candidates(client, requested)?
+        .into_iter()
+        .find(|node| *node != source)
+        .ok_or_else(no_node_error)?;
+    client.run(
+        source,
+        DataCommand::Move {
+            target: target.clone(),
+        },
+    )
+}
+
+fn recover(parsed: &WorkstationArgs) -> Result<i32, String> {
+    let (cluster, application) = (select_cluster(parsed)?, parsed.positional(0));
+    let client = connect(&cluster, application)?;
+    let overview = &client.view.overview;
+    if let (Ok(node), Some(_)) = (client.data_node(), &overview.status.data) {
+        return Err(format!(
+            "the data node {node} is up, so there is nothing to recover; use `vagga --on {application} _restore` for an earlier state, or `verwalter move` for another node"
+        ));
+    }
+    let nodes = candidates(&client, parsed.positionals.get(1).map(String::as_str))?;
+    let catalog = client.catalog()?;
+    if catalog.backups.is_empty() && catalog.errors.is_empty() {
+        crate::report!("{application} has no backup; to start with empty volumes, run `verwalter new {application} --data NODE`");
+        return Ok(EXIT_NO_BACKUP);
+    }
+    let backup = catalog.find(application, parsed.last(WorkstationOption::Backup))?;
+    let target = nodes
+        .into_iter()
+        .min_by_key(|node| !backup.copies.contains_key(*node))
+        .ok_or_else(no_node_error)?;
+    let old_node = overview.status.data.as_ref().map(|data| &data.node);
+    let unreachable = old_node.filter(|node| !client.view.reports.contains_key(*node));
+    print_line(&format!(
+        "This restores backup {} on {target}.\nAll later writes will be lost.",
+        describe(backup)
+    ));
+    match unreachable {
+        _ if parsed.has(WorkstationOption::Yes) => {}
+        Some(node) => require_answer(&format!("{node} is unreachable, but could still accept writes.\nPower {node} off and remove it from DNS, then type its name: "), node)?,
+        None => require_answer("To continue, type the application's name: ", application)?,
+    }
+    if let Some(node) = unreachable.filter(|_| client.view.reports.len() * 2 <= overview.nodes.len()) {
+        quorum::exclude_lost_node(&cluster, node)?;
+    }
+    let request = RestoreRequest {
+        source: application.into(),
+        id: backup.id.clone(),
+        is_recovery: true,
+        allows_empty_volumes: parsed.has(WorkstationOption::AllowEmptyVolumes),
+    };
+    let code = client.run(target, DataCommand::Restore(request))?;
+    if let Some(note) = client.release_note(backup).filter(|_| code != 1) {
+        print_line(note.trim_end());
+    }
+    if let Some(node) = unreachable.filter(|_| code == 0) {
+        print_line(&format!(
+            "If {node} will not return, run: verwalter nodes remove {node}"
+        ));
+    }
+    Ok(code)
+}
