@@ -6,6 +6,7 @@ use super::process::{ReleaseProcess, ReleaseProcessKind};
 
 /// Returns whether `name` is a service with a volume that does not run the application's own code. A service runs
 /// that code if it comes after another service, or shares its image or a volume with a public service.
+/// A replicated database may come after another service, which elects its primary.
 pub fn is_data_store(
     name: &str,
     processes: &BTreeMap<&str, &ReleaseProcess>,
@@ -21,7 +22,7 @@ pub fn is_data_store(
     let (mut visited, mut pending) = (BTreeSet::new(), Vec::from_iter(&store.after));
     while let Some(name) = pending.pop() {
         match processes.get(&**name) {
-            Some(dependency) if is_service(dependency) => return false,
+            Some(dependency) if is_service(dependency) && !store.is_replicated => return false,
             Some(job) if visited.insert(name) => pending.extend(&job.after),
             _ => {}
         }

@@ -3,4 +3,5 @@
 pub mod data_store;
 pub mod job_schedule;
 pub mod process;
+pub mod replicas;
 pub mod time_zone;

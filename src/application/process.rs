@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::job_schedule;
+use super::{job_schedule, replicas};
 
 /// The name of the release variable that holds [`ReleaseProcesses`].
 pub const PROCESSES_VARIABLE: &str = "processes";
@@ -76,6 +76,9 @@ pub struct ReleaseProcess {
     /// Whether two instances of the service must never run at the same time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub once: bool,
+    /// Whether each replica node runs one instance with its own volumes. `instances` is then 1.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_replicated: bool,
     /// The services that must be ready, and the jobs that must have succeeded, before the process starts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
@@ -107,6 +110,15 @@ pub struct ReleaseProcess {
 }
 
 impl ReleaseProcess {
+    /// Returns the number of instances in an application with this many replica nodes.
+    pub fn total_instances(&self, replica_nodes: usize) -> u32 {
+        if self.is_replicated {
+            replica_nodes as u32
+        } else {
+            self.instances
+        }
+    }
+
     /// Returns the entries of `environ`, `secrets` and `secret_variables`.
     pub fn variables(&self) -> impl Iterator<Item = (&String, &String)> {
         self.environ
@@ -212,6 +224,9 @@ fn validate_process(name: &str, process: &ReleaseProcess, all: &ReleaseProcesses
     }
     if process.once && process.instances > 1 {
         return Err("a service in `once` cannot have several instances; set `instances` to 1".into());
+    }
+    if process.is_replicated {
+        replicas::validate(name, process, all)?;
     }
     if process.port == Some(0) {
         return Err("invalid port 0; use a port from 1 to 65535".into());

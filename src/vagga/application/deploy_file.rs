@@ -53,6 +53,8 @@ keys! {
         ports: BTreeMap<String, u16>,
         /// Services that must never run twice at the same time.
         once: Vec<String>,
+        /// Services that run one instance, with its own volumes, on each of the sandbox's `replica-nodes`.
+        replicated: Vec<String>,
         /// Public services whose new instance starts before the old one stops, although both write to one volume.
         start_first: Vec<String>,
         /// Memory limit of one instance by service, job or command, such as `512Mi` or `1.5G`.

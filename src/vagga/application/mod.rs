@@ -41,6 +41,7 @@ mod project_files;
 mod public_service;
 mod readiness;
 pub mod release;
+mod replicas;
 pub mod restore;
 mod rules;
 pub mod secret;

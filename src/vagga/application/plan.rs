@@ -398,6 +398,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         for (index, name) in config.start_first.iter().enumerate() {
             file.check_name(&["start-first", &index.to_string()], "service", name, &services)?;
         }
+        super::replicas::check(file, &services)?;
         for (index, name) in config.once.iter().enumerate() {
             file.check_name(&["once", &index.to_string()], "service", name, &services)?;
             if config.instances.get(name).is_some_and(|count| *count > 1) {
@@ -417,6 +418,10 @@ impl<'a> ReleasePlanner<'a, '_> {
                 .or(replicas)
                 .unwrap_or(1);
             process.release.once = config.once.contains(&process.name);
+            if config.replicated.contains(&process.name) {
+                process.release.is_replicated = true;
+                process.release.instances = process.release.instances.min(1);
+            }
         }
         self.processes.retain(|process| process.release.instances > 0);
         if self.processes.is_empty() {
@@ -492,6 +497,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             jobs: _,
             schedule: _,
             once: _,
+            replicated: _,
             // `job_times` applies these keys.
             timeout: _,
             time_zone: _,

@@ -78,6 +78,7 @@ pub fn adapt(
         if !process.is_service() {
             continue;
         }
+        super::replicas::set_hostname(process);
         readiness::assign(process, context)?;
         if !context.follows_compose(process) {
             servers::accept_connections(process, &context.file.name);

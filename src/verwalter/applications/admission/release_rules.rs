@@ -112,10 +112,19 @@ pub fn check_sandbox(
         }
         (_, None) => return Ok(()),
     };
+    let replicated = processes.iter().find(|(_, process)| process.is_replicated);
+    if let Some((name, _)) = replicated.filter(|_| settings.replica_nodes.is_empty()) {
+        return Err(format!(
+            "{name} is replicated, but sandbox {application} has no `replica-nodes`; ask the cluster's owner to \
+             list the nodes under `application` in the sandbox"
+        ));
+    }
     let services = processes
         .values()
         .filter(|process| process.kind == ReleaseProcessKind::Service);
-    let instances: u64 = services.map(|service| u64::from(service.instances)).sum();
+    let instances: u64 = services
+        .map(|service| u64::from(service.total_instances(settings.replica_nodes.len())))
+        .sum();
     if instances > settings.max_instances.into() {
         return Err(format!(
             "the release has {instances} instances, but {application} is limited to {}; reduce `instances`, or \
@@ -149,6 +158,7 @@ pub fn has_0_11_format(processes: &ReleaseProcesses) -> bool {
     processes.values().all(|one| {
         !one.has_private_config
             && !one.stops_first
+            && !one.is_replicated
             && one.volumes.is_empty()
             && one.time_zone.is_none()
             && one.timeout_secs.is_none()

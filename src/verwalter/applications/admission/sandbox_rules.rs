@@ -168,6 +168,7 @@ fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
     }
     ApplicationSubnet::parse(&settings.network)?;
     validate_bridge(&settings.bridge)?;
+    super::replica_rules::validate(settings)?;
     sites::validate(&settings.domains, &settings.sites)?;
     for (domain, service) in &settings.domains {
         if !service.is_empty() && !is_process_name(service) {

@@ -95,10 +95,9 @@ fn verify(view: &ApplicationClusterView, name: &str, is_stopped: bool) -> Result
     if let Some((node, _)) = instances(name, view).next() {
         return Err(format!("{name} has not exited on {node}"));
     }
-    let mut nodes = overview
-        .nodes
-        .keys()
-        .filter(|node| !process.has_volume || overview.data_node.as_ref() == Some(node));
+    let mut nodes = overview.nodes.keys().filter(|node| {
+        !process.has_volume || process.is_replicated || overview.data_node.as_ref() == Some(node)
+    });
     match nodes.find(|node| {
         view.reports
             .get(*node)

@@ -1,6 +1,7 @@
 //! Checks the applications of a configuration before anything is sent.
 
 use crate::lithos_config::sandbox::SandboxConfig;
+use crate::verwalter::applications::admission::replica_rules::check_order;
 use crate::verwalter::applications::admission::sandbox_rules::{
     parse_directory, validate_directory, SANDBOXES_DIR,
 };
@@ -15,12 +16,7 @@ pub fn check_configuration(
     let dir = options.path.join(SANDBOXES_DIR);
     let sandboxes = parse_directory(&dir)?;
     if let Some(setting) = sandboxes.iter().find_map(setting_since_0_13) {
-        let nodes = preflight
-            .nodes_before_0_13
-            .clone()
-            .unwrap_or([preflight.node.clone()].into());
-        require_version("0.13.0", nodes)
-            .map_err(|reason| format!("{}: {setting}: {reason}", dir.display()))?;
+        require_0_13(preflight).map_err(|reason| format!("{}: {setting}: {reason}", dir.display()))?;
     }
     if let Some(setting) = sandboxes.iter().find_map(setting_since_0_12) {
         require_0_12(preflight).map_err(|reason| format!("{}: {setting}: {reason}", dir.display()))?;
@@ -32,6 +28,10 @@ pub fn check_configuration(
     };
     if !applications.is_empty() && !outdated.is_empty() {
         return Err(outdated_error(&outdated));
+    }
+    for (name, settings) in &applications {
+        check_replica_nodes(name, &settings.replica_nodes, preflight)
+            .map_err(|problem| format!("{}/{name}.yaml: {problem}", dir.display()))?;
     }
     for name in &options.removed_applications {
         if applications.contains_key(name) {
@@ -61,6 +61,30 @@ pub fn check_configuration(
         )),
         None => Ok(()),
     }
+}
+
+/// Checks a change to an existing application. A cluster that is being rebuilt may get its nodes later.
+fn check_replica_nodes(
+    name: &str,
+    nodes: &[String],
+    preflight: &DeployPreflightResponse,
+) -> Result<(), String> {
+    let Some(active) = preflight
+        .configuration
+        .as_ref()
+        .filter(|active| active.applications.contains_key(name))
+    else {
+        return Ok(());
+    };
+    let current = &active.applications[name].replica_nodes;
+    let is_known = |node: &String| {
+        current.contains(node) || *node == preflight.node || preflight.other_nodes.contains_key(node)
+    };
+    if let Some(node) = nodes.iter().find(|node| !is_known(node)) {
+        return Err(format!("`replica-nodes` lists {node:?}, which is not a reachable node; `verwalter nodes` lists the nodes"));
+    }
+    let has_release = active.startup_fingerprints.contains_key(name);
+    check_order(current.iter().enumerate().filter(|_| has_release), nodes)
 }
 
 /// Returns a setting for which a node with 0.11 would reject the whole sandbox.
@@ -112,6 +136,11 @@ pub fn require_0_12(preflight: &DeployPreflightResponse) -> Result<(), String> {
             .clone()
             .unwrap_or([preflight.node.clone()].into()),
     )
+}
+
+pub fn require_0_13(preflight: &DeployPreflightResponse) -> Result<(), String> {
+    let nodes = preflight.nodes_before_0_13.clone();
+    require_version("0.13.0", nodes.unwrap_or([preflight.node.clone()].into()))
 }
 
 pub fn outdated_error(nodes: &str) -> String {

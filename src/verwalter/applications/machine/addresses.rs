@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use super::ReleaseMachine;
+use crate::application::replicas::is_replica_name;
 
 const FIRST_BYTE: u8 = 2;
 const LAST_BYTE: u8 = 254;
@@ -28,9 +29,11 @@ impl ReleaseMachine<'_> {
             return Ok(address(*byte));
         }
         let free = (FIRST_BYTE..=LAST_BYTE).find(|byte| numbers.values().all(|used| used != byte));
-        let retired = numbers
-            .iter()
-            .filter(|(owner, _)| releases.values().all(|release| !release.contains_key(*owner)));
+        let retired = numbers.iter().filter(|(owner, _)| {
+            !releases.values().flatten().any(|(name, process)| {
+                name == *owner || process.spec.is_replicated && is_replica_name(owner, name)
+            })
+        });
         let byte = free
             .or(retired.map(|(_, byte)| *byte).min())
             .ok_or("its network has no free service address; remove services")?;

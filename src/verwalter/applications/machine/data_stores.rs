@@ -70,6 +70,10 @@ impl ReleaseMachine<'_> {
 
     /// Returns the release whose definition of a data store was scheduled last.
     fn scheduled_version(&self, name: &str) -> &str {
+        let running = self.records.service(&self.state.running, name);
+        if running.is_some_and(|service| self.has_replica_with_image(name, &service.spec.image)) {
+            return &self.state.running;
+        }
         let mut roles = self.input.previous.roles.values();
         let scheduled = roles.find_map(|role| {
             let image = &role.entries.get(name)?.image;
@@ -139,6 +143,7 @@ impl ReleaseMachine<'_> {
             };
             let current = self.records.release(version);
             if !self.is_data_store(current, name)
+                || self.has_replica_with_image(name, &old.spec.image)
                 || !data_store::is_image_change(&current[name].spec, &old.spec)
             {
                 continue;

@@ -58,6 +58,7 @@ impl ReleaseMachine<'_> {
             role.images = self.records.images(&version).cloned().collect();
             roles.insert(host, role);
         }
+        self.finish_replica_entries(&mut roles);
         Ok(roles)
     }
 

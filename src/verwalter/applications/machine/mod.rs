@@ -19,6 +19,8 @@ pub mod placement;
 mod prepare;
 mod process;
 mod removal;
+mod replica_updates;
+mod replicas;
 mod requests;
 mod rollout;
 mod state;
@@ -80,6 +82,8 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
         machine.prepare();
     }
     machine.keep_recovered_data_stores();
+    machine.assign_replicas();
+    machine.observe_replica_restarts();
     machine.place_services(placer)?;
     if !is_suspended {
         machine.judge_running_release();

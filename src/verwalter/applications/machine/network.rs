@@ -8,6 +8,7 @@ use super::process::ScheduledRelease;
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
 use crate::application::process::ReleaseProcessKind;
+use crate::application::replicas::replica_name;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::model::variables::{
     ApplicationNetwork, NetworkService, ScheduledProcessKind, ServiceInstancesOnNode, ServiceRollout,
@@ -80,6 +81,7 @@ impl ReleaseMachine<'_> {
                 service.rollout = self.service_rollout(name, service);
             }
         }
+        self.add_replica_names(&mut services)?;
         self.report_closed_entrances(&services);
         Ok(ApplicationNetwork {
             network: self.settings.network.clone(),
@@ -90,6 +92,31 @@ impl ReleaseMachine<'_> {
             maintenance: self.settings.maintenance.clone(),
             sites: self.settings.sites.clone(),
         })
+    }
+
+    /// Adds a service with a single instance for each replica. The nodes forward to that instance whether or not
+    /// it is ready, and the address stays the same when the replica's node is replaced.
+    fn add_replica_names(&mut self, services: &mut BTreeMap<String, NetworkService>) -> Result<(), String> {
+        let replicated = services
+            .iter()
+            .filter(|(name, _)| self.is_replicated_service(name));
+        for (name, service) in
+            Vec::from_iter(replicated.map(|(name, service)| (name.clone(), service.clone())))
+        {
+            for number in 0..self.replica_count() {
+                let (own_name, mut replica) = (replica_name(&name, number), service.clone());
+                replica.address = self.service_address(&own_name)?;
+                replica
+                    .nodes
+                    .retain(|host, _| self.replicas().any(|assigned| assigned == (number, host)));
+                for (host, node) in &mut replica.nodes {
+                    node.address = self.node_addresses(host, &format!("{name}:replica"), 1)?[0];
+                    node.weight = 1;
+                }
+                services.insert(own_name, replica);
+            }
+        }
+        Ok(())
     }
 
     /// The result outlasts the rollout until the last old instance has stopped.

@@ -23,8 +23,10 @@ pub struct PlacementRequest {
     pub service: String,
     pub instances: u32,
     pub once: bool,
-    /// Whether all instances must run on the only node in `hosts`.
+    /// Whether every node in `hosts` runs `instances`, which never move.
     pub has_volume: bool,
+    /// Whether `hosts` has the replica nodes instead of the data node.
+    pub is_replicated: bool,
     /// The memory to reserve for each instance.
     pub memory_mib: Option<u64>,
     pub hosts: Vec<String>,
@@ -69,7 +71,9 @@ impl ReleaseMachine<'_> {
         let hosts = Vec::from_iter(hosts.cloned());
         let has_node_returned = self.track_vacated_nodes(&hosts);
         for (name, mut request) in self.wanted_services() {
-            if !request.has_volume {
+            if self.is_replicated_service(&name) {
+                self.pin_to_replica_nodes(&mut request);
+            } else if !request.has_volume {
                 // Moving a single instance would restart it without any gain in availability.
                 request.rebalance = has_node_returned && request.instances > 1;
                 request.hosts.clone_from(&hosts);

@@ -53,6 +53,9 @@ impl ReleaseMachine<'_> {
         for (name, process) in &release {
             if process.spec.kind == ReleaseProcessKind::Job {
                 is_prepared &= self.make_available(name, &mut walk);
+            } else if process.spec.is_replicated && self.is_new_service(name) {
+                // A rollout would start one replica, which cannot become ready without the others.
+                is_prepared &= self.make_available(name, &mut walk);
             } else if process.is_active_service() && self.is_new_service(name) {
                 is_prepared &= self.start_dependencies(process, &mut walk);
             }

@@ -42,6 +42,7 @@ impl ScheduledProcess {
             image,
             has_private_config,
             stops_first,
+            is_replicated,
             memory,
             environ,
             secrets,
@@ -76,7 +77,7 @@ impl ScheduledProcess {
             keeps_surge: false,
             drains: false,
             awaits_exits: false,
-            stops_first: is_daemon && *stops_first,
+            stops_first: is_daemon && (*stops_first || *is_replicated),
             revision: restart.clone().filter(|_| is_daemon),
             memory: *memory,
             environ: environ.clone(),
@@ -88,20 +89,7 @@ impl ScheduledProcess {
 
     /// Returns an entry that does not depend on how the variables are grouped into sets.
     fn expanded_entry(&self, sets: Option<&VariableSets>) -> ScheduledProcessEntry {
-        let mut entry = self.entry("", ScheduledProcessKind::Daemon);
-        for set in entry
-            .variable_sets
-            .drain(..)
-            .filter_map(|digest| sets?.get(&digest))
-        {
-            let variables = match set.field {
-                VariableField::Environ => &mut entry.environ,
-                VariableField::Secrets => &mut entry.secrets,
-                VariableField::SecretVariables => &mut entry.secret_variables,
-            };
-            variables.extend(set.values.clone());
-        }
-        entry
+        expand_variables(self.entry("", ScheduledProcessKind::Daemon), sets)
     }
 
     /// Identifies the code and the environment. Schedules store this text, so another encoding would repeat jobs.
@@ -119,6 +107,26 @@ impl ScheduledProcess {
         }
         parts.to_string()
     }
+}
+
+/// Replaces the references to variable sets with their variables.
+pub fn expand_variables(
+    mut entry: ScheduledProcessEntry,
+    sets: Option<&VariableSets>,
+) -> ScheduledProcessEntry {
+    for set in entry
+        .variable_sets
+        .drain(..)
+        .filter_map(|digest| sets?.get(&digest))
+    {
+        let variables = match set.field {
+            VariableField::Environ => &mut entry.environ,
+            VariableField::Secrets => &mut entry.secrets,
+            VariableField::SecretVariables => &mut entry.secret_variables,
+        };
+        variables.extend(set.values.clone());
+    }
+    entry
 }
 
 /// Returns the processes that `name` comes after, directly or through others.

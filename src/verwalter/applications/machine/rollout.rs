@@ -156,7 +156,7 @@ impl ReleaseMachine<'_> {
             })
     }
 
-    fn is_placed(&self, service: &str, host: &str) -> bool {
+    pub(super) fn is_placed(&self, service: &str, host: &str) -> bool {
         self.placements
             .get(service)
             .is_some_and(|placement| placement.placed.contains_key(host))
@@ -199,6 +199,7 @@ impl ReleaseMachine<'_> {
             .filter_map(|host| self.input.previous_entry(host, service));
         match healthy.next() {
             None => 1,
+            Some(_) if self.is_replicated_service(service) => 1,
             Some(entry) if entry.surge => usize::MAX,
             Some(_) => self
                 .placements
@@ -210,6 +211,9 @@ impl ReleaseMachine<'_> {
     fn update_next_nodes(&mut self, rollout: &mut Rollout, changed: &BTreeSet<String>, pending: &[String]) {
         let mut batch: Vec<&String> = Vec::new();
         for host in pending.iter().filter(|host| self.has_images(host, &rollout.to)) {
+            if self.replica_wait_reason(host, changed).is_some() {
+                continue;
+            }
             let has_capacity = |service: &String| {
                 batch
                     .iter()
@@ -218,13 +222,18 @@ impl ReleaseMachine<'_> {
                     < self.max_parallel_nodes(rollout, service)
             };
             let mut services = changed.iter().filter(|service| self.is_placed(service, host));
-            if batch.is_empty() || !rollout.updated_nodes.is_empty() && services.all(has_capacity) {
+            if batch.is_empty()
+                || self.are_changed_replicas_down(host, changed)
+                || !rollout.updated_nodes.is_empty() && services.all(has_capacity)
+            {
                 batch.push(host);
             }
         }
         if batch.is_empty() {
             rollout.wait_reason = pending.iter().find_map(|host| {
-                let (image, fraction) = self.missing_image(host, &rollout.to)?;
+                let Some((image, fraction)) = self.missing_image(host, &rollout.to) else {
+                    return self.replica_wait_reason(host, changed);
+                };
                 Some(format!(
                     "image {image} is not on {host} ({:.0} %) yet",
                     fraction * 100.0

@@ -15,6 +15,8 @@ use super::jobs::JobRun;
 use super::placement::VacatedNode;
 use super::process::{ScheduledRelease, VariableSets};
 use super::removal::RetainedState;
+use super::replica_updates::ReplicaRestart;
+use super::replicas::ReplicaRecord;
 use super::timers::CommandTimer;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::model::data::DataOutcome;
@@ -165,6 +167,12 @@ pub struct ApplicationRecords {
     /// The nodes whose outage has moved instances.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub vacated_nodes: BTreeMap<String, VacatedNode>,
+    /// The current and former replicas by node.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replicas: BTreeMap<String, ReplicaRecord>,
+    /// Indexed by service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replica_restarts: BTreeMap<String, ReplicaRestart>,
 
     pub data: Option<DataNodeRecord>,
     /// The node and the time of an `action APP data` that waits for the node's next report.

@@ -66,6 +66,8 @@ pub struct ApplicationReportProcess {
     pub instances: u32,
     pub has_volume: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_replicated: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_stopped: bool,
     /// For a `run-` command, the services and jobs whose variables and volumes it has. A node of 0.11 does not send
     /// this field.

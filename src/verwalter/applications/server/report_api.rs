@@ -115,6 +115,7 @@ pub fn handle_request(
             ScheduledApplicationState::default()
         });
     let settings = process.applications.get(application);
+    let replica_nodes = settings.map_or(0, |settings| settings.replica_nodes.len());
     let mut lithos = instance_reader(process);
     let mut instances = lithos.poll(|_| true, now);
     let releases = process.store.releases.for_application(application).into_iter();
@@ -152,9 +153,12 @@ pub fn handle_request(
         .flat_map(|rollout| [&rollout.from, &rollout.to]);
     for version in report.status.preparing.iter().chain(rollout) {
         if let Some(release) = process.store.releases.get(&format!("{application}/{version}")) {
-            report
-                .processes
-                .extend(describe_processes(release, &process.store, &scheduled.roles));
+            report.processes.extend(describe_processes(
+                release,
+                &process.store,
+                &scheduled.roles,
+                replica_nodes,
+            ));
         }
     }
     // After a failed first release, no version is current, but its database may be running.
@@ -162,7 +166,7 @@ pub fn handle_request(
         report.processes.is_empty(),
         process.store.releases.for_application(application).first(),
     ) {
-        report.processes = describe_processes(newest, &process.store, &scheduled.roles);
+        report.processes = describe_processes(newest, &process.store, &scheduled.roles, replica_nodes);
     }
     report.job_output = job_output(&report, application);
     Ok(HttpResponse::json(&report))
@@ -214,6 +218,7 @@ fn describe_processes(
     release: &SignedReleaseManifest,
     store: &ImageStore,
     roles: &BTreeMap<String, ApplicationRoleVariables>,
+    replica_nodes: usize,
 ) -> BTreeMap<String, ApplicationReportProcess> {
     let placement = |name: &str| {
         let counts = roles
@@ -226,7 +231,8 @@ fn describe_processes(
     let described = release.processes().into_iter().flatten().map(|(name, process)| {
         let description = ApplicationReportProcess {
             kind: process.kind,
-            instances: process.instances,
+            instances: process.total_instances(replica_nodes),
+            is_replicated: process.is_replicated,
             has_volume: process.has_volume,
             is_stopped: stopped.contains(name),
             runs_as: with_volumes.as_ref().and_then(|all| runs_as(name, all)),

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::report_api;
 use crate::application::process::{DeployedApplication, RULES_VARIABLE};
+use crate::application::replicas::check_conversion;
 use crate::cluster::ClockReading;
 use crate::http::{HttpRequest, HttpResponse};
 use crate::lithos_config::host_resources::SandboxHostPaths;
@@ -120,6 +121,9 @@ pub fn check_volumes(
             continue;
         }
         let old = with_volumes(running)?;
+        if let Some(new) = release.processes() {
+            check_conversion(&old, new).map_err(|reason| (409, reason))?;
+        }
         if old.values().all(|process| process.volumes.is_empty()) {
             continue;
         }

@@ -26,7 +26,7 @@ use crate::sys::fs::{DirWalkEntry, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::admission::release_rules::{has_0_11_format, SKIP_BACKUP_VARIABLE};
-use crate::verwalter::applications::client::configuration::require_0_12;
+use crate::verwalter::applications::client::configuration::{require_0_12, require_0_13};
 use crate::verwalter::applications::model::variable_sets;
 use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::{
@@ -299,6 +299,9 @@ impl ScannedReleaseFiles {
         if has_processes {
             replace_image_keys(&mut variables, &names);
             let processes = variable_sets::unpack(&variables)?;
+            if processes.values().any(|process| process.is_replicated) {
+                require_0_13(preflight).map_err(|reason| format!("replicated: {reason}"))?;
+            }
             if !has_0_11_format(&processes) {
                 require_0_12(preflight)?;
                 // A custom scheduler expects the variables in each process.

@@ -106,19 +106,20 @@ fn check_toolbox_action(button: &Value, state: &Value, schedule: &Map<String, Va
         return None;
     }
     match button["action"].as_str().unwrap_or_default() {
-        action @ ("data" | "drain" | "off") if !button["host"].is_string() => {
+        action @ ("data" | "drain" | "off" | "replica") if !button["host"].is_string() => {
             Some(format!("action {action:?} needs host=NODE"))
         }
         "balance" | "drain" | "off" | OPERATION_ACTION => None,
         "move" => check_move(role, button, state).err(),
         "data" => check_data(role, button, state, schedule),
+        "replica" => check_replica(role, button, state, schedule),
         "rolling-restart" => check_operation("restart", role, state, schedule),
         "rolling-rollback" => check_operation("rollback", role, state, schedule),
         "retry" => Some(format!(
             "action \"retry\" needs the version that was rolled back; use `verwalter retry {role}`"
         )),
         action => Some(format!(
-            "unknown action {action:?}; this scheduler handles balance, data, drain, move, off, retry, \
+            "unknown action {action:?}; this scheduler handles balance, data, drain, move, off, replica, retry, \
              rolling-restart and rolling-rollback"
         )),
     }
@@ -131,22 +132,45 @@ fn check_data(role: &str, button: &Value, state: &Value, schedule: &Map<String, 
         let records = &memory["applications"][role];
         records["data"]["host"] == *host || records["data_confirmation"][0] == *host
     });
-    let mut peers = state["peers"].as_object().into_iter().flat_map(Map::values);
-    let is_up = state["current_host"] == *host
-        || peers.any(|peer| peer["hostname"] == *host && peer["alive"] == true);
     if state["applications"][role].is_null() {
         Some(format!(
             "{role:?} is not an application; to move the volume of another role, use the action \"move\""
         ))
     } else if configured != host && !is_recorded {
         Some(format!("the sandbox of {role} does not name {host} as `data`; change sandboxes/{role}.yaml and deploy the configuration first"))
-    } else if !is_up || !is_recorded {
+    } else if !is_up(host, state) || !is_recorded {
         Some(format!(
             "node {host} is not up; `verwalter nodes` lists the nodes"
         ))
     } else {
         None
     }
+}
+
+fn is_up(host: &Value, state: &Value) -> bool {
+    let mut peers = state["peers"].as_object().into_iter().flat_map(Map::values);
+    state["current_host"] == *host || peers.any(|peer| peer["hostname"] == *host && peer["alive"] == true)
+}
+
+/// Returns an error message unless `action APP replica host=NODE` has given that node its replica.
+fn check_replica(role: &str, button: &Value, state: &Value, schedule: &Map<String, Value>) -> Option<String> {
+    let host = &button["host"];
+    let mut nodes = state["applications"][role]["replica_nodes"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let Some(number) = nodes.position(|node| node == host) else {
+        return Some(format!("the sandbox of {role} does not list {host} in `replica-nodes`; change sandboxes/{role}.yaml and deploy the configuration first"));
+    };
+    if !is_up(host, state) {
+        return Some(format!(
+            "node {host} is not up; `verwalter nodes` lists the nodes"
+        ));
+    }
+    let records = &schedule.get(STATE_KEY).unwrap_or(&Value::Null)["applications"][role]["replicas"];
+    let record = &records[host.as_str().unwrap_or_default()];
+    (record["number"] != number || record["is_retired"] == true)
+        .then(|| format!("cannot start replica {number} of {role} on {host}; see `verwalter status`"))
 }
 
 /// Returns an error message unless `toolbox/operations` has recorded the restart or rollback of `role`.

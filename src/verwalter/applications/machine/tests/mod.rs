@@ -5,6 +5,7 @@
 mod cluster;
 mod faults;
 mod node;
+mod replicas;
 
 use std::time::Duration;
 

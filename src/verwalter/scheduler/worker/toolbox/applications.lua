@@ -27,12 +27,15 @@ local FAILOVER_GRACE_SECONDS = 3
 local function place_service(plan, name, request)
     local key, needs = name .. "/" .. request.service, request.memory_mib and { memory = request.memory_mib }
     if request.has_volume then
-        local host = request.hosts[1]
-        local placed = { [host] = request.instances }
-        if plan.nodes[host] then
-            plan.room:take(key, needs, placed)
-            plan.load[host] = (plan.load[host] or 0) + request.instances
-            plan.held[key] = ("it stays with its data; to move it, change `data` in the sandbox of %s"):format(name)
+        local placed, reachable = {}, {}
+        for _, host in ipairs(request.hosts or {}) do
+            placed[host] = request.instances
+            if plan.nodes[host] then reachable[host], plan.load[host] = request.instances, (plan.load[host] or 0) + request.instances end
+        end
+        if next(reachable) then
+            local setting = request.is_replicated and "replica-nodes" or "data"
+            plan.room:take(key, needs, reachable)
+            plan.held[key] = ("it stays with its data; to move it, change `%s` in the sandbox of %s"):format(setting, name)
         end
         return { placed = placed, serving = placed }
     end
