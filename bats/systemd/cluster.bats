@@ -218,11 +218,12 @@ has_stopped_everything() {
     keys=$(on alpha sh -c 'cat /etc/orchestration.key /var/lib/verwalter/wireguard.key; sed -n 5p /etc/lithos/keys/cluster' | grep .)
     [ "$(wc -l <<<"$keys")" -eq 3 ]
     run -0 on alpha apt-get purge -y orchestration
-    for kept in /var/lib/lithos-data /var/lib/lithos /etc/{lithos,verwalter} Caddy 'the user app'; do
+    for kept in /var/lib/lithos-data /var/lib/lithos /etc/{lithos,verwalter} Caddy 'the user '{app,verwalter-backup}; do
         contains "$output" "keeping $kept"
     done
     run -1 on alpha grep -rlF --devices=skip "$keys" /etc /var /root /tmp
     run -0 on alpha find /etc /var/lib -name '*verwalter*' -o -name '*cantal*' -o -name '*orchestration*' -o -name vagga
+    # The other nodes store the backups of the data node, so no backup password stays here.
     [ "$output" = /etc/verwalter ]
     [ -n "$(rows migrations)" ]
 

@@ -10,6 +10,8 @@ pub enum FailingDaemonComponent {
     Cantal,
     /// Image distribution has failed or is misconfigured.
     Distribution,
+    /// The leader cannot save or verify the off-site backup of the configuration and releases.
+    ClusterBackup,
     /// The cluster key cannot be reloaded.
     ClusterKey,
     /// Two nodes have the same hostname.
@@ -41,6 +43,7 @@ impl FailingDaemonComponent {
             Self::Isolated => "alone",
             Self::Cantal => "cantal",
             Self::Distribution => "carrier",
+            Self::ClusterBackup => "cluster-backup",
             Self::ClusterKey => "cluster-key",
             Self::Hostname => "hostname",
             Self::Logs => "logs",
@@ -68,6 +71,7 @@ impl FailingDaemonComponent {
             | Self::MisplacedDaemon
             | Self::Vote => true,
             Self::Isolated
+            | Self::ClusterBackup
             | Self::Distribution
             | Self::Hostname
             | Self::Logs

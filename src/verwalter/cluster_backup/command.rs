@@ -1,13 +1,29 @@
 //! `verwalter cluster-backup`, which runs on a node. Secrets arrive as JSON on standard input.
 
+use std::path::Path;
+
 use serde::de::DeserializeOwned;
 
 use super::node_files::ClusterBackupSetup;
-use crate::cli::{CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind};
+use super::{restore, save, storage};
+use crate::cli::{
+    CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
+};
 use crate::verwalter::applications::backups::repository::ResticRepository;
 use crate::verwalter::applications::backups::settings::{BackupSettings, STORAGE_USER};
+use crate::verwalter::mesh::DEFAULT_STORAGE_DIR;
+use crate::verwalter::provision::print_line;
+
+const MAX_ERROR_CHARS: usize = 1000;
 
 pub const TOOL: CliProgramSpec<()> = CliProgramSpec {
+    flags: &[CliOption::new(
+        (),
+        &["--storage-dir"],
+        "Directory for persistent state (default /var/lib/verwalter)",
+    )
+    .takes("DIR")],
+    value_completions: &[("DIR", ShellCompletionKind::Files)],
     positionals: &[PositionalArg {
         name: "ACTION",
         arity: PositionalArgArity::Rest,
@@ -25,7 +41,24 @@ pub fn main() -> i32 {
 }
 
 fn run(parsed: &ParsedArgs<()>) -> Result<i32, String> {
+    let storage_dir = Path::new(parsed.last(()).unwrap_or(DEFAULT_STORAGE_DIR));
     match Vec::from_iter(parsed.positionals.iter().map(String::as_str))[..] {
+        [] if !BackupSettings::are_installed() || !nix::unistd::geteuid().is_root() => {
+            return Err("run this command as root on a node, after `verwalter setup --backup-to URL`".into())
+        }
+        [] => {
+            save::run(storage_dir, true)?;
+            print_line("saved the configuration, keys and releases off-site");
+        }
+        ["refresh"] => {
+            crate::sys::inheritance::lower_priority();
+            // The daemon reads the error only after this process has exited, so it must fit into the pipe.
+            save::run(storage_dir, false)
+                .map_err(|reason| String::from_iter(reason.chars().take(MAX_ERROR_CHARS)))?;
+        }
+        ["test-storage"] => storage::test(&read_input()?)?,
+        ["download"] => print_line(&restore::download(read_input()?)?),
+        ["install-images", application] => restore::install_images(application, storage_dir)?,
         ["install"] => read_input::<ClusterBackupSetup>()?.install()?,
         ["test-nodes", ref names @ ..] => test_nodes(names)?,
         _ => return Ok(TOOL.usage_error("expected no arguments")),

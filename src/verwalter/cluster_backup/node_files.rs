@@ -7,7 +7,8 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::verwalter::applications::backups::settings::{
-    BackupSettings, KNOWN_HOSTS_FILE, OFF_SITE_KEY_FILE, PASSWORD_FILE, SETTINGS_FILE,
+    BackupSettings, OffSiteStorage, KNOWN_HOSTS_FILE, OFF_SITE, OFF_SITE_KEY_FILE, PASSWORD_FILE,
+    SETTINGS_FILE,
 };
 use crate::verwalter::provision::{read_optional, remove_path, write_file};
 
@@ -45,6 +46,19 @@ impl ClusterBackupSetup {
     pub fn remove_node(&mut self, name: &str) {
         self.settings.nodes.remove(name);
         self.host_keys.remove(name);
+    }
+
+    pub fn remove_off_site_storage(&mut self) {
+        (self.settings.off_site, self.off_site_key) = (None, None);
+        self.host_keys.remove(OFF_SITE);
+        self.owners.clear();
+    }
+
+    pub fn writable_storage(&self) -> Option<&OffSiteStorage> {
+        self.settings
+            .off_site
+            .as_ref()
+            .filter(|storage| !storage.is_read_only)
     }
 
     /// The settings come last, because the daemon starts to take backups once they exist.

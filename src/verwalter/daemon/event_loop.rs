@@ -140,6 +140,12 @@ impl VerwalterDaemon {
         api::serve_clients(self, events, now);
         self.history
             .turn(&self.options.hostname, &self.network, &self.instances, now);
+        self.cluster_backup.turn(
+            || !self.options.dry_run && self.network.status().is_leader,
+            self.network.exchange().last().map(|schedule| schedule.data()),
+            &self.options.storage,
+            now.monotonic,
+        );
         graphql::notify_subscribers(self, now);
         self.report_health(now);
         // Only the releases of applications have steps that are shorter than a heartbeat.

@@ -41,6 +41,7 @@ use self::membership::network::ClusterProtocolDriver;
 use self::outgoing_requests::OutgoingRequestKind;
 use self::scheduling::metrics::SchedulerInputMetrics;
 use self::scheduling::SchedulerDriver;
+use super::cluster_backup::timer::ClusterBackupTimer;
 use super::mesh;
 use super::schedule::disk;
 use super::scheduler::standalone;
@@ -98,6 +99,7 @@ pub struct VerwalterDaemon {
     next_peer_poll_at: MonotonicTime,
     /// The time at which cantal last returned its node list, or the error of the last request.
     cantal: Result<UnixTime, String>,
+    cluster_backup: ClusterBackupTimer,
     /// The error from the last attempt to reload the cluster keys.
     key_error: Option<String>,
     challenges: AuthChallengeIssuer,
@@ -219,6 +221,7 @@ impl VerwalterDaemon {
             instance_events: InstanceEvents::default(),
             next_peer_poll_at: now.monotonic,
             cantal: Err("no response yet".into()),
+            cluster_backup: ClusterBackupTimer::default(),
             key_error: None,
             challenges: AuthChallengeIssuer::new().map_err(|e| {
                 fail(format!(

@@ -41,11 +41,15 @@ impl OwnedCluster {
     /// `value` is the value of `--cluster`.
     pub fn select(value: Option<&str>) -> Result<OwnedCluster, String> {
         let directory = clusters::select(value)?;
-        let inventory = ClusterInventory::read(&directory)?;
         if value.is_none() && clusters::known().len() > 1 {
             let name = clusters::name_of(&directory).unwrap_or_else(|| directory.display().to_string());
             print_stderr(&format!("using the cluster {name}\n"));
         }
+        OwnedCluster::open(directory)
+    }
+
+    pub fn open(directory: PathBuf) -> Result<OwnedCluster, String> {
+        let inventory = ClusterInventory::read(&directory)?;
         Ok(OwnedCluster {
             destinations: inventory.addresses(),
             connection: OnceCell::new(),

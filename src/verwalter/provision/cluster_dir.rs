@@ -151,14 +151,29 @@ pub fn fetch_configuration(
     connection: &ClusterConnection,
     key: &Ed25519PrivateKey,
 ) -> Result<DeployPreflightResponse, String> {
+    fetch_preflight(connection, key, CONFIGURATION)
+}
+
+pub fn fetch_preflight(
+    connection: &ClusterConnection,
+    key: &Ed25519PrivateKey,
+    application: &str,
+) -> Result<DeployPreflightResponse, String> {
+    fetch_json(connection, key, &format!("/v1/terms/{application}"))
+}
+
+pub fn fetch_json<T: serde::de::DeserializeOwned>(
+    connection: &ClusterConnection,
+    key: &Ed25519PrivateKey,
+    path: &str,
+) -> Result<T, String> {
     let timeout = connection
         .ssh()
         .map_or(PREFLIGHT_TIMEOUT, |_| RELAYED_PREFLIGHT_TIMEOUT);
     let mut client = connection.client(timeout)?;
-    let path = format!("/v1/terms/{CONFIGURATION}");
     let mut request = |address| {
-        let authorization = auth::sign_request(key, "GET", &path, &[], UnixTime::now());
-        let call = OutgoingHttpRequest::new(HttpMethod::Get, address, &path)
+        let authorization = auth::sign_request(key, "GET", path, &[], UnixTime::now());
+        let call = OutgoingHttpRequest::new(HttpMethod::Get, address, path)
             .header("Authorization", &authorization.unwrap_or_default())
             .idle_timeout(timeout);
         let response = client.send_and_wait(call).map_err(|e| match connection.ssh() {
@@ -170,7 +185,7 @@ pub fn fetch_configuration(
     let mut error = "no node is known; run `verwalter setup USER@HOST`, or pass --to ADDRESS".to_string();
     for address in connection.addresses() {
         match request(address) {
-            Ok(preflight) => return Ok(preflight),
+            Ok(response) => return Ok(response),
             Err(e) => error = e,
         }
     }

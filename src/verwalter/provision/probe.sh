@@ -28,6 +28,7 @@ done
 [ ! -e /etc/orchestration.key ] || echo "cluster-key $(printf %s "$(cat /etc/orchestration.key)" | digest)"
 [ ! -e /etc/cantal/webhook ] || echo webhook yes
 [ ! -e /etc/lithos/keys/cluster ] || echo secrets-key yes
+if key=$(ssh-keygen -y -P '' -f /etc/lithos/keys/cluster 2> /dev/null); then echo "derived-public-key $key" | cut -d ' ' -f 1,3; fi
 [ ! -e /etc/lithos/keys/cluster.pub ] || echo "secrets-public-key $(cut -d ' ' -f 2 /etc/lithos/keys/cluster.pub)"
 if [ -e /etc/verwalter/accept.yaml ]; then
     sed 's/^/accept /' /etc/verwalter/accept.yaml
@@ -52,6 +53,8 @@ backup=/etc/verwalter-backup
 [ ! -d $backup ] || sha256sum $backup/* 2> /dev/null | sed 's/^/backup-file /'
 [ ! -e $backup/setup.json ] || printf 'backup-setup %s\n' "$(cat $backup/setup.json)"
 [ ! -e $backup/node-key ] || echo "backup-key $(ssh-keygen -y -P '' -f $backup/node-key | cut -d ' ' -f 1-2)"
+[ ! -e $storage/rebuild/contents.json ] || echo rebuild yes
+for file in "$storage"/rebuild/done/*; do [ ! -e "$file" ] || echo "rebuild-step ${file##*/}"; done
 
 if has ip; then ip -4 route show | sed 's/^/route /'; fi
 if has ip; then ip -o address show scope global | sed 's/^/address /'; fi

@@ -4,6 +4,7 @@
 
 mod backups;
 mod mesh;
+mod rebuild;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -42,6 +43,8 @@ pub enum ClusterSetupOption {
     Endpoint,
     ListenAlso,
     Backups,
+    BackupTo,
+    RestoreFrom,
 }
 
 pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
@@ -56,6 +59,8 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Endpoint, &["--endpoint"], "The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be repeated").takes("NODE=ADDRESS"),
         CliOption::new(ClusterSetupOption::ListenAlso, &["--listen-also"], "A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be repeated").takes("CIDR"),
         CliOption::new(ClusterSetupOption::Backups, &["--backups"], "`on` (the default) or `off`. The nodes remember this choice").takes("MODE"),
+        CliOption::new(ClusterSetupOption::BackupTo, &["--backup-to"], "Also store backups at `s3:HOST/BUCKET` or `sftp:USER@HOST:DIR`, or stop with `none`. The credentials are read from standard input").takes("URL"),
+        CliOption::new(ClusterSetupOption::RestoreFrom, &["--restore-from"], "Rebuild a lost cluster on empty servers from its off-site storage. The credentials are read from standard input").takes("URL"),
     ],
     positionals: &[PositionalArg {
         name: "USER@HOST",
@@ -70,8 +75,8 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         lists: &[(
             "EXIT STATUS",
             &[
-                ("0", "All nodes are set up and have the same leader."),
-                ("1", "A server was not set up, or the plan was declined."),
+                ("0", "All nodes are set up and have the same leader. After --restore-from, the applications are running."),
+                ("1", "A server was not set up, an application was not restored, or the plan was declined."),
                 ("2", "Invalid usage."),
             ],
         )],
@@ -125,7 +130,8 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
             destinations.push(destination);
         }
     }
-    if destinations.is_empty() {
+    if destinations.is_empty() || parsed.has(ClusterSetupOption::RestoreFrom) && parsed.positionals.is_empty()
+    {
         return Ok(TOOL.usage_error("name at least one server, as in: verwalter setup root@alpha"));
     }
     let options = match TransportOptions::parse(parsed) {
@@ -173,17 +179,37 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         .has(ClusterSetupOption::Webhook)
         .then(webhook::prompt_for_url)
         .transpose()?;
+    setup.backups.read_credentials()?;
+    let source = setup.backups.rebuild_source().cloned();
+    let mut local_changes = Vec::new();
+    if let Some(source) = &source {
+        local_changes = setup.forget_lost_nodes(source)?;
+        destinations.retain(|destination| {
+            !setup.inventory.nodes.is_empty() || parsed.positionals.contains(destination)
+        });
+    }
     setup.programs = LocalNodeProgram::find_all()?;
     setup.check_servers(&destinations, &parsed.positionals)?;
     let mut cluster_changes = setup.plan_transport()?;
     cluster_changes.extend(setup.plan_backups()?);
+    if let Some(source) = &source {
+        cluster_changes.extend(setup.plan_rebuild(source)?);
+    }
     let pending = setup.print_plan()?;
-    if !cluster_changes.is_empty() {
-        print_line(&format!("all nodes:\n  {}", cluster_changes.join("\n  ")));
+    for (place, changes) in [
+        ("all nodes", &cluster_changes),
+        ("this workstation", &local_changes),
+    ] {
+        if !changes.is_empty() {
+            print_line(&format!("{place}:\n  {}", changes.join("\n  ")));
+        }
     }
     let has_plan = !pending.is_empty() || !cluster_changes.is_empty();
     if has_plan && !parsed.has(ClusterSetupOption::Yes) {
         confirm()?;
+    }
+    if let Some(source) = &source {
+        setup.download_backup(source)?;
     }
     setup.apply(&pending)?;
     clusters::register(&setup.directory);
@@ -213,8 +239,10 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
     }
     setup.rotate_key_if_needed()?;
     let has_domain_changed = console_domain::install(&setup.servers, domain)?;
-    setup.apply_backups()?;
-    if has_changed || !(has_webhook_changed || has_domain_changed) {
+    setup.apply_backups(&leader)?;
+    if let Some(source) = source.filter(|_| setup.failed.is_empty()) {
+        super::rebuild::run(&setup.servers, &setup.directory, &source.url)?;
+    } else if has_changed || !(has_webhook_changed || has_domain_changed) {
         setup.print_summary(&leader, has_changed);
         if recorded.nodes.is_empty() {
             print_line("Next, create an application: verwalter new APP --domain DOMAIN");
@@ -302,7 +330,7 @@ impl ClusterSetup {
         if !self.servers[0].is_member()
             && (cluster_key.is_some() || has_missing_node || self.members.is_some())
         {
-            return Err("no node of the existing cluster is usable, so nothing was changed; fix the errors above and repeat this command".into());
+            return Err("no node of the existing cluster is usable, so nothing was changed; fix the errors above and repeat this command, or rebuild a lost cluster with --restore-from".into());
         }
         self.check_owner_key()
     }
@@ -482,6 +510,7 @@ impl ClusterSetup {
                 server.create_file(PRIVATE_KEY_FILE, private_key, 0o600)?;
                 let installed = Zeroizing::new(server.ssh.run(&format!("cat {PRIVATE_KEY_FILE}"))?);
                 if installed == *private_key {
+                    server.ssh.run(&format!("rm -f {PUBLIC_KEY_FILE}"))?;
                     server.create_file(PUBLIC_KEY_FILE, line, 0o644)?;
                 }
                 server.refresh()?;
@@ -551,7 +580,13 @@ fn check_client(inventory: &ClusterInventory, directory: &Path) -> Result<(), St
 }
 
 fn has_secrets_key(server: &SetupServer) -> bool {
-    server.has("secrets-key") && server.has("secrets-public-key")
+    // The public key is stale if the private key was restored by hand.
+    let is_current = |key| {
+        server
+            .value("derived-public-key")
+            .is_none_or(|derived| derived == key)
+    };
+    server.has("secrets-key") && server.value("secrets-public-key").is_some_and(is_current)
 }
 
 fn check_distinct(server: &SetupServer, other: &SetupServer) -> Result<(), String> {

@@ -90,6 +90,10 @@ impl SshConnection {
         self.finish(self.spawn(script, file.into())?)
     }
 
+    pub fn read_bytes(&self, script: &str) -> Result<Vec<u8>, String> {
+        self.collect_output(self.spawn(script, Stdio::null())?)
+    }
+
     fn spawn(&self, script: &str, stdin: Stdio) -> Result<Child, String> {
         // The PATH of sudo or of an SSH session may lack these directories.
         let script =
@@ -103,9 +107,13 @@ impl SshConnection {
     }
 
     fn finish(&self, child: Child) -> Result<String, String> {
+        Ok(String::from_utf8_lossy(&self.collect_output(child)?).into())
+    }
+
+    fn collect_output(&self, child: Child) -> Result<Vec<u8>, String> {
         let output = child.wait_with_output().map_err(|e| format!("ssh: {e}"))?;
         if output.status.success() {
-            return Ok(String::from_utf8_lossy(&output.stdout).into());
+            return Ok(output.stdout);
         }
         let stderr = String::from_utf8_lossy(&output.stderr).replace("Fatal error: ", "");
         let reason = stderr.trim().lines().collect::<Vec<_>>().join("\n  ");

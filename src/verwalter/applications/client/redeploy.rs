@@ -37,6 +37,16 @@ pub fn run(options: &DeployOptions, action: RedeployAction) -> Result<i32, Strin
     options.deploy(&read_key(&options.key)?, source)
 }
 
+/// Deploys a release whose images are already on the node, and returns the exit code of `deploy`.
+pub fn send(
+    options: &DeployOptions,
+    key: &Ed25519PrivateKey,
+    release: SignedReleaseManifest,
+) -> Result<i32, String> {
+    let (action, signed) = (RedeployAction::Restart(None), Some(Box::new(release)));
+    options.deploy(key, DeploySource::Earlier(RepeatedRelease { action, signed }))
+}
+
 pub struct RepeatedRelease<'a> {
     action: RedeployAction<'a>,
     /// The release stays the same if the client continues on another node.

@@ -89,6 +89,11 @@ impl VerwalterDaemon {
                 .isolation_error()
                 .map(|e| (FailingDaemonComponent::Isolated, e)),
         );
+        errors.extend(
+            self.cluster_backup
+                .error()
+                .map(|e| (FailingDaemonComponent::ClusterBackup, e)),
+        );
         let local_node = (&*self.options.hostname, self.options.address);
         errors.extend(
             peers::duplicate_hostname_error(self.network.peers(), local_node, now.wall)

@@ -5,19 +5,29 @@ use rustc_serialize::hex::ToHex;
 use super::{ClusterSetup, ClusterSetupOption};
 use crate::cli::output::print_stderr;
 use crate::cli::ParsedArgs;
+use crate::secrets::openssh;
 use crate::sys::random;
 use crate::verwalter::applications::backups::settings::{
     PASSWORD_FILE, SETTINGS_FILE, STORAGE_DIR, STORAGE_USER,
 };
 use crate::verwalter::cluster_backup::node_files::ClusterBackupSetup;
+use crate::verwalter::cluster_backup::storage::{owner_password, StorageRequest};
+use crate::verwalter::provision::off_site::OffSiteAccess;
 use crate::verwalter::provision::ssh::quote;
-use crate::verwalter::provision::{backup_nodes, members, print_line};
+use crate::verwalter::provision::{backup_nodes, members, print_line, rebuild};
 
-#[derive(Default)]
+enum StorageChange {
+    Keep,
+    Remove,
+    WriteTo(OffSiteAccess),
+    RestoreFrom(OffSiteAccess),
+}
+
 pub struct BackupChange {
     /// The value of `--backups`.
     should_enable: Option<bool>,
-    /// The setup before this run.
+    storage: StorageChange,
+    /// The newest setup that the nodes have.
     pub current: ClusterBackupSetup,
 }
 
@@ -29,10 +39,46 @@ impl BackupChange {
             Some(other) => return Err(format!("--backups {other}: expected on or off")),
             None => None,
         };
+        let access = |option, url| OffSiteAccess::parse(url).map_err(|reason| format!("{option}: {reason}"));
+        let storage = match (
+            parsed.last(ClusterSetupOption::BackupTo),
+            parsed.last(ClusterSetupOption::RestoreFrom),
+        ) {
+            (None, None) => StorageChange::Keep,
+            (Some("none"), None) => StorageChange::Remove,
+            (Some(url), None) => StorageChange::WriteTo(access("--backup-to", url)?),
+            (None, Some(url)) => StorageChange::RestoreFrom(access("--restore-from", url)?),
+            (Some(_), Some(_)) => {
+                return Err(
+                    "pass --backup-to in a separate command, after --restore-from has finished".into(),
+                )
+            }
+        };
+        let has_storage = matches!(storage, StorageChange::WriteTo(_) | StorageChange::RestoreFrom(_));
+        if has_storage && should_enable == Some(false) {
+            return Err("off-site storage needs backups; remove --backups off".into());
+        }
         Ok(BackupChange {
-            should_enable,
-            ..BackupChange::default()
+            should_enable: should_enable.or(has_storage.then_some(true)),
+            storage,
+            current: ClusterBackupSetup::default(),
         })
+    }
+
+    pub fn read_credentials(&mut self) -> Result<(), String> {
+        match &mut self.storage {
+            StorageChange::WriteTo(access) | StorageChange::RestoreFrom(access) => access
+                .read_credentials()
+                .map_err(|reason| format!("nothing was changed: {reason}")),
+            StorageChange::Keep | StorageChange::Remove => Ok(()),
+        }
+    }
+
+    pub fn rebuild_source(&self) -> Option<&OffSiteAccess> {
+        match &self.storage {
+            StorageChange::RestoreFrom(access) => Some(access),
+            _ => None,
+        }
     }
 
     fn was_enabled(&self) -> bool {
@@ -40,9 +86,15 @@ impl BackupChange {
     }
 
     /// Returns the setup with the options of this run.
-    fn desired(&self) -> ClusterBackupSetup {
+    pub fn desired(&self) -> ClusterBackupSetup {
         let mut desired = self.current.clone();
         desired.is_enabled = self.should_enable.unwrap_or(desired.is_enabled);
+        match &self.storage {
+            StorageChange::Keep => {}
+            StorageChange::Remove => desired.remove_off_site_storage(),
+            StorageChange::WriteTo(access) => access.add_to(&mut desired, false),
+            StorageChange::RestoreFrom(access) => access.add_to(&mut desired, true),
+        }
         desired
     }
 }
@@ -88,7 +140,78 @@ impl ClusterSetup {
                 }));
             }
         }
+        changes.extend(self.plan_storage(&desired)?);
         Ok(changes)
+    }
+
+    fn plan_storage(&self, desired: &ClusterBackupSetup) -> Result<Option<String>, String> {
+        let current = &self.backups.current;
+        Ok(match &self.backups.storage {
+            StorageChange::WriteTo(access)
+                if access.is_used_by(current) && current.writable_storage().is_none() =>
+            {
+                if self
+                    .servers
+                    .iter()
+                    .any(|server| rebuild::has_download(server) && !rebuild::is_finished(server))
+                {
+                    return Err("the rebuild is unfinished, so a new backup would lack applications; repeat the command with \
+                                --restore-from first, or choose other storage".into());
+                }
+                Some(format!(
+                    "take over {} and prune its backups; the old cluster must be switched off",
+                    access.url
+                ))
+            }
+            StorageChange::WriteTo(access) if desired.settings.off_site != current.settings.off_site => {
+                Some(format!(
+                    "store encrypted backups of the volumes, configuration, keys and releases at {}",
+                    access.url
+                ))
+            }
+            StorageChange::Remove if current.settings.off_site.is_some() => {
+                Some("stop using the off-site storage and delete its credentials; its backups stay".into())
+            }
+            _ => self.is_new_owner(desired)?.then(|| {
+                format!(
+                    "let the key {} open the off-site backups",
+                    self.inventory.owner_key
+                )
+            }),
+        })
+    }
+
+    fn is_new_owner(&self, desired: &ClusterBackupSetup) -> Result<bool, String> {
+        Ok(desired.is_enabled
+            && desired.writable_storage().is_some()
+            && !desired
+                .owners
+                .contains(&openssh::fingerprint(self.inventory.load_owner_key()?.public())))
+    }
+
+    /// Tests the storage of `desired` from every node, and gives the owner key access to it.
+    fn test_storage(&self, desired: &mut ClusterBackupSetup) -> Result<(), String> {
+        let owner = self.inventory.load_owner_key()?;
+        let mut request = StorageRequest {
+            setup: desired.clone(),
+            owner_password: Some(owner_password(&owner)?),
+        };
+        for server in &self.servers {
+            server
+                .verwalter(
+                    "cluster-backup test-storage",
+                    &serde_json::json!(request).to_string(),
+                )
+                .map_err(|e| {
+                    format!(
+                        "{} cannot use the off-site storage: {e}\nThe off-site settings were not changed",
+                        server.name
+                    )
+                })?;
+            request.owner_password = None;
+        }
+        desired.owners.insert(openssh::fingerprint(owner.public()));
+        Ok(())
     }
 
     /// An absent node may run a release that cannot take backups, or may have another password.
@@ -131,7 +254,7 @@ impl ClusterSetup {
         backup_nodes::record(desired, &self.servers, self.members.as_ref())
     }
 
-    pub(super) fn apply_backups(&mut self) -> Result<(), String> {
+    pub(super) fn apply_backups(&mut self, leader: &str) -> Result<(), String> {
         let mut desired = self.backups.desired();
         if !desired.is_enabled {
             return self.install_backup_files(&mut desired);
@@ -158,14 +281,40 @@ impl ClusterSetup {
                     )
                 })?;
         }
+        let has_new_storage = matches!(self.backups.storage, StorageChange::WriteTo(_));
+        let was_enabled = self.backups.was_enabled();
+        if has_new_storage {
+            // The nodes must have the password before a repository is created with it.
+            desired = ClusterBackupSetup {
+                is_enabled: true,
+                ..self.backups.current.clone()
+            };
+        }
         if desired.password.is_empty() {
             desired.password = self.existing_or_new_password()?;
         }
         self.record_backup_nodes(&mut desired)?;
         self.install_backup_files(&mut desired)?;
         self.test_backup_nodes(&desired)?;
-        if !self.backups.was_enabled() {
+        if !was_enabled {
             print_line("enabled backups");
+        }
+        let mut desired = self.backups.desired();
+        if has_new_storage || self.is_new_owner(&desired)? {
+            self.test_storage(&mut desired)?;
+            self.install_backup_files(&mut desired)?;
+            let node = self
+                .servers
+                .iter()
+                .find(|server| server.name == leader)
+                .unwrap_or(&self.servers[0]);
+            print_line(&format!(
+                "{}: uploading the configuration, keys and releases",
+                node.name
+            ));
+            node.verwalter("cluster-backup", "")
+                .map_err(|e| format!("{}: {e}", node.name))?;
+            print_line("The off-site storage works. Volumes follow with their next backup, or with `vagga --on APP _backup`");
         }
         Ok(())
     }
@@ -189,6 +338,7 @@ impl ClusterSetup {
         if *desired != self.backups.current {
             backup_nodes::advance_serial(desired);
         }
+        self.backups.current = desired.clone();
         self.for_each_server(|_, server| server.install_backup_files(desired))
     }
 

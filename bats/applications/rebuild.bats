@@ -1,0 +1,188 @@
+#!/usr/bin/env bats
+# Off-site storage, and rebuilding a cluster from it. The server `storage` has only sshd, and rclone serves S3 on the workstation.
+# bats file_tags=root,young,long
+load shop
+
+setup() {
+    [[ $BATS_TEST_DESCRIPTION != S3* ]] || [ -x "$VAGGA_FIXTURES/rclone/bin/rclone" ] || skip "an S3 server needs micromamba"
+    export SITE_BACKUPS=1
+    shop_create alpha
+    SECRET=$(secret alpha)
+    OWNER=$CLUSTER/home/.config/verwalter/owner
+    order first
+}
+
+teardown() {
+    [ -n "${CLUSTER:-}" ] || return 0
+    s3_stop
+    shop_report
+    cluster_destroy
+}
+
+secret() { https "$1" 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
+order() { shop _exec db sh -c "echo $1 >>/data/orders" </dev/null; }
+
+# s3_start SECRET_ACCESS_KEY
+s3_start() {
+    s3_stop
+    mkdir -p "$CLUSTER/s3/bucket"
+    with_us "$CLUSTER/workstation/run" "$VAGGA_FIXTURES/rclone/bin/rclone" serve s3 --addr "$CLUSTER_NET.1:9000" --auth-key "ada,$1" \
+        "$CLUSTER/s3" 2>>"$CLUSTER/s3.log"
+    S3_PID=$!
+    within 60 workstation curl -s "http://$CLUSTER_NET.1:9000/"
+}
+
+s3_stop() {
+    [ -z "${S3_PID:-}" ] || { kill "$S3_PID" && wait "$S3_PID"; } || true
+    S3_PID=
+}
+
+# set_up OPTION…: `verwalter setup` with the storage credentials.
+set_up() { workstation verwalter setup --yes "$@" <<<"$CREDENTIALS"; }
+
+# replace_server OLD NEW
+replace_server() {
+    machine_kill "$1"
+    server_create "$2"
+    NODES=$2
+}
+
+# has_saved NODE TEXT: the daemon has finished a backup whose contents have this text.
+has_saved() {
+    local state=$CLUSTER/$1/lib/verwalter/cluster-backup
+    grep -qF "$2" "$state/contents.json" && ! grep -qE '"fingerprint":""|"checked_at":0' "$state/record.json" &&
+        ! on "$1" pgrep -x restic
+}
+
+newest_version() { find "$CLUSTER/alpha/lib/verwalter/carry/versions/$1" -type f -printf '%f\n' | sort | tail -n 1; }
+
+listing() { find "$1" -printf '%p %T@\n' | sort; }
+
+@test "S3: wrong credentials are refused or raise an alert, and the owner key alone rebuilds the cluster" {
+    url=s3:http://$CLUSTER_NET.1:9000/bucket/production
+    s3_start old-secret
+    CREDENTIALS=$'ada\nold-secret'
+    set_up --backup-to "$url"
+    before=$(listing "$CLUSTER/alpha/etc/verwalter-backup")
+    CREDENTIALS=$'ada\nnew-secret'
+    run -1 set_up --backup-to "$url"
+    contains "$output" 'alpha cannot use the off-site storage'
+    [[ $output != *new-secret* ]]
+    prints '^nothing to change' workstation verwalter setup
+    diff <(echo "$before") <(listing "$CLUSTER/alpha/etc/verwalter-backup")
+    within 90 has_saved alpha shop
+
+    s3_start new-secret
+    workstation verwalter domains add shop live.example.com
+    run ! shop _backup
+    contains "$output" off-site
+    prints 'manual .* alpha ' shop _backups
+    within 120 prints 'cannot save the configuration' workstation verwalter status
+    within 180 prints 'cannot save the configuration' workstation verwalter alerts
+    within 120 prints 'cannot store the backup on off-site' workstation verwalter alerts
+    set_up --backup-to "$url"
+
+    echo "http://$CLUSTER_NET.1:9000/alerts" | install -D -m 600 /dev/stdin "$CLUSTER/alpha/etc/cantal/webhook"
+    release two
+    order second
+    shop _backup
+    within 90 has_saved alpha "$(newest_version shop)"
+    within 60 workstation verwalter status
+
+    replace_server alpha delta
+    rm -r cluster "$CLUSTER/home/.vagga.yaml" "$OWNER.pub" "${OWNER%/*}/clusters"
+    before=$(listing "$CLUSTER/s3")
+    sed -n '/^export RESTIC_PASSWORD/,/^restic/p' "$VAGGA_DOCS/operations/rebuild.md" >"$CLUSTER/plain-restic"
+    workstation env -C "$CLUSTER" STORAGE="$url" AWS_ACCESS_KEY_ID=ada AWS_SECRET_ACCESS_KEY=new-secret sh -e plain-restic
+    grep -x second "$CLUSTER/volumes/db/orders"
+
+    run -1 set_up --restore-from "$url" --key "$CLUSTER/home/.ssh/id_ed25519" root@delta
+    contains "$output" 'this owner key does not open the backup'
+    echo "$CREDENTIALS" >"$CLUSTER/credentials"
+    background sh -c 'exec verwalter setup --yes --restore-from "$1" root@delta <"$0"' "$CLUSTER/credentials" "$url"
+    within 240 grep '^unpacking' "$CLUSTER/output" || { cat "$CLUSTER/output"; false; }
+    background_stop
+    within 60 not on delta pgrep -x restic
+    set_up --restore-from "$url" root@delta
+    serves two
+    serves two live
+    [ "$(secret delta)" = "$SECRET" ]
+    cmp "$CLUSTER"/{alpha,delta}/etc/cantal/webhook
+    order third
+    set_up --restore-from "$url" root@delta
+    [ "$(shop query orders | xargs)" = 'first second third' ]
+    shop _backup
+    diff <(echo "$before") <(listing "$CLUSTER/s3")
+
+    run -0 set_up --backup-to "$url"
+    contains "$output" 'take over'
+    shop _secret SECRET_KEY <<<replaced
+    release three
+    [ "$(secret delta)" = replaced ]
+    set_up --backup-to none
+    run -1 grep -r new-secret "$CLUSTER/delta/etc/verwalter-backup"
+    # The shared SSH connection of the killed command closes after a minute.
+    within 90 prints '^0$' on delta sh -c 'ss -Ht state established sport :22 | wc -l'
+}
+
+@test "SFTP: a new owner key rehearses and rebuilds, and volumes without a backup never start empty" {
+    server_create storage
+    ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/storage-key"
+    cp "$CLUSTER/storage-key.pub" "$CLUSTER/storage/root/.ssh/authorized_keys"
+    url=sftp:root@$(machine_address storage):backups
+    CREDENTIALS=$(<"$OWNER")
+    run -1 set_up --backup-to "$url"
+    contains "$output" 'Permission denied'
+    CREDENTIALS=$(<"$CLUSTER/storage-key")
+    mv "$CLUSTER"/home/.ssh/known_hosts{,.kept}
+    run -1 set_up --backup-to "$url"
+    contains "$output" 'your known_hosts has no key'
+    mv "$CLUSTER"/home/.ssh/known_hosts{.kept,}
+    on storage env RESTIC_PASSWORD=other restic -q -r /root/backups/other/_cluster init
+    run -1 set_up --backup-to "$url/other"
+    contains "$output" 'backups of another cluster'
+    set_up --backup-to "$url"
+    shop _backup
+
+    rm "$OWNER"{,.pub}
+    ssh-keygen -q -t ed25519 -N '' -f "$OWNER"
+    sed -i "s|^- \"ssh-ed25519 .*|- $(<"$OWNER.pub")|" "$CLUSTER/alpha/etc/verwalter/accept.yaml"
+    run -0 workstation verwalter setup --yes --key "$OWNER"
+    contains "$output" 'open the off-site backups'
+    workstation verwalter apply
+    application_create blog
+    app blog _deploy
+    within 90 has_saved alpha "$(newest_version blog)"
+
+    server_create delta
+    run -1 set_up --restore-from "$url" root@delta
+    contains "$output" 'alpha is still a node'
+    run -1 set_up --restore-from "$url" --directory ../rehearsal root@alpha
+    contains "$output" 'a rebuild needs empty servers'
+    machine_kill alpha
+    rm -rf "$CLUSTER/storage/root/backups/blog"
+    before=$(listing cluster; listing "$CLUSTER/storage/root/backups"; cat "$CLUSTER/home/.vagga.yaml")
+    run -1 set_up --restore-from "$url" --directory ../rehearsal root@delta
+    contains "$output" 'blog: it was not started, because its volumes have no backup'
+    contains "$output" 'still address another cluster'
+    [ "$(secret delta)" = "$SECRET" ]
+    [ ! -e "$CLUSTER/delta/lib/lithos-data/blog/db" ]
+    run -1 set_up --backup-to "$url" --directory ../rehearsal
+    contains "$output" 'the rebuild is unfinished'
+    diff <(echo "$before") <(listing cluster; listing "$CLUSTER/storage/root/backups"; cat "$CLUSTER/home/.vagga.yaml")
+    workstation verwalter clusters remove rehearsal
+
+    replace_server delta epsilon
+    echo '# not deployed' >>cluster/sandboxes/shop.yaml
+    run -1 set_up --restore-from "$url" root@epsilon
+    contains "$output" 'make the new cluster the default'
+    grep 'not deployed' cluster/.before-rebuild/sandboxes-*/shop.yaml
+    workstation verwalter apps remove --yes blog
+    set_up --restore-from "$url" root@epsilon
+    [ "$(shop query orders)" = first ]
+
+    # A private key that was restored by hand leaves a stale public key.
+    cp "$OWNER.pub" "$CLUSTER/epsilon/etc/lithos/keys/cluster.pub"
+    workstation verwalter setup --yes
+    cmp "$CLUSTER"/{alpha,epsilon}/etc/lithos/keys/cluster.pub
+}

@@ -1,0 +1,218 @@
+//! Selects the files and releases that the cluster's backup has. Files keep their paths in the repository.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustc_serialize::hex::ToHex;
+use serde_derive::{Deserialize, Serialize};
+use serde_json::{json, Map, Value};
+
+use crate::config::keys::HasConfigSchema;
+use crate::image::layout::block_digest;
+use crate::verwalter::applications::admission::release_rules::decode_processes;
+use crate::verwalter::applications::backups::settings::{PASSWORD_FILE, SETTINGS_FILE};
+use crate::verwalter::applications::model::status::ApplicationStatus;
+use crate::verwalter::applications::model::variable_sets;
+use crate::verwalter::applications::templates::console_site::DOMAIN_FILE;
+use crate::verwalter::applications::templates::CADDY_OPTIONS_DIR;
+use crate::verwalter::ctl::setup::ACCEPT_FILE;
+use crate::verwalter::distribution::accept::DeployAcceptanceConfig;
+use crate::verwalter::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
+use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+use crate::verwalter::provision::read_optional;
+use crate::verwalter::schedule::rollout::RoleRolloutProgress;
+use crate::verwalter::secrets_key::PRIVATE_KEY_FILE;
+
+pub(super) const CONTENTS_FILE: &str = "/var/lib/verwalter/cluster-backup/contents.json";
+pub(super) const CONTENTS_FORMAT: u32 = 1;
+pub const WEBHOOK_FILE: &str = "/etc/cantal/webhook";
+pub const ALERT_RULES_FILE: &str = "/etc/cantal/alerts.yaml";
+const REQUIRED_FILES: [&str; 3] = [PRIVATE_KEY_FILE, PASSWORD_FILE, ACCEPT_FILE];
+const OPTIONAL_FILES: [&str; 5] = [
+    WEBHOOK_FILE,
+    ALERT_RULES_FILE,
+    DOMAIN_FILE,
+    CADDY_OPTIONS_DIR,
+    "/etc/caddy/sites.d",
+];
+
+/// The content of [`CONTENTS_FILE`].
+#[derive(Serialize, Deserialize)]
+pub struct ClusterBackupContents {
+    pub format: u32,
+    pub architecture: String,
+    /// The location of each subdirectory of the cluster directory.
+    pub configuration: BTreeMap<String, PathBuf>,
+    pub index_dir: PathBuf,
+    pub releases: BTreeMap<String, SavedRelease>,
+}
+
+/// The owner signs the manifest again in a rebuild, because its deploy key may have expired.
+#[derive(Serialize, Deserialize)]
+pub struct SavedRelease {
+    pub manifest: ReleaseManifest,
+    pub image_dir: PathBuf,
+}
+
+#[derive(Serialize)]
+struct RunningVersions {
+    release: String,
+    kept_services: BTreeMap<String, String>,
+}
+
+fn running_versions(schedule: &Map<String, Value>) -> BTreeMap<String, RunningVersions> {
+    let versions = |(name, status): (String, ApplicationStatus)| {
+        let release = RoleRolloutProgress::for_role(schedule, &name).ok()??.from;
+        let kept_services = status.kept_services;
+        (!release.is_empty()).then_some((
+            name,
+            RunningVersions {
+                release,
+                kept_services,
+            },
+        ))
+    };
+    ApplicationStatus::all(schedule)
+        .into_iter()
+        .filter_map(versions)
+        .collect()
+}
+
+/// Returns a digest that changes with the running releases, the configuration and the storage. It reads no file.
+pub(super) fn fingerprint(schedule: &Map<String, Value>, storage: &Path) -> String {
+    let paths = REQUIRED_FILES
+        .iter()
+        .chain(&OPTIONAL_FILES)
+        .chain([&SETTINGS_FILE])
+        .map(PathBuf::from);
+    let files = paths.chain([storage.join("carry/installed.json")]).map(|path| {
+        path.metadata()
+            .ok()
+            .map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))
+    });
+    block_digest(
+        json!([running_versions(schedule), Vec::from_iter(files)])
+            .to_string()
+            .as_bytes(),
+    )
+    .to_hex()
+}
+
+impl ClusterBackupContents {
+    pub(super) fn of_this_node(
+        schedule: &Map<String, Value>,
+        storage: &Path,
+    ) -> Result<ClusterBackupContents, String> {
+        let accept: DeployAcceptanceConfig =
+            crate::config::load(Path::new(ACCEPT_FILE), &DeployAcceptanceConfig::KIND)
+                .map_err(|problems| problems.first_line())?;
+        let mut releases = BTreeMap::new();
+        for (name, versions) in running_versions(schedule) {
+            let read = |version: &str| {
+                let text = read_optional(&storage.join(format!("carry/versions/{name}/{version}")))?;
+                let text = text.ok_or_else(|| format!("this node has not received {name} {version}"))?;
+                SignedReleaseManifest::parse(&text).map(|release| release.manifest)
+            };
+            let mut manifest = read(&versions.release)?;
+            for (service, version) in &versions.kept_services {
+                keep_service(&mut manifest, service, &read(version)?)?;
+            }
+            // restic would save a symlink instead of the directory.
+            let image_dir = SandboxImageSettings::read(&name)?.image_dir;
+            let image_dir = image_dir.canonicalize().unwrap_or(image_dir);
+            releases.insert(name, SavedRelease { manifest, image_dir });
+        }
+        let directories = accept.configuration.into_iter();
+        Ok(ClusterBackupContents {
+            format: CONTENTS_FORMAT,
+            architecture: std::env::consts::ARCH.into(),
+            configuration: directories
+                .filter_map(|(name, path)| Some((name, path.canonicalize().ok()?)))
+                .collect(),
+            index_dir: index_dir(storage),
+            releases,
+        })
+    }
+
+    /// Fails if a required path is missing, which restic would skip.
+    pub(super) fn paths(&self) -> Result<BTreeSet<PathBuf>, String> {
+        let mut paths = BTreeSet::from(REQUIRED_FILES.map(PathBuf::from));
+        for release in self.releases.values() {
+            for image in &release.manifest.images {
+                paths.extend([&release.image_dir, &self.index_dir].map(|dir| dir.join(&image.name)));
+            }
+        }
+        if let Some(path) = paths.iter().find(|path| !path.exists() || path.is_symlink()) {
+            return Err(format!(
+                "{} is missing on this node, or is a symlink",
+                path.display()
+            ));
+        }
+        paths.extend(self.configuration.values().cloned());
+        paths.extend(
+            OPTIONAL_FILES
+                .iter()
+                .map(PathBuf::from)
+                .filter(|path| path.exists()),
+        );
+        paths.insert(CONTENTS_FILE.into());
+        Ok(paths)
+    }
+}
+
+pub(super) fn index_dir(storage: &Path) -> PathBuf {
+    storage.join("carry/index")
+}
+
+/// Gives `service` its definition from `newer`. A rollback has kept that image, which may have upgraded the data.
+fn keep_service(
+    manifest: &mut ReleaseManifest,
+    service: &str,
+    newer: &ReleaseManifest,
+) -> Result<(), String> {
+    let mut processes = decode_processes(manifest)?.unwrap_or_default();
+    let Some(mut kept) = decode_processes(newer)?.and_then(|mut all| all.remove(service)) else {
+        return Ok(());
+    };
+    kept.after.retain(|name| processes.contains_key(name));
+    processes.insert(service.into(), kept);
+    let used = BTreeSet::from_iter(
+        processes
+            .values()
+            .flat_map(|process| process.base_image.iter().chain([&process.image])),
+    );
+    let mut missing = used.clone();
+    manifest.images.extend(newer.images.iter().cloned());
+    manifest.images.retain(|image| missing.remove(&image.name));
+    manifest.architectures.extend(newer.architectures.clone());
+    manifest.architectures.retain(|name, _| used.contains(name));
+    manifest.variables.extend(
+        manifest
+            .images
+            .first()
+            .map(|image| ("image".into(), image.name.clone().into())),
+    );
+    manifest.variables.remove(variable_sets::VARIABLE_SETS_KEY);
+    manifest.variables.extend(variable_sets::pack(processes));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::verwalter::applications::admission::release_rules::tests::application_manifest;
+
+    #[test]
+    fn a_kept_data_store_is_saved_with_its_newer_image() {
+        let mut running = application_manifest("v1", json!({}));
+        let old_image = decode_processes(&running).unwrap().unwrap()["db"].image.clone();
+        let newer =
+            serde_json::from_str(&json!(running).to_string().replace(&old_image, "shop.99999999")).unwrap();
+        keep_service(&mut running, "db", &newer).unwrap();
+        assert_eq!(
+            decode_processes(&running).unwrap().unwrap()["db"].image,
+            "shop.99999999"
+        );
+    }
+}

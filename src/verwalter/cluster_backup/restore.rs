@@ -1,0 +1,151 @@
+//! Downloads the cluster's backup to the first server of a new cluster. Nothing here writes to the storage.
+
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::contents::{index_dir, ClusterBackupContents, CONTENTS_FILE, CONTENTS_FORMAT};
+use super::save::TRANSFER_TIMEOUT;
+use super::storage::{is_wrong_password, newest_snapshot, RepositoryPassword, StagedStorage, StorageRequest};
+use crate::verwalter::applications::backups::child::{self, time_limit};
+use crate::verwalter::applications::backups::repository::is_missing_repository;
+use crate::verwalter::applications::backups::settings::PASSWORD_FILE;
+use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+use crate::verwalter::provision::{read_optional, remove_path, write_file};
+use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
+
+/// Has the downloaded `files`, their `contents.json`, and an empty file in `done` for each finished step.
+pub const REBUILD_DIR: &str = "/var/lib/verwalter/rebuild";
+
+/// Returns the location of the file that had the absolute `path` in the old cluster.
+pub fn downloaded(path: impl AsRef<Path>) -> PathBuf {
+    format!("{REBUILD_DIR}/files{}", path.as_ref().display()).into()
+}
+
+fn read_downloaded(path: impl AsRef<Path>) -> Result<String, String> {
+    read_optional(&downloaded(&path))?.ok_or_else(|| {
+        format!(
+            "the backup lacks {}; remove its newest snapshot with `restic forget`",
+            path.as_ref().display()
+        )
+    })
+}
+
+fn read_contents() -> Result<ClusterBackupContents, String> {
+    let contents = serde_json::from_str::<ClusterBackupContents>(&read_downloaded(CONTENTS_FILE)?).ok();
+    contents
+        .filter(|contents| contents.format <= CONTENTS_FORMAT)
+        .ok_or_else(|| {
+            "the backup has an unknown format; use the version of verwalter that the old cluster ran".into()
+        })
+}
+
+/// Images may have setuid files, so only root can enter the directory.
+fn create_private_dir(path: &Path) -> Result<(), String> {
+    let parent = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    let created = parent.and_then(|()| {
+        std::fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path)
+    });
+    created.map_err(|e| format!("cannot create {}: {e}", path.display()))
+}
+
+fn run(command: &mut Command) -> Result<(), String> {
+    child::run(command, &mut time_limit(TRANSFER_TIMEOUT)).map(drop)
+}
+
+/// Downloads the newest backup and installs its keys. Returns the time of the backup.
+pub(super) fn download(mut request: StorageRequest) -> Result<String, String> {
+    let storage = StagedStorage::new(&request)?;
+    let snapshot = match storage.query(RepositoryPassword::Owner, &["--no-lock", "snapshots", "--json"]) {
+        Ok(listing) => newest_snapshot(&listing)?,
+        Err(reason) if is_missing_repository(&reason) => None,
+        Err(reason) if is_wrong_password(&reason) => {
+            return Err(
+                "this owner key does not open the backup; pass the old cluster's owner key with --key".into(),
+            )
+        }
+        Err(reason) => return Err(format!("{reason}; check the URL and the credentials")),
+    };
+    let snapshot =
+        snapshot.ok_or("it has no backup of a cluster; use the URL that was passed to --backup-to")?;
+    let [id, time] = ["id", "time"].map(|key| snapshot[key].as_str().unwrap_or_default());
+    remove_path(Path::new(REBUILD_DIR))?;
+    create_private_dir(Path::new(REBUILD_DIR))?;
+    run(storage
+        .command(
+            RepositoryPassword::Owner,
+            &["--no-lock", "restore", id, "--target"],
+        )
+        .arg(downloaded("")))?;
+    run(Command::new("sync").args(["-f", REBUILD_DIR]))?;
+    let architecture = read_contents()?.architecture;
+    if architecture != std::env::consts::ARCH {
+        return Err(format!(
+            "its images and databases need {architecture} servers; use servers of that architecture"
+        ));
+    }
+    let key = read_downloaded(PRIVATE_KEY_FILE)?;
+    if secrets_key::differs_from(&key) {
+        return Err(format!(
+            "this server has another secrets key in {PRIVATE_KEY_FILE}; reinstall the server"
+        ));
+    }
+    write_file(Path::new(PRIVATE_KEY_FILE), &key, 0o600)?;
+    write_file(
+        Path::new(PUBLIC_KEY_FILE),
+        &(secrets_key::public_line(&key)? + "\n"),
+        0o644,
+    )?;
+    request.setup.password = read_downloaded(PASSWORD_FILE)?.trim().into();
+    request.setup.install()?;
+    write_file(
+        &Path::new(REBUILD_DIR).join("contents.json"),
+        &read_downloaded(CONTENTS_FILE)?,
+        0o600,
+    )?;
+    Ok(without_fraction(time))
+}
+
+fn without_fraction(time: &str) -> String {
+    let (seconds, rest) = time.split_once('.').unwrap_or((time, ""));
+    format!(
+        "{seconds}{}",
+        rest.trim_start_matches(|c: char| c.is_ascii_digit())
+    )
+}
+
+/// Puts the images of `application` into this node's image store, from which the other nodes fetch them.
+pub(super) fn install_images(application: &str, storage: &Path) -> Result<(), String> {
+    let contents = read_contents()?;
+    let release = contents
+        .releases
+        .get(application)
+        .ok_or_else(|| format!("the backup has no release of {application}"))?;
+    let image_dir = SandboxImageSettings::read(application)?.image_dir;
+    create_private_dir(&image_dir)?;
+    for name in release.manifest.images.iter().map(|image| &image.name) {
+        let (source, target) = (downloaded(release.image_dir.join(name)), image_dir.join(name));
+        if !target.exists() {
+            // A node treats every image under its final name as complete.
+            let partial = image_dir.join(format!(".rebuild.{name}"));
+            let copy = |options| {
+                remove_path(&partial)?;
+                run(Command::new("cp").arg(options).args([&source, &partial]))
+            };
+            // Hard links need no space, but work only within one file system.
+            copy("-al").or_else(|_| copy("-a"))?;
+            run(Command::new("sync").arg("-f").arg(&partial))?;
+            std::fs::rename(&partial, &target)
+                .map_err(|e| format!("cannot create {}: {e}", target.display()))?;
+        }
+        write_file(
+            &index_dir(storage).join(name),
+            &read_downloaded(contents.index_dir.join(name))?,
+            0o600,
+        )?;
+    }
+    Ok(())
+}

@@ -1,0 +1,161 @@
+//! Opens the cluster's off-site repository with credentials that are not installed yet.
+
+use std::path::Path;
+use std::process::Command;
+
+use rustc_serialize::hex::ToHex;
+use serde_derive::{Deserialize, Serialize};
+use serde_json::Value;
+use sha2::{Digest, Sha256, Sha512};
+
+use super::node_files::ClusterBackupSetup;
+use super::REPOSITORY_NAME;
+use crate::secrets::Ed25519PrivateKey;
+use crate::sys::fs::LockedTempDir;
+use crate::verwalter::applications::backups::child::{self, time_limit};
+use crate::verwalter::applications::backups::repository::{
+    is_missing_repository, ResticRepository, QUERY_TIMEOUT,
+};
+use crate::verwalter::applications::backups::settings::SETTINGS_DIR;
+use crate::verwalter::provision::write_file;
+
+const SIGNATURE_NAMESPACE: &[u8] = b"verwalter-backup";
+
+/// Returns the SHA-256 digest of the key's SSH signature of an empty message. Ed25519 is deterministic, so
+/// `ssh-keygen -Y sign` gives the same password without our tools. The result must never change.
+pub fn owner_password(key: &Ed25519PrivateKey) -> Result<String, String> {
+    let mut message = b"SSHSIG".to_vec();
+    for field in [SIGNATURE_NAMESPACE, b"", b"sha512", &Sha512::digest(b"")] {
+        message.extend((field.len() as u32).to_be_bytes());
+        message.extend(field);
+    }
+    let signature = key
+        .sign(&message)
+        .ok_or("cannot sign with the owner key; restore its file from a backup")?;
+    Ok(Sha256::digest(signature).to_hex())
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct StorageRequest {
+    pub setup: ClusterBackupSetup,
+    /// Only one node receives this password, and does not keep it.
+    pub owner_password: Option<String>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum RepositoryPassword {
+    Cluster,
+    Owner,
+}
+
+pub(super) struct StagedStorage {
+    repository: ResticRepository,
+    /// Holds the credentials in memory.
+    directory: LockedTempDir,
+}
+
+impl StagedStorage {
+    pub fn new(request: &StorageRequest) -> Result<StagedStorage, String> {
+        let storage = request
+            .setup
+            .settings
+            .off_site
+            .as_ref()
+            .ok_or("the request names no off-site storage")?;
+        let directory = LockedTempDir::new(Path::new("/run"), "verwalter-storage")
+            .map_err(|e| format!("cannot create a directory in /run: {e}"))?;
+        let path = directory.path().display().to_string();
+        for file in request.setup.files() {
+            write_file(
+                file.path.replace(SETTINGS_DIR, &path).as_ref(),
+                &file.text.unwrap_or_default(),
+                0o600,
+            )?;
+        }
+        let repository =
+            ResticRepository::off_site(&storage.location, REPOSITORY_NAME).with_ssh_files_in(&path);
+        let staged = StagedStorage {
+            repository,
+            directory,
+        };
+        if let Some(password) = &request.owner_password {
+            write_file(
+                staged.password_file(RepositoryPassword::Owner).as_ref(),
+                password,
+                0o600,
+            )?;
+        }
+        Ok(staged)
+    }
+
+    fn password_file(&self, password: RepositoryPassword) -> String {
+        let name = match password {
+            RepositoryPassword::Cluster => "password",
+            RepositoryPassword::Owner => "owner-password",
+        };
+        format!("{}/{name}", self.directory.path().display())
+    }
+
+    pub fn command(&self, password: RepositoryPassword, arguments: &[&str]) -> Command {
+        let mut restic = self.repository.command(arguments);
+        restic.env("RESTIC_PASSWORD_FILE", self.password_file(password));
+        restic
+    }
+
+    pub fn query(&self, password: RepositoryPassword, arguments: &[&str]) -> Result<String, String> {
+        let mut check = time_limit(QUERY_TIMEOUT);
+        loop {
+            match child::run(&mut self.command(password, arguments), &mut check) {
+                // The leader may be pruning, or a lost server may have left its lock.
+                Err(reason) if reason.contains("already locked") && check().is_ok() => {
+                    child::run(&mut self.command(password, &["unlock"]), &mut check).map_err(|_| reason)?;
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+pub(super) fn is_wrong_password(error: &str) -> bool {
+    error.contains("wrong password")
+}
+
+/// Returns the newest entry in the output of `restic snapshots --json`.
+pub(super) fn newest_snapshot(listing: &str) -> Result<Option<Value>, String> {
+    let snapshots: Option<Vec<Value>> =
+        serde_json::from_str(listing).map_err(|e| format!("invalid output of `restic snapshots`: {e}"))?;
+    Ok(snapshots.unwrap_or_default().pop())
+}
+
+/// Checks that this node can write to the storage. With an owner password, it also creates the repository, whose
+/// password marks the storage as this cluster's.
+pub(super) fn test(request: &StorageRequest) -> Result<(), String> {
+    use RepositoryPassword::{Cluster, Owner};
+    let storage = StagedStorage::new(request)?;
+    let explain = |reason| format!("{reason}; check the URL, the credentials and their permission to write");
+    // This command writes and deletes a lock file.
+    let is_new = match storage.query(Cluster, &["cat", "config"]) {
+        Err(reason) if is_wrong_password(&reason) => return Err(
+            "it has the backups of another cluster; choose an empty directory or bucket, or rebuild that \
+                        cluster on new servers with --restore-from"
+                .into(),
+        ),
+        Err(reason) if is_missing_repository(&reason) && request.owner_password.is_some() => {
+            storage.query(Cluster, &["init"]).map_err(explain)?;
+            true
+        }
+        result => result.map(|_| false).map_err(explain)?,
+    };
+    if request.owner_password.is_some()
+        && (is_new || storage.query(Owner, &["--no-lock", "cat", "config"]).is_err())
+    {
+        let file = storage.password_file(Owner);
+        storage
+            .query(
+                Cluster,
+                &["key", "add", "--user", "owner", "--new-password-file", &file],
+            )
+            .map_err(explain)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! Restores the volumes of one application, and then deploys its saved release.
+
+use std::process::Command;
+use std::time::Duration;
+
+use super::{is_finished, ClusterRebuild};
+use crate::daemon::executable;
+use crate::secrets::openssh;
+use crate::verwalter::applications::admission::release_rules::{
+    decode_processes, repeatable_variables, stopped_services,
+};
+use crate::verwalter::applications::client::redeploy;
+use crate::verwalter::applications::model::input::ApplicationSettings;
+use crate::verwalter::distribution::client::payload::{
+    generate_version_name, sign_manifest, signing_time_secs,
+};
+use crate::verwalter::distribution::client::DeployOptions;
+use crate::verwalter::distribution::manifest::ReleaseManifest;
+use crate::verwalter::distribution::messages::ApplicationReleaseHistory;
+use crate::verwalter::provision::cluster_dir::{fetch_json, fetch_preflight};
+use crate::verwalter::provision::print_line;
+use crate::verwalter::provision::ssh::quote;
+use crate::verwalter::provision::wait::wait_until;
+
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// The exit code of `verwalter recover` if no destination has a backup.
+const EXIT_NO_BACKUP: i32 = 3;
+
+impl ClusterRebuild<'_> {
+    pub(super) fn restore_application(
+        &self,
+        name: &str,
+        settings: &ApplicationSettings,
+    ) -> Result<(), String> {
+        let Some(saved) = self.contents.releases.get(name).map(|release| &release.manifest) else {
+            print_line(&format!(
+                "{name}: the backup has no release; if it had volumes, run `verwalter recover {name}` before you deploy it"
+            ));
+            return Ok(());
+        };
+        let (connection, key) = (
+            self.cluster.connection()?,
+            self.cluster.inventory.load_owner_key()?,
+        );
+        if fetch_preflight(connection, &key, name)?.newest.is_none() {
+            if is_finished(self.source) {
+                return Ok(());
+            }
+            if !settings.replica_nodes.is_empty() {
+                return Err(format!(
+                    "it was not started, because replicated volumes need the database's own recovery; set `replica-nodes` \
+                     and `data` in {} to the new nodes, run `verwalter apply`, deploy it, and import the data that \
+                     `vagga _restore --from {name}` downloads",
+                    self.cluster.sandbox_path(name).display()
+                ));
+            }
+            if decode_processes(saved)?
+                .iter()
+                .flatten()
+                .any(|(_, process)| process.has_volume)
+            {
+                self.recover_volumes(name, settings)?;
+            }
+            self.source
+                .verwalter(&format!("cluster-backup install-images {}", quote(name)), "")?;
+            for service in stopped_services(saved) {
+                print_line(&format!(
+                    "{name}: {service} was stopped; the rebuild starts it again"
+                ));
+            }
+        }
+        let preflight = fetch_preflight(connection, &key, name)?;
+        // Sending a release that the nodes already have only follows its rollout.
+        let mut manifest = ReleaseManifest {
+            key: openssh::fingerprint(key.public()),
+            signed_at_secs: signing_time_secs(&preflight),
+            based_on: None,
+            ..preflight.newest.as_ref().unwrap_or(saved).clone()
+        };
+        if preflight.has_newest_failed {
+            if is_finished(self.source) {
+                return Err(format!(
+                    "its newest release has failed; see `vagga --on {name} _releases`"
+                ));
+            }
+            manifest.version = generate_version_name(manifest.signed_at_secs);
+        }
+        if preflight.newest.is_none() || preflight.has_newest_failed {
+            // The release jobs run again, because the volumes may be older than the last migration.
+            manifest.variables = repeatable_variables(&manifest);
+        }
+        let options = DeployOptions {
+            application: name.into(),
+            addresses: connection.addresses(),
+            connection: connection.clone(),
+            key: self.cluster.inventory.owner_key_path()?,
+            wait: ROLLOUT_TIMEOUT,
+            ..DeployOptions::default()
+        };
+        match redeploy::send(&options, &key, sign_manifest(manifest, &key, &options.key)?)? {
+            0 => Ok(()),
+            // The deployment has consumed a signal, such as Ctrl-C, which must also stop the later applications.
+            code @ 128.. => std::process::exit(code),
+            _ => Err(format!("its release is not running; see `vagga --on {name} _ps`")),
+        }
+    }
+
+    fn recover_volumes(&self, name: &str, settings: &ApplicationSettings) -> Result<(), String> {
+        // An interrupted run, or the owner, may already have recovered the volumes.
+        let (connection, key) = (
+            self.cluster.connection()?,
+            self.cluster.inventory.load_owner_key()?,
+        );
+        let mut data = None;
+        wait_until(
+            "an earlier recovery has not finished; see `verwalter events`",
+            || {
+                let history: ApplicationReleaseHistory =
+                    fetch_json(connection, &key, &format!("/v1/history/{name}"))?;
+                data = history.status.data;
+                Ok(data.as_ref().is_none_or(|data| data.operation.is_none()))
+            },
+        )?;
+        if data.is_some_and(|data| data.generation > 0) {
+            return Ok(());
+        }
+        let node = settings.data.as_ref().unwrap_or(&self.source.name);
+        print_line(&format!("{name}: restoring the volumes on {node}"));
+        let mut recover = Command::new(executable::current_path()?);
+        recover
+            .args(["recover", name, node, "--yes", "--cluster"])
+            .arg(&self.cluster.directory);
+        match recover.status().map_err(|e| format!("cannot run `verwalter recover`: {e}"))?.code() {
+            Some(0) => Ok(()),
+            Some(EXIT_NO_BACKUP) => Err(format!(
+                "it was not started, because its volumes have no backup; to start with empty volumes, run \
+                 `vagga --on {name} _deploy`"
+            )),
+            _ => Err(format!(
+                "it was not started, because its volumes were not restored; if the backup is damaged, choose an older \
+                 one with `verwalter recover {name} --backup ID`"
+            )),
+        }
+    }
+}

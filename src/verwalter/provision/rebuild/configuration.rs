@@ -1,0 +1,173 @@
+//! Restores the settings of the nodes and the cluster directory.
+
+use std::fs;
+use std::path::Path;
+
+use super::{ClusterRebuild, PREVIOUS_FILES_DIR};
+use crate::cli::output::print_stderr;
+use crate::lithos_config::images::SandboxImageConfig;
+use crate::lithos_config::sandboxes;
+use crate::secrets::openssh;
+use crate::sys::fs::LockedTempDir;
+use crate::sys::time::UnixTime;
+use crate::verwalter::applications::admission::sandbox_rules::SANDBOXES_DIR;
+use crate::verwalter::applications::templates::console_site::DOMAIN_FILE;
+use crate::verwalter::cluster_backup::contents::{ALERT_RULES_FILE, WEBHOOK_FILE};
+use crate::verwalter::cluster_backup::restore::downloaded;
+use crate::verwalter::ctl::setup::ACCEPT_FILE;
+use crate::verwalter::distribution::manifest::is_application_name;
+use crate::verwalter::provision::apply::ConfigurationChange;
+use crate::verwalter::provision::prepare::run;
+use crate::verwalter::provision::sandbox::ReservedHostIds;
+use crate::verwalter::provision::ssh::quote;
+use crate::verwalter::provision::{print_line, remove_path, webhook, write_file};
+
+impl ClusterRebuild<'_> {
+    fn read_downloaded(&self, path: &str) -> Result<Option<String>, String> {
+        let text = self
+            .source
+            .ssh
+            .run(&format!("[ ! -e {0} ] || cat {0}", downloaded(path).display()))?;
+        Ok(Some(text).filter(|text| !text.trim().is_empty()))
+    }
+
+    pub(super) fn restore_node_settings(&self) -> Result<(), String> {
+        let owner = openssh::public_key_line(self.cluster.inventory.load_owner_key()?.public());
+        let has_owner = |line: &str| !line.trim_start().starts_with('#') && line.contains(&owner);
+        let rules = self
+            .read_downloaded(ACCEPT_FILE)?
+            .filter(|text| text.lines().any(has_owner));
+        if rules.is_none() {
+            print_stderr(&format!(
+                "Warning: the old {ACCEPT_FILE} does not list this owner key, so it is not restored\n"
+            ));
+        }
+        let url = self.read_downloaded(WEBHOOK_FILE)?;
+        let (domain, alerts) = (
+            self.read_downloaded(DOMAIN_FILE)?,
+            self.read_downloaded(ALERT_RULES_FILE)?,
+        );
+        for server in self.servers {
+            if let Some(rules) = &rules {
+                server.create_file(&format!("{ACCEPT_FILE}.restored"), rules, 0o644)?;
+                server
+                    .ssh
+                    .run(&format!("mv {ACCEPT_FILE}.restored {ACCEPT_FILE}"))?;
+            }
+            if let Some(url) = &url {
+                webhook::copy(server, url)?;
+            }
+            if let Some(domain) = &domain {
+                server.create_file(DOMAIN_FILE, domain, 0o644)?;
+            }
+            if let Some(alerts) = &alerts {
+                server.create_file(ALERT_RULES_FILE, alerts, 0o600)?;
+                server.ssh.run("systemctl reload cantal")?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The backup wins over an existing directory, because an old checkout could restore a revoked key.
+    pub(super) fn restore_directory(&self) -> Result<(), String> {
+        let directory = &self.cluster.directory;
+        for (name, path) in self
+            .contents
+            .configuration
+            .iter()
+            .filter(|(name, _)| is_application_name(name))
+        {
+            self.restore_subdirectory(name, path)
+                .map_err(|e| format!("cannot restore {}: {e}", directory.join(name).display()))?;
+        }
+        // The new cluster counts its revisions from the start.
+        remove_path(&directory.join(".revision"))?;
+        let mut reserved = ReservedHostIds::read(directory)?;
+        let (nodes, applications) = (&self.cluster.inventory.nodes, self.cluster.local_applications()?);
+        let mut largest_first = Vec::from_iter(nodes);
+        largest_first.sort_by_key(|node| std::cmp::Reverse(node.free_gib));
+        let mut replaced_nodes = Vec::new();
+        for (name, settings) in &applications {
+            let mut sandbox = self.cluster.sandbox(name)?;
+            let images = SandboxImageConfig::parse(
+                &sandbox.path,
+                sandbox.text.as_deref().unwrap_or_default().as_bytes(),
+            )?;
+            reserved
+                .applications
+                .extend(images.uid_map.first().map(|map| (name.clone(), map.outside)));
+            let is_lost = |old: &&String| {
+                settings.replica_nodes.is_empty() && nodes.iter().all(|node| node.name != **old)
+            };
+            if let Some(old) = settings.data.as_ref().filter(is_lost) {
+                // The applications of different data nodes stay apart if there are enough servers.
+                let position = replaced_nodes
+                    .iter()
+                    .position(|other| *other == old)
+                    .unwrap_or_else(|| {
+                        replaced_nodes.push(old);
+                        replaced_nodes.len() - 1
+                    });
+                let new = &largest_first[position % nodes.len()].name;
+                sandbox.set(&["application", "data"], new.as_str())?;
+                write_file(&sandbox.path, &sandbox.text.unwrap_or_default(), 0o644)?;
+                print_line(&format!("{name}: the data node is {new} instead of {old}"));
+            }
+        }
+        for file in sandboxes::list(&directory.join(SANDBOXES_DIR)).unwrap_or_default() {
+            if !applications.contains_key(&file.name) {
+                print_stderr(&format!(
+                    "Warning: {} belongs to your own scheduler, so its images and data have no backup; deploy it again\n",
+                    file.name
+                ));
+            }
+        }
+        reserved.write(directory)
+    }
+
+    fn restore_subdirectory(&self, name: &str, path: &Path) -> Result<(), String> {
+        let directory = std::path::absolute(&self.cluster.directory).map_err(|e| e.to_string())?;
+        let scratch = LockedTempDir::new(&directory, ".rebuild").map_err(|e| e.to_string())?;
+        let [archive, unpacked, target] = [
+            scratch.path().join("archive"),
+            scratch.path().join("files"),
+            directory.join(name),
+        ]
+        .map(|path| path.display().to_string());
+        let script = format!("tar -c -C {} .", quote(&downloaded(path).to_string_lossy()));
+        crate::sys::fs::replace(archive.as_ref(), &self.source.ssh.read_bytes(&script)?, 0o600)
+            .and_then(|()| fs::create_dir(&unpacked))
+            .map_err(|e| e.to_string())?;
+        run("tar", ["-x", "--no-same-owner", "-f", &archive, "-C", &unpacked])?;
+        let has_files = fs::read_dir(&target)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|entry| entry.file_name() != ".gitkeep");
+        if has_files && run("diff", ["-rq", "-x", ".gitkeep", &unpacked, &target]).is_err() {
+            let kept = directory.join(format!(
+                "{PREVIOUS_FILES_DIR}/{name}-{}",
+                UnixTime::now().as_secs()
+            ));
+            fs::create_dir_all(&kept)
+                .and_then(|()| fs::rename(&target, &kept))
+                .map_err(|e| e.to_string())?;
+            print_line(&format!(
+                "{name}/ differs from the backup; your version is now in {}",
+                kept.display()
+            ));
+        }
+        remove_path(target.as_ref())?;
+        fs::rename(&unpacked, &target).map_err(|e| e.to_string())
+    }
+
+    pub(super) fn deploy_configuration(&self) -> Result<(), String> {
+        match ConfigurationChange::default().deployment(&self.cluster)?.run()? {
+            0 => Ok(()),
+            _ => Err(format!(
+                "the restored configuration is not active on all nodes; correct it in \"{}\" and repeat this command",
+                self.cluster.directory.display()
+            )),
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The steps of `verwalter setup --restore-from` that precede the creation of the new cluster.
+
+use serde_json::json;
+
+use super::ClusterSetup;
+use crate::verwalter::cluster_backup::storage::{owner_password, StorageRequest};
+use crate::verwalter::provision::off_site::OffSiteAccess;
+use crate::verwalter::provision::rebuild::{has_download, is_finished, PREVIOUS_FILES_DIR};
+use crate::verwalter::provision::server::SetupServer;
+use crate::verwalter::provision::{backup_nodes, print_line, remove_path, vagga_settings};
+
+/// Returns whether `servers` include a cluster that was rebuilt from `source` and has never written to it.
+fn is_rebuilt_from(source: &OffSiteAccess, servers: &[SetupServer]) -> bool {
+    let setup = backup_nodes::read(servers);
+    source.is_used_by(&setup) && setup.writable_storage().is_none() && servers.iter().any(has_download)
+}
+
+impl ClusterSetup {
+    /// Drops the nodes of the lost cluster from the inventory, and describes the changes to the workstation.
+    pub(super) fn forget_lost_nodes(&mut self, source: &OffSiteAccess) -> Result<Vec<String>, String> {
+        self.inventory.load_owner_key()?;
+        let (nodes, directory) = (&self.inventory.nodes, self.directory.display());
+        if nodes.is_empty() {
+            return Ok(Vec::new());
+        }
+        let names = Vec::from_iter(nodes.iter().map(|node| node.name.as_str())).join(", ");
+        print_line(&format!("checking the nodes of {directory}: {names}"));
+        let reachable = nodes.iter().flat_map(|node| SetupServer::probe(&node.ssh));
+        let members = Vec::from_iter(reachable.filter(SetupServer::is_member));
+        if is_rebuilt_from(source, &members) {
+            return Ok(Vec::new());
+        } else if let Some(node) = members.first() {
+            return Err(format!(
+                "{} is still a node of the cluster in \"{directory}\", so nothing was changed; replace lost nodes with \
+                 `verwalter recover` and `verwalter nodes add`, or rehearse with --directory NEW_DIR",
+                node.name
+            ));
+        }
+        let mut changes = vec![
+            format!("forget the lost nodes in {directory}/nodes.yaml: {names}"),
+            format!("move configuration that differs from the backup to {directory}/{PREVIOUS_FILES_DIR}"),
+        ];
+        if vagga_settings::deploys_to(&self.inventory) {
+            changes.push("make the new cluster the default for vagga and verwalter; to rehearse, pass --directory NEW_DIR".into());
+        }
+        self.inventory.nodes.clear();
+        Ok(changes)
+    }
+
+    pub(super) fn plan_rebuild(&self, source: &OffSiteAccess) -> Result<Vec<String>, String> {
+        if !self.failed.is_empty() {
+            return Err(self.failure_message());
+        }
+        let (first, url) = (&self.servers[0], &source.url);
+        if first.is_member() && !is_rebuilt_from(source, &self.servers) {
+            return Err(format!(
+                "{} already belongs to a cluster, so nothing was changed; a rebuild needs empty servers",
+                first.name
+            ));
+        }
+        if !first.is_member() || !self.servers.iter().any(is_finished) {
+            return Ok(vec![
+                format!(
+                    "restore the keys, configuration, volumes and releases from {url}, without writing to it"
+                ),
+                "start the applications with their secrets and scheduled commands".into(),
+            ]);
+        }
+        if self.servers.iter().all(SetupServer::is_member) {
+            return Ok(Vec::new());
+        }
+        Err("this cluster is already rebuilt; add servers with `verwalter nodes add`, or rehearse with --directory NEW_DIR".into())
+    }
+
+    /// Gives the first server the old keys, which `init` keeps and the other servers receive.
+    pub(super) fn download_backup(&mut self, source: &OffSiteAccess) -> Result<(), String> {
+        let first = &mut self.servers[0];
+        if first.is_member() {
+            return Ok(());
+        }
+        print_line(&format!("{}: downloading the cluster's backup", first.name));
+        let mut request = StorageRequest {
+            setup: self.backups.desired(),
+            owner_password: Some(owner_password(&self.inventory.load_owner_key()?)?),
+        };
+        backup_nodes::advance_serial(&mut request.setup);
+        let time = first
+            .install(&self.programs)
+            .and_then(|()| first.prepare("--backups"))
+            .and_then(|()| first.verwalter("cluster-backup download", &json!(request).to_string()))
+            .map_err(|e| format!("{} cannot restore from {}: {e}", first.name, source.url))?;
+        print_line(&format!(
+            "{}: downloaded the configuration and releases of {time}",
+            first.name
+        ));
+        first.refresh()?;
+        self.backups.current = first
+            .backup_setup()
+            .ok_or("cannot read the restored backup settings; repeat this command")?;
+        remove_path(&self.directory.join("known_hosts"))
+    }
+}
