@@ -6,7 +6,7 @@ load ../wait
 
 has_no_process() { ! grep -lsa "$PWD/tmp/cluster-dem[o]" /proc/[0-9]*/cmdline; }
 
-@test "the cluster demo deploys, updates, rolls back, survives a node failure and leaves nothing behind" {
+@test "the cluster demo deploys, updates, rolls back, survives the loss of its data node and leaves nothing behind" {
     cd "$BATS_TEST_TMPDIR"
     mkdir tmp
     : >demo.log
@@ -15,6 +15,7 @@ has_no_process() { ! grep -lsa "$PWD/tmp/cluster-dem[o]" /proc/[0-9]*/cmdline; }
     [ "$status" -eq 0 ]
     [ "$(grep -c 'requests, 0 failed$' <<<"$output")" -eq 2 ]
     [[ $output == *"have replaced gamma's instances"* ]]
+    [[ $output == *"the orders have survived"* ]]
     [ -z "$(ls tmp)" ]
     within 5 has_no_process
 }

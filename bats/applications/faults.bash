@@ -3,7 +3,7 @@
 
 # shellcheck disable=SC2034 # faults.bats uses both.
 FAULTS=(killed_caddy stopped_caddy frozen_caddy blocked_tunnel one_way_partition disabled_forwarding flushed_rules dropping_firewall
-    power_cut frozen_lithos frozen_verwalter)
+    power_cut frozen_lithos frozen_verwalter moved_data restored_backup lost_data_node)
 cause=''
 
 signal_unit() { on "$1" sh -c 'kill "-$0" "$(cat "/run/systemd/units/$1.pid")"' "$2" "$3"; }
@@ -54,3 +54,23 @@ end_frozen_lithos() { signal_unit "$1" CONT lithos; }
 
 begin_frozen_verwalter() { cause="$1.*unreachable"; signal_unit "$1" STOP verwalter; }
 end_frozen_verwalter() { signal_unit "$1" CONT verwalter; }
+
+begin_moved_data() { cause='is missing|superseded'; workstation verwalter move shop "$1"; }
+end_moved_data() { :; }
+
+# A restore and a recovery drop the latest writes from the application, but must keep them in the directory that they set aside.
+salvage() { cat "$CLUSTER"/*/lib/lithos-data/.shop/"$1"-*/db/writes >>"$CLUSTER/salvaged" && rm -r "$CLUSTER"/*/lib/lithos-data/.shop/"$1"-*; }
+
+begin_restored_backup() { cause='is missing|superseded'; shop _backup; shop _restore --yes; }
+end_restored_backup() { salvage previous; }
+
+begin_lost_data_node() {
+    shop _backup
+    lost_node=$(data_node)
+    begin_power_cut "$lost_node"
+}
+end_lost_data_node() {
+    workstation verwalter recover shop --yes
+    server_boot "$lost_node"
+    within 90 salvage superseded
+}

@@ -4,34 +4,19 @@
 # bats file_tags=root,young,system
 load shop
 load console
+load data
 load faults
 
 setup() {
-    cluster_create alpha beta gamma
-    cat >www/cgi-bin/write <<'SH'
-#!/bin/sh
-body=$(head -c "$CONTENT_LENGTH")
-if timeout 3 wget -q -O /dev/null --post-data "${body%%;*}" "$DB_URL/cgi-bin/table?writes"; then
-    printf 'Content-Type: text/plain\r\n\r\n%s' "$body"
-else
-    printf 'Status: 500 No database\r\n\r\n'
-fi
-SH
-    chmod +x www/cgi-bin/write
-    cluster_set_up
-    application_create shop --data gamma
-    shop _deploy
-    within 60 serves one
+    # The short run has no time for backups.
+    [[ ${BATS_TEST_TAGS[*]} == *seeded* ]] || unset SITE_BACKUPS
+    writable_shop_create alpha beta gamma
+    : >"$CLUSTER/salvaged"
 }
 
 teardown() {
     shop_report
     cluster_destroy
-}
-
-on_running_nodes() {
-    local node
-    for node in $(running_nodes); do on "$node" timeout 3 "$@" || true; done
 }
 
 # failures_after TIME: the failed requests that were sent after this Unix time. A timeout is reported much later.
@@ -67,14 +52,12 @@ survive() {
     echo "# $1 on $2: $verdict" >&3
 }
 
-start_writing() { ACKNOWLEDGED=$CLUSTER/acknowledged REQUESTS_PER_SECOND=20 POST_PATH=/cgi-bin/write load_start shop.example.com $NODES; }
-
 has_every_write() {
     # The load must have lasted through all faults.
     not grep ' requests, ' "$CLUSTER/load.log"
     load_stop >/dev/null || true
     [ -s "$CLUSTER/acknowledged" ]
-    not grep -vxFf <(rows writes) "$CLUSTER/acknowledged"
+    not grep -vxFf <(rows writes | cat - "$CLUSTER/salvaged") "$CLUSTER/acknowledged"
     has_rows 0 '^$' writes
     [ -z "$(rows writes | sort | uniq -d)" ]
 }

@@ -12,8 +12,9 @@ use super::{check, Verdict, Violation};
 use crate::metrics::job::JobState;
 use crate::verwalter::applications::machine;
 use crate::verwalter::applications::machine::input::{NodeAction, StepInput, UploadedRelease};
-use crate::verwalter::applications::machine::output::StepOutput;
+use crate::verwalter::applications::machine::output::{NodeRole, StepOutput};
 use crate::verwalter::applications::machine::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
+use crate::verwalter::applications::machine::state::ApplicationRecords;
 use crate::verwalter::applications::model::status::{ApplicationReleaseOutcome, ApplicationStatus};
 
 pub const HOSTS: [&str; 3] = ["a", "b", "c"];
@@ -37,6 +38,8 @@ pub struct SimulatedCluster {
     /// The status in the last schedule that reached a majority.
     pub status: ApplicationStatus,
     pub scheduled_runs: usize,
+    /// Whether the leader wrongly assumes that a majority has its schedule.
+    pub ignores_replication: bool,
     fault: Option<Fault>,
     replicas: [Replica; 3],
     /// The revisions of the runs that have started.
@@ -86,6 +89,28 @@ impl SimulatedCluster {
         self.input.versions.push(version.clone());
         self.input.uploaded.insert(version.clone(), release);
         version
+    }
+
+    pub fn heal(&mut self) {
+        self.is_database_down = false;
+        for node in &mut self.nodes {
+            (node.is_off, node.is_isolated) = (false, false);
+        }
+    }
+
+    pub fn role(&self, node: usize) -> Option<&NodeRole> {
+        self.replicas[node].output.schedule.roles.get(HOSTS[node])
+    }
+
+    /// Returns the records in the node's copy of the schedule.
+    pub fn records(&self, node: usize) -> &ApplicationRecords {
+        &self.replicas[node]
+            .output
+            .schedule
+            .state
+            .as_ref()
+            .unwrap()
+            .records
     }
 
     pub fn retry(&mut self) {
@@ -157,6 +182,16 @@ impl SimulatedCluster {
             );
         }
         self.input.actions.clear();
+        // Only the scenarios with data reports let the state machine change the data node.
+        if let Some(host) = output
+            .status
+            .as_ref()
+            .unwrap()
+            .data_node()
+            .filter(|_| self.nodes[0].data.is_some())
+        {
+            self.data_node = HOSTS.iter().position(|other| *other == host).unwrap();
+        }
         self.check_entries(&output)?;
         if replicates {
             self.check_results(output.status.take().unwrap())?;
@@ -191,7 +226,8 @@ impl SimulatedCluster {
             .iter()
             .filter(|replica| replica.number == parent.number)
             .count()
-            >= 2;
+            >= 2
+            || self.ignores_replication;
         for ((host, node), replica) in HOSTS.into_iter().zip(&self.nodes).zip(&self.replicas) {
             let report = node
                 .is_reachable()

@@ -3,6 +3,7 @@
 //! The environment variable `SEED` selects the scenarios, and `SCENARIOS` sets their number.
 
 mod cluster;
+mod data;
 mod faults;
 mod node;
 mod replicas;
@@ -25,6 +26,7 @@ pub enum Violation {
     /// Also two migrations at the same time.
     RepeatedJob,
     SecondWriter,
+    LostWrite,
     DowngradedDatabase,
     FailedReleaseWentLive,
     ForgottenRelease,
@@ -88,13 +90,6 @@ impl Scenario {
         }
     }
 
-    fn heal(&mut self) {
-        self.cluster.is_database_down = false;
-        for node in &mut self.cluster.nodes {
-            (node.is_off, node.is_isolated) = (false, false);
-        }
-    }
-
     fn random_event(&mut self) -> Verdict {
         let node = self.choose(HOSTS.len());
         let is_whole = self.cluster.nodes.iter().all(|node| node.is_reachable());
@@ -127,7 +122,7 @@ impl Scenario {
                 self.cluster.input.now = [now + offset, now - offset][self.choose(2)];
             }
             16 if node == 0 => self.cluster.is_database_down = true,
-            _ => self.heal(),
+            _ => self.cluster.heal(),
         }
         self.cluster.run(self.random.between(0, 6))
     }
@@ -163,7 +158,7 @@ impl Scenario {
     }
 
     fn recover(&mut self) -> Verdict {
-        self.heal();
+        self.cluster.heal();
         self.cluster.run(3)?;
         // Only a migration that hangs needs the operator.
         let cluster = &self.cluster;
@@ -238,10 +233,14 @@ fn simulate(seed: u64, fault: Option<Fault>) -> Verdict {
     verdict
 }
 
+fn seeds() -> impl Iterator<Item = u64> {
+    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
+    (setting("SEED", 25)..).take(setting("SCENARIOS", 40) as usize)
+}
+
 #[test]
 fn releases_are_safe_and_a_good_one_succeeds_from_every_state() {
-    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
-    for seed in (setting("SEED", 25)..).take(setting("SCENARIOS", 40) as usize) {
+    for seed in seeds() {
         assert_eq!(simulate(seed, None), Ok(()), "SEED={seed}");
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::metrics::job::JobState;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::machine::input::ObservedNode;
+use crate::verwalter::applications::model::data::DataReport;
 use crate::verwalter::applications::model::input::{ReportedJobRun, ServiceInstanceCounts};
 use crate::verwalter::applications::model::variables::{ScheduledProcessEntry, ScheduledProcessKind};
 
@@ -17,6 +18,7 @@ pub struct SimulatedNode {
     pub services: BTreeMap<String, (ScheduledProcessEntry, ServiceInstanceCounts)>,
     pub jobs: BTreeMap<String, (ScheduledProcessEntry, JobState)>,
     pub data_format: u32,
+    pub data: Option<DataReport>,
     /// The image of the last migration of this node's database.
     pub migrated_by: Option<String>,
 }
@@ -128,6 +130,7 @@ impl SimulatedNode {
                 .map(|(name, (_, counts))| (name.clone(), *counts))
                 .collect(),
             jobs: jobs.collect(),
+            data: self.data.clone(),
             ..ObservedNode::default()
         }
     }

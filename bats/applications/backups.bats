@@ -1,0 +1,252 @@
+#!/usr/bin/env bats
+# Backups, restores, moves and recoveries on three servers, with real restic, rsync, sshd and cgroups.
+# bats file_tags=root,young,system
+load shop
+load data
+
+setup_file() { writable_shop_create alpha beta gamma; }
+teardown_file() { cluster_destroy; }
+setup() {
+    shop_reset
+    node=$(data_node)
+    other=$(other_node "$node")
+    volume=$CLUSTER/$node/lib/lithos-data/shop/db
+}
+teardown() { shop_report; }
+
+backup_before_migration() { shop _backups --json | jq -er '.backups[] | select(.reason == "before migrate") | .id'; }
+has_alert() { prints "$1" on_running_nodes cantal alerts; }
+has_one_database() { has_instances 1 db && [ "$(node_of db)" = "$(data_node)" ] && write_row probe; }
+
+# set_backup VALUE: sets the key `backup` in the sandbox.
+set_backup() {
+    sed -i -e '/^  backup:/d' -e "s/^application:\$/&\n  backup: $1/" cluster/sandboxes/shop.yaml
+    workstation verwalter apply
+}
+
+@test "a restore undoes a destructive migration, and --undo reverses the restore" {
+    within 60 prints '^last backup: .* ago, on [a-z]+, [a-z]+$' shop _ps
+    write_row teapot
+    sed -i 's|^        job: true|&\n        volumes: {/work/data: !Persistent {name: db}}|' vagga.yaml
+    echo 'echo destroyed >/work/data/writes' >>migrate.sh
+    run -0 release two
+    contains "$output" "backing up the volumes on $node before job migrate"
+    [ "$(served_rows)" = destroyed ]
+
+    within 60 backup_before_migration
+    id=$(backup_before_migration)
+    run -1 shop _restore "$id" <<<no
+    contains "$output" 'nothing was changed'
+    run -0 shop _restore "$id" <<<shop
+    serves_row teapot
+    [[ $output =~ _rollback\ ([^[:space:]]+) ]]
+    shop _rollback --detach-volume db "${BASH_REMATCH[1]}"
+    serves one
+
+    shop _restore --undo --yes
+    [ "$(served_rows)" = destroyed ]
+}
+
+@test "recover restores the last backup, and the returning node sets its data aside without starting the database" {
+    write_row saved
+    shop _backup
+    write_row later
+    run -1 workstation verwalter recover shop --yes
+    contains "$output" 'nothing to recover'
+    machine_kill "$node"
+    within 60 prints 'verwalter recover shop' shop _ps
+    run -0 workstation verwalter recover shop <<<"$node"
+    contains "$output" 'All later writes will be lost'
+    serves_row saved
+    not serves_row later
+
+    grep -q 'shop/db' "$CLUSTER/$node"/log/lithos/*.log
+    rm "$CLUSTER/$node"/log/lithos/*.log
+    server_boot "$node"
+    within 90 prints "$node has superseded data in /var/lib/lithos-data/.shop/superseded-" is_healthy
+    not grep -i 'shop/db.*start' "$CLUSTER/$node"/log/lithos/*.log
+    grep -x later "$CLUSTER/$node"/lib/lithos-data/.shop/superseded-*/db/writes
+    rm -r "$CLUSTER/$node"/lib/lithos-data/.shop/superseded-*
+    has_one_database
+}
+
+# bats test_tags=long
+@test "a move under load loses no write, and keeps links, owners and writes that hide their time" {
+    (cd "$volume" && echo old >hidden && touch -d @1000 hidden && echo x >'odd name' && ln 'odd name' linked && ln -s /etc/shadow link)
+    # The target's rsync waits here, so that the file changes between the passes.
+    hold_after_first_pass "$other"
+    start_writing
+    background verwalter move shop "$other"
+    within 60 test -e "$CLUSTER/$other/lib/copied"
+    (cd "$volume" && echo new >hidden && touch -d @1000 hidden)
+    list() { find "$1" -printf '%P %y %U:%G %m %n %l\n' | sort; }
+    before=$(list "$volume")
+    rm "$CLUSTER/$other/local/bin/rsync"
+    background_wait
+    load_stop >/dev/null || true
+    [ -s "$CLUSTER/acknowledged" ]
+    not grep -vxFf <(served_rows) "$CLUSTER/acknowledged"
+    moved=$CLUSTER/$other/lib/lithos-data/shop/db
+    [ "$(<"$moved/hidden")" = new ]
+    diff <(echo "$before") <(list "$moved")
+    rm "$moved/linked"
+    within 30 test ! -e "$volume"
+    prints 'already on' workstation verwalter move shop "$other"
+    prints "^shop +$other " workstation verwalter apps
+}
+
+# wrap_rsync NODE SHELL_CODE: the code runs after each rsync on the node.
+wrap_rsync() {
+    rm -f "$CLUSTER/$1/lib/copied"
+    printf '%s\n' '#!/bin/sh' '/usr/bin/rsync "$@" || exit' "$2" >"$CLUSTER/$1/local/bin/rsync"
+    chmod +x "$CLUSTER/$1/local/bin/rsync"
+}
+HOLD='touch /var/lib/copied; while [ -e "$0" ]; do sleep 0.2; done'
+hold_after_first_pass() { wrap_rsync "$1" "$HOLD"; }
+hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD"; }
+
+# bats test_tags=long
+@test "Ctrl-C or a power cut of either node during a move leaves one database with every write" {
+    for fault in last:ctrl-c first:target last:target last:source committed:source committed:target; do
+        node=$(data_node)
+        other=$(other_node "$node")
+        echo "$fault while moving from $node to $other"
+        write_row "$fault"
+        case $fault in
+            first:*) hold_after_first_pass "$other" ;;
+            last:*) hold_in_last_pass "$other" ;;
+        esac
+        background verwalter move shop "$other"
+        expected=$node victim=$other
+        if [[ $fault == committed:* ]]; then
+            expected=$other
+            within 90 grep 'starting the services' "$CLUSTER/output"
+        else
+            within 90 test -e "$CLUSTER/$other/lib/copied"
+        fi
+        [[ $fault != *:source ]] || victim=$node
+        if [[ $fault == *:ctrl-c ]]; then
+            kill -INT -- "-$(<"$CLUSTER/background")"
+            within 25 has_one_database
+        else
+            machine_kill "$victim"
+            server_boot "$victim"
+            background_wait || true
+        fi
+        rm -f "$CLUSTER/$other/local/bin/rsync"
+        within 120 has_one_database
+        [ "$(data_node)" = "$expected" ]
+        serves_row "$fault"
+        within 180 is_healthy
+    done
+}
+
+# bats test_tags=long
+@test "a missing volume is not created again, and a restore brings it back" {
+    write_row kept
+    shop _backup
+    machine_kill "$node"
+    rm -r "$volume"
+    server_boot "$node"
+    within 90 prints "the volume db is missing on $node" shop _ps
+    holds_for 10 test ! -e "$volume"
+    run -1 shop _backup
+    contains "$output" 'lacks the volume db'
+    shop _restore --yes
+    serves_row kept
+}
+
+# bats test_tags=long
+@test "a failed snapshot stops a release before its migration, unless --no-backup is given" {
+    sed -i 's/^free:.*/free: 1000T/' "$CLUSTER/$node/etc/verwalter/accept.yaml"
+    head -c 1M /dev/urandom >"$volume/new"
+    run -1 shop _backup
+    sed -i 's/^free:.*/free: 0%/' "$CLUSTER/$node/etc/verwalter/accept.yaml"
+    on "$node" mount -t tmpfs -o size=64k tmpfs /var/lib/lithos-data/.shop/snapshot
+    run -10 release three
+    contains "$output" 'pass --no-backup'
+    has_rows 0 three migrations
+    shop _deploy --no-backup
+    has_rows 1 three migrations
+    on "$node" umount /var/lib/lithos-data/.shop/snapshot
+    shop _backup
+}
+
+# bats test_tags=long
+@test "a damaged or full repository raises an alert, and the other copy serves a restore" {
+    write_row intact
+    shop _backup
+    repository=/var/lib/verwalter-backup/repositories
+    on "$other" find "$repository/shop/data" -type f -exec dd if=/dev/zero of={} bs=20 count=1 seek=1 conv=notrunc status=none \;
+    run -0 shop _restore --yes
+    contains "$output" "cannot unpack the copy on $other"
+    serves_row intact
+    run -1 shop _backup --check
+    within 120 has_alert "critical.*repository on $other failed its check"
+    on "$other" rm -r "$repository/shop"
+    shop _backup --check
+
+    on "$other" sh -c 'mount -t tmpfs -o size=4k tmpfs "$0" && echo >"$0/filler"' "$repository"
+    run -1 shop _backup
+    [[ $output =~ backup\ [0-9a-f]+\ is\ on ]]
+    within 150 has_alert "cannot store the backup on $other: its disk is full"
+    on "$other" umount "$repository"
+    within 300 is_healthy
+}
+
+# bats test_tags=long
+@test "the timer takes backups, old ones are pruned, and a stuck timer raises an alert" {
+    count() { shop _backups --json | jq "[.backups[] | select(.reason == \"$1\")] | length"; }
+    release four
+    within 60 backup_before_migration
+    set_backup '{every: 1m, keep: {hourly: 0, daily: 0, weekly: 0, before-jobs: 0}}'
+    id=$(backup_before_migration | head -n 1)
+    scheduled=$(count scheduled)
+    sleep 60
+    has_new_backup() { [ "$(count scheduled)" -gt "$scheduled" ]; }
+    within 60 has_new_backup
+    shop _backup --check
+    run -0 shop _backups
+    [[ $output == *manual* && $output != *"$id"* ]]
+
+    on "$node" sh -c 'touch /run/stuck; setsid -f flock /run/verwalter-backup/shop/backup.lock sh -c "while [ -e /run/stuck ]; do sleep 1; done"' &>/dev/null 3>&-
+    sleep 170
+    within 120 has_alert 'no backup has reached'
+    on "$node" rm /run/stuck
+    within 120 is_healthy
+    set_backup off
+    within 60 prints 'backups are off' shop _ps
+    set_backup on
+}
+
+# bats test_tags=long
+@test "a lost data node that was only cut off reports its diverged data after it reconnects" {
+    shop _backup
+    cluster_split "$(running_nodes | grep -vx "$node" | xargs)" "$node"
+    within 90 prints 'verwalter recover shop' shop _ps
+    workstation verwalter recover shop --yes
+    on "$node" lithos exec shop/db sh -c 'echo diverged >>/data/writes'
+    cluster_heal
+    within 180 has_alert "$node has superseded data"
+    grep -x diverged "$CLUSTER/$node"/lib/lithos-data/.shop/superseded-*/db/writes
+    rm -r "$CLUSTER/$node"/lib/lithos-data/.shop/superseded-*
+    has_one_database
+}
+
+# bats test_tags=long
+@test "an erased data node is recovered in place, and can then be drained and removed" {
+    write_row survivor
+    shop _backup
+    server_create "$node"
+    cluster_set_up
+    within 90 prints 'was reinstalled' shop _ps
+    workstation verwalter recover shop "$node" --yes
+    serves_row survivor
+    run -1 workstation verwalter nodes remove "$node" --yes
+    contains "$output" --move-data
+    workstation verwalter drain "$node" --move-data
+    workstation verwalter nodes remove "$node" --yes
+    machine_kill "$node"
+    serves_row survivor
+    shop _backup
+}

@@ -1,0 +1,52 @@
+# The steps that the tests of backups, restores and moves share. They need shop.bash.
+
+export SITE_BACKUPS=1
+
+# The page /cgi-bin/write stores the first clause of a POST in the table `writes`, and /cgi-bin/read returns that table.
+add_database_pages() {
+    cat >www/cgi-bin/write <<'SH'
+#!/bin/sh
+body=$(head -c "$CONTENT_LENGTH")
+if timeout 3 wget -q -O /dev/null --post-data "${body%%;*}" "$DB_URL/cgi-bin/table?writes"; then
+    printf 'Content-Type: text/plain\r\n\r\n%s' "$body"
+else
+    printf 'Status: 500 No database\r\n\r\n'
+fi
+SH
+    cat >www/cgi-bin/read <<'SH'
+#!/bin/sh
+printf 'Content-Type: text/plain\r\n\r\n'
+timeout 3 wget -q -O - "$DB_URL/cgi-bin/table?writes"
+SH
+    chmod +x www/cgi-bin/{write,read}
+}
+
+# Like shop_create, with those pages.
+writable_shop_create() {
+    cluster_create "$@"
+    add_database_pages
+    cluster_set_up
+    application_create shop --data "${*: -1}"
+    shop _deploy
+    within 60 serves one
+}
+
+# write_row TEXT [NODE]
+write_row() { https "${2:-$(running_nodes | head -n 1)}" https://shop.example.com/cgi-bin/write --data "$1" >/dev/null; }
+served_rows() { https "$(running_nodes | head -n 1)" https://shop.example.com/cgi-bin/read; }
+serves_row() { served_rows | grep -x -- "$1"; }
+
+data_node() { shop _ps --json | jq -r .data_node; }
+other_node() { running_nodes | grep -vx "$1" | head -n 1; }
+is_healthy() { on "$(running_nodes | head -n 1)" verwalter status; }
+
+on_running_nodes() {
+    local node
+    for node in $(running_nodes); do on "$node" timeout 3 "$@" || true; done
+}
+
+start_writing() {
+    local nodes
+    read -ra nodes <<<"$NODES"
+    ACKNOWLEDGED=$CLUSTER/acknowledged REQUESTS_PER_SECOND=20 POST_PATH=/cgi-bin/write load_start shop.example.com "${nodes[@]}"
+}
