@@ -60,11 +60,11 @@ set_backup() {
     serves_row saved
     not serves_row later
 
-    grep -q 'shop/db' "$CLUSTER/$node"/log/lithos/*.log
-    rm "$CLUSTER/$node"/log/lithos/*.log
+    count_starts() { grep -c 'Starting "shop/db' "$CLUSTER/$node/log/lithos/stderr/shop.log"; }
+    starts=$(count_starts)
     server_boot "$node"
     within 90 prints "$node has superseded data in /var/lib/lithos-data/.shop/superseded-" is_healthy
-    not grep -i 'shop/db.*start' "$CLUSTER/$node"/log/lithos/*.log
+    [ "$(count_starts)" = "$starts" ]
     grep -x later "$CLUSTER/$node"/lib/lithos-data/.shop/superseded-*/db/writes
     rm -r "$CLUSTER/$node"/lib/lithos-data/.shop/superseded-*
     has_one_database

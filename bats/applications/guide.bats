@@ -2,6 +2,7 @@
 # Runs the deployment tutorial and the operations guides that continue it, with the Django shop of examples/.
 # bats file_tags=root,young,network,long
 load shop
+export SITE_BACKUPS=1
 
 teardown() {
     shop_report
