@@ -75,11 +75,11 @@ teardown() {
 
 # bats test_tags=long
 @test "the only survivor, restarted meanwhile, tells how it can lead, and does" {
-    for name in "$LEADER" "${FOLLOWERS[1]}"; do took 30 on "$ONE" grep -qw "$name" /var/lib/cantal/peers.json; done
     machine_kill "${NAMES[@]}"
     machine_start "$ONE"
-    took 40 says 'no quorum: 1 of 3 nodes are up.*cantal remove-host NAME' "$ONE"
-    for name in "$LEADER" "${FOLLOWERS[1]}"; do on "$ONE" cantal remove-host "$name"; done
+    took 40 says '1 of the 3 nodes known before .* delete /var/lib/verwalter/election.json and restart verwalter' "$ONE"
+    # shellcheck disable=SC2016
+    on "$ONE" sh -ec 'rm /var/lib/verwalter/election.json; kill "$(pgrep -xo verwalter)"'
     took 40 complete "$ONE"
     took 10 leader "$ONE"
 }
