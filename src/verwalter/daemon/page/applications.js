@@ -28,9 +28,8 @@ export function backupSummary({ last_backup_at: time, backup_copies, is_backed_u
 
 const DATA_OPERATIONS = {
   move: "Moving the data to",
-  recover: "Recovering the data on",
-  restore: "Restoring a backup on",
-  undo: "Undoing the last restore on",
+  recovery: "Recovering the data on",
+  restore: "Restoring the data on",
 };
 
 export const dataOperationTitle = ({ kind, target }) => `${DATA_OPERATIONS[kind] ?? `Running ${kind} on`} ${target}`;
