@@ -57,9 +57,8 @@ impl<'a> ReleaseMachine<'a> {
                 "{host} was reinstalled and may have lost the data; run `verwalter recover {name}`. {}",
                 confirm()
             )),
-            (Some(_), None) => Err(format!(
-                "its data node {host} is not in the cluster; add it, or run `verwalter recover {name}`"
-            )),
+            // A node that was excluded from the quorum rejoins when it boots.
+            (Some(_), None) => Err(self.unreachable_error(host)),
             (None, None) => Err(format!(
                 "its data node {host} is not in the cluster; add it, or change `data` in the sandbox"
             )),
