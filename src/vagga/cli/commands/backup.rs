@@ -14,7 +14,10 @@ pub const BACKUP: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(|project, globals, parsed| forward(&BACKUP, project, globals, parsed)),
 )
 .examples(&["vagga --on shop _backup"])
-.flags(&[flag(&["--check"], "Check the stored backups for damage")])
+.flags(&[flag(
+    &["--check"],
+    "Also read all stored backups to find damage, and prune them",
+)])
 .uncommon()
 .overridable();
 
