@@ -154,3 +154,11 @@ SH
         [ "$bytes" -le 50000000 ]
     done
 }
+
+@test "--no-backup alone does not make a new release" {
+    echo unprotected >www/version
+    shop _deploy --no-backup
+    prints 'is already uploaded' shop _deploy
+    release protected
+    prints 'is already uploaded' shop _deploy --no-backup
+}
