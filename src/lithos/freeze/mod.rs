@@ -31,8 +31,8 @@ use crate::sys::fs::{lock, FileLock};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
 
-/// Notifies a container's init process that it was frozen. The signal is sent during the freeze, so it is pending
-/// when the process resumes. An init process of an older release ignores it.
+/// Notifies a container's init process of a freeze in its sandbox. The signal is sent during the freeze, so it is
+/// pending when a frozen process resumes. An init process of an older release ignores it.
 pub const RESUME_SIGNAL: i32 = libc::SIGURG;
 const DIRECTORY: &str = "freeze";
 const SOCKET_SUFFIX: &str = ".sock";

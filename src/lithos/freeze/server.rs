@@ -19,6 +19,9 @@ use crate::sys::{pidfd, proc};
 
 /// The v1 freezer has no event for the completion of a freeze.
 const FREEZING_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A container without volumes keeps running, but its health checks may query a frozen database. Notifications at
+/// this interval keep its liveness check from starting a probe.
+const NOTIFICATION_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The connections to `lithos snapshot` processes, with the containers that are frozen for them.
 #[derive(Debug, Default)]
@@ -38,6 +41,9 @@ struct FreezeConnection {
 #[derive(Debug)]
 struct ActiveFreeze {
     containers: Vec<FrozenContainer>,
+    /// The init processes of all containers of the sandbox, whether or not they are frozen.
+    init_pidfds: Vec<OwnedFd>,
+    next_notification_at: Instant,
     started_at: Instant,
     max_pause: Duration,
     /// Whether the kernel has frozen all processes.
@@ -49,7 +55,6 @@ struct ActiveFreeze {
 struct FrozenContainer {
     name: String,
     cgroup: ContainerCgroup,
-    init_pidfd: Option<OwnedFd>,
 }
 
 impl FreezeServer {
@@ -92,7 +97,11 @@ impl FreezeServer {
     /// Returns the time at which `poll` must be called, unless a descriptor becomes readable first.
     pub fn deadline(&self) -> Option<Instant> {
         let deadline = |connection: &FreezeConnection| match connection.freeze.as_ref()? {
-            freeze if freeze.is_complete => freeze.started_at.checked_add(freeze.max_pause),
+            freeze if freeze.is_complete => Some(
+                freeze
+                    .next_notification_at
+                    .min(freeze.started_at + freeze.max_pause),
+            ),
             _ => Some(Instant::now() + FREEZING_POLL_INTERVAL),
         };
         self.connections.iter().filter_map(deadline).min()
@@ -164,6 +173,9 @@ impl FreezeConnection {
             let (at, containers) = (UnixTime::now(), freeze.containers.len());
             send(&self.stream, &FreezeResponse::Frozen { at, containers });
         }
+        if freeze.next_notification_at <= Instant::now() {
+            freeze.notify_init_processes();
+        }
         Ok(None)
     }
 
@@ -187,13 +199,14 @@ impl FreezeConnection {
                 )));
             }
         }
-        let mut containers = Vec::new();
+        let (mut containers, mut init_pidfds) = (Vec::new(), Vec::new());
         for name in names.into_iter().filter(|name| name.starts_with(&prefix)) {
             let Some(cgroup) = cgroups.open(&name)? else {
                 continue;
             };
             let pids = cgroup.processes()?;
             let init = find_init(&pids);
+            init_pidfds.extend(init.and_then(|pid| pidfd::open(pid).ok()));
             // The mounts of an exiting container are unknown, and its processes may still write.
             let mounts_volume = init.and_then(|pid| is_any_mounted(pid, &request.volumes).ok());
             if !mounts_volume.unwrap_or(!pids.is_empty()) {
@@ -203,15 +216,12 @@ impl FreezeConnection {
             if lifecycle.is_stop_requested(&name) {
                 return Ok(None);
             }
-            let init_pidfd = init.and_then(|pid| pidfd::open(pid).ok());
-            containers.push(FrozenContainer {
-                name,
-                cgroup,
-                init_pidfd,
-            });
+            containers.push(FrozenContainer { name, cgroup });
         }
         Ok(Some(ActiveFreeze {
             containers,
+            init_pidfds,
+            next_notification_at: Instant::now(),
             started_at: Instant::now(),
             max_pause: request.max_pause,
             is_complete: false,
@@ -220,10 +230,8 @@ impl FreezeConnection {
     }
 
     fn finish(&mut self, cgroups: Option<&CgroupManager>, response: &FreezeResponse) {
-        if let Some((freeze, cgroups)) = self.freeze.take().zip(cgroups) {
-            if !freeze.is_complete {
-                freeze.notify_init_processes();
-            }
+        if let Some((mut freeze, cgroups)) = self.freeze.take().zip(cgroups) {
+            freeze.notify_init_processes();
             for container in &freeze.containers {
                 cgroups.thaw(&container.name);
             }
@@ -236,7 +244,7 @@ impl ActiveFreeze {
     /// Returns whether all processes are frozen now.
     fn advance(&mut self, cgroups: &CgroupManager) -> io::Result<bool> {
         let mut is_complete = true;
-        for FrozenContainer { name, cgroup, .. } in &self.containers {
+        for FrozenContainer { name, cgroup } in &self.containers {
             let frozen = cgroups.freeze(cgroup);
             is_complete &= frozen.map_err(|e| io::Error::other(format!("the cgroup of {name}: {e}")))?;
         }
@@ -247,8 +255,9 @@ impl ActiveFreeze {
         Ok(is_complete)
     }
 
-    fn notify_init_processes(&self) {
-        for init in self.containers.iter().flat_map(|container| &container.init_pidfd) {
+    fn notify_init_processes(&mut self) {
+        self.next_notification_at = Instant::now() + NOTIFICATION_INTERVAL;
+        for init in &self.init_pidfds {
             let _ = pidfd::send_signal(init.as_fd(), RESUME_SIGNAL);
         }
     }
