@@ -19,7 +19,7 @@ undocumented() {
 
 @test "every option of every tool is in the section of the tool" {
     local tool missing=
-    for tool in tree knot check cmd ps logs restart exec switch clean crypt mkdev; do
+    for tool in tree knot check cmd ps logs restart exec switch snapshot clean crypt mkdev; do
         grep -qx "## lithos[ _]$tool" "$VAGGA_DOCS/reference/lithos-cli.md" || { echo "no section of lithos_$tool"; return 1; }
         [ -n "$(options "$tool")" ]
         missing+=$(undocumented "$tool")
@@ -29,7 +29,7 @@ undocumented() {
 
 @test "the help of every tool ends with the exit codes of its manual page" {
     local tool codes
-    for tool in tree knot check cmd ps logs restart exec switch clean crypt mkdev; do
+    for tool in tree knot check cmd ps logs restart exec switch snapshot clean crypt mkdev; do
         codes=$("lithos_$tool" --man-page | awk '/^\.SH/ { mine = /EXIT STATUS/ } mine && sub(/^\.B /, "")')
         [[ "$codes" == 0*1* ]]
         [ "$("lithos_$tool" --help | sed '1,/^Exit codes:$/d' | grep -oE '^  [0-9a-z]+' | tr -d ' ')" = "$codes" ] ||

@@ -5,6 +5,7 @@
 # is_identical          compares the snapshot with the volumes
 # hold_freeze [OPTION…] starts a snapshot as $COPIER, and stops that process while the containers are frozen
 # resume_copier CODE    continues that process, and checks its exit code
+# create_disk TYPE      mounts a new file system on $L/disk; cut_power and restore_power simulate a power failure
 # frozen                prints the names of the frozen containers on one line
 
 # shellcheck disable=SC2034 # The tests use it.
@@ -79,11 +80,34 @@ hide_cgroup_v2() {
     PATH=$L/bin:$PATH
 }
 
+# The image is on btrfs, where a reflink copies it at one instant.
+create_disk() {
+    mkdir "$L/outer" "$L/disk"
+    truncate -s 1G "$L/outer.img"
+    mkfs.btrfs -q "$L/outer.img"
+    mount -n -o loop "$L/outer.img" "$L/outer" || skip 'cannot mount btrfs on a loop device'
+    truncate -s 400M "$L/outer/disk.img"
+    "mkfs.$1" -q "$L/outer/disk.img"
+    mount -n -o loop "$L/outer/disk.img" "$L/disk"
+    SNAPSHOT=$L/disk/snapshot
+}
+
+# Keeps only the writes that have reached the block device.
+cut_power() { cp --reflink=always "$L/outer/disk.img" "$L/outer/crashed.img"; }
+
+restore_power() {
+    stop_tree
+    umount -n "$L/disk"
+    mv "$L/outer/crashed.img" "$L/outer/disk.img"
+    # btrfs refuses a second device with the same UUID until the first one is released.
+    eventually mount -n -o loop "$L/outer/disk.img" "$L/disk"
+}
+
 teardown() {
     [ -z "${COPIER:-}" ] || kill -KILL "$COPIER" 2>/dev/null || true
     [ -z "${TREE:-}" ] || kill -CONT "$TREE" 2>/dev/null || true
     scopes | while read -r dir; do [ ! -e "$dir/freezer.state" ] || echo THAWED > "$dir/freezer.state"; done
     stop_tree
     remove_groups
-    findmnt -rno TARGET | grep "^$L/" | tac | xargs -r umount -n
+    findmnt -rno TARGET | grep "^$L/" | tac | xargs -r umount -n --lazy
 }

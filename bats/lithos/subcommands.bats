@@ -20,7 +20,7 @@ completions() {
 
 @test "the help lists every subcommand, and usage lines show the typed name" {
     local command
-    for command in 'lithos '{ps,logs,restart,exec,check,switch,cmd,clean,crypt,mkdev,tree,knot} 'cantal '{agent,top} \
+    for command in 'lithos '{ps,logs,restart,exec,check,switch,cmd,snapshot,clean,crypt,mkdev,tree,knot} 'cantal '{agent,top} \
         'verwalter '{status,deploy,init,join,plan,render,simulate}; do
         run -0 "${command% *}" --help
         contains "$output" $'\n'"  ${command#* } "
