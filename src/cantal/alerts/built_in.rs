@@ -35,7 +35,7 @@ const CLOCK_OFF: &str = "clock-off";
 const RULES_LOAD_FAILED: &str = "rules-refused";
 pub const NODE_UNREACHABLE: &str = "machine-silent";
 pub const NOTIFICATION_FAILED: &str = "notification-failed";
-pub const RULE_NAMES: [&str; 18] = [
+pub const RULE_NAMES: [&str; 19] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE_NOT_APPLIED,
