@@ -44,7 +44,7 @@ set_up() { workstation verwalter setup --yes "$@" <<<"$CREDENTIALS"; }
 replace_server() {
     machine_kill "$1"
     server_create "$2"
-    NODES=$2
+    export NODES=$2
 }
 
 # has_saved NODE TEXT: the daemon has finished a backup whose contents have this text.
@@ -119,6 +119,10 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     shop _secret SECRET_KEY <<<replaced
     release three
     [ "$(secret delta)" = replaced ]
+    echo damaged >"$CLUSTER/delta/etc/verwalter-backup/setup.json"
+    run -1 set_up
+    contains "$output" 'the off-site settings would be lost'
+    set_up --backup-to "$url"
     set_up --backup-to none
     run -1 grep -r new-secret "$CLUSTER/delta/etc/verwalter-backup"
     # The shared SSH connection of the killed command closes after a minute.
@@ -164,7 +168,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     before=$(listing cluster; listing "$CLUSTER/storage/root/backups"; cat "$CLUSTER/home/.vagga.yaml")
     run -1 set_up --restore-from "$url" --directory ../rehearsal root@delta
     contains "$output" 'blog: it was not started, because its volumes have no backup'
-    contains "$output" 'still address another cluster'
+    contains "$output" 'still addresses another cluster'
     [ "$(secret delta)" = "$SECRET" ]
     [ ! -e "$CLUSTER/delta/lib/lithos-data/blog/db" ]
     run -1 set_up --backup-to "$url" --directory ../rehearsal

@@ -127,3 +127,15 @@ public_key() {
     cmp before cluster/nodes.yaml
     [ -z "$(ls -A home)" ]
 }
+
+@test "setup refuses invalid backup options and credentials before it connects" {
+    run -2 verwalter setup --backups maybe
+    run -2 verwalter setup --backup-to s3:https://ada:hunter2@storage.invalid/bucket
+    [[ $output == *'standard input'* && $output != *hunter2* ]]
+    run -2 verwalter setup --backups off --backup-to s3:storage.invalid/bucket
+    run -2 verwalter setup --restore-from s3:storage.invalid/bucket
+    run -2 verwalter setup --restore-from s3:storage.invalid/bucket --backup-to none root@delta
+    run -1 verwalter setup --backup-to s3:storage.invalid/bucket <<< ada
+    [[ $output == *'one per line'* ]]
+    [ ! -e ssh.log ]
+}

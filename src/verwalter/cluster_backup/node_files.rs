@@ -15,7 +15,7 @@ use crate::verwalter::provision::{read_optional, remove_path, write_file};
 pub const AUTHORIZED_KEYS_FILE: &str = "/etc/verwalter-backup/authorized_keys";
 /// Keeps `verwalter setup` from enabling backups by default.
 pub const DISABLED_FILE: &str = "/etc/verwalter-backup/disabled";
-const SETUP_FILE: &str = "/etc/verwalter-backup/setup.json";
+pub const SETUP_FILE: &str = "/etc/verwalter-backup/setup.json";
 
 /// Every node stores this value, so `verwalter setup` can keep the entries of unreachable nodes, and can repair
 /// any node from another one.

@@ -81,7 +81,7 @@ pub fn run(servers: &[SetupServer], directory: &Path, url: &str) -> Result<(), S
         }
     }
     if !vagga_settings::deploys_to(&rebuild.cluster.inventory) {
-        print_stderr("Warning: `vagga --on` and `verwalter` still address another cluster; to switch, run `verwalter clusters use NAME`\n");
+        print_stderr("Warning: the default cluster is unchanged, so `vagga --on` still addresses another cluster; to switch, run `verwalter clusters use NAME`\n");
     }
     if !failed.is_empty() {
         return Err(format!(

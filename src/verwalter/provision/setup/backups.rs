@@ -10,9 +10,10 @@ use crate::sys::random;
 use crate::verwalter::applications::backups::settings::{
     PASSWORD_FILE, SETTINGS_FILE, STORAGE_DIR, STORAGE_USER,
 };
-use crate::verwalter::cluster_backup::node_files::ClusterBackupSetup;
+use crate::verwalter::cluster_backup::node_files::{ClusterBackupSetup, SETUP_FILE};
 use crate::verwalter::cluster_backup::storage::{owner_password, StorageRequest};
 use crate::verwalter::provision::off_site::OffSiteAccess;
+use crate::verwalter::provision::server::SetupServer;
 use crate::verwalter::provision::ssh::quote;
 use crate::verwalter::provision::{backup_nodes, members, print_line, rebuild};
 
@@ -102,6 +103,17 @@ impl BackupChange {
 impl ClusterSetup {
     pub(super) fn plan_backups(&mut self) -> Result<Vec<String>, String> {
         self.backups.current = backup_nodes::read(&self.servers);
+        let has_settings =
+            |server: &SetupServer| server.is_member() && server.backup_file_digest(SETTINGS_FILE).is_some();
+        if self.backups.current.serial == 0
+            && self.servers.iter().any(has_settings)
+            && matches!(self.backups.storage, StorageChange::Keep)
+        {
+            return Err(format!(
+                "no reachable node has a valid {SETUP_FILE}, so the off-site settings would be lost; pass --backup-to URL \
+                 or --backup-to none"
+            ));
+        }
         let (mut desired, mut changes) = (self.backups.desired(), Vec::new());
         if desired.is_enabled && !self.backups.was_enabled() {
             if self.reason_to_postpone_backups()?.is_some() {
@@ -314,7 +326,7 @@ impl ClusterSetup {
             ));
             node.verwalter("cluster-backup", "")
                 .map_err(|e| format!("{}: {e}", node.name))?;
-            print_line("The off-site storage works. Volumes follow with their next backup, or with `vagga --on APP _backup`");
+            print_line("The off-site storage works. The volumes follow in the background; `vagga --on APP _backups` lists their copies");
         }
         Ok(())
     }
