@@ -195,6 +195,51 @@ hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD
 }
 
 # bats test_tags=long
+@test "the only copy from before a migration is never overwritten" {
+    write_row precious
+    for name in $NODES; do on "$name" chmod 0 /var/lib/verwalter-backup/repositories; done
+    release unsaved
+    echo destroyed >"$volume/writes"
+    run -1 shop _backup
+    contains "$output" 'has the only copy'
+    for name in $NODES; do on "$name" chmod 700 /var/lib/verwalter-backup/repositories; done
+    shop _backup
+    run -0 shop _restore --yes "$(backup_before_migration | head -n 1)"
+    serves_row precious
+    [[ $output =~ --undo\ ([0-9]+) ]]
+    number=${BASH_REMATCH[1]}
+    shop _restore --yes
+    shop _restore --yes --undo "$number"
+    [ "$(served_rows)" = destroyed ]
+}
+
+# bats test_tags=long
+@test "data moves to btrfs, is backed up there without a pause, and does not start without the mount" {
+    on "$other" truncate -s 300M /var/lib/btrfs.img
+    on "$other" mkfs.btrfs -q /var/lib/btrfs.img
+    on "$other" mount -o loop /var/lib/btrfs.img /var/lib/lithos-data
+    workstation verwalter move shop "$other"
+    write_row on-btrfs
+    shop _backup
+    on "$other" btrfs subvolume show /var/lib/lithos-data/.shop/snapshot/data
+    shop _restore --yes
+    serves_row on-btrfs
+    on "$other" btrfs subvolume show /var/lib/lithos-data/shop
+
+    machine_kill "$other"
+    server_boot "$other"
+    within 90 prints 'mount the right disk' on "$other" verwalter status
+    [ ! -e "$CLUSTER/$other/lib/lithos-data/shop/db" ]
+    on "$other" mount -o loop /var/lib/btrfs.img /var/lib/lithos-data
+    within 120 serves_row on-btrfs
+    workstation verwalter move shop "$node"
+    within 30 on "$other" test ! -e /var/lib/lithos-data/shop/db
+    machine_kill "$other"
+    server_boot "$other"
+    within 180 is_healthy
+}
+
+# bats test_tags=long
 @test "the timer takes backups, old ones are pruned, and a stuck timer raises an alert" {
     count() { shop _backups --json | jq "[.backups[] | select(.reason == \"$1\")] | length"; }
     release four

@@ -98,16 +98,16 @@ os.setxattr(sys.argv[1], "security.capability", struct.pack("<5I", 0x2000001, 1,
     [ "$(ls -A "$L/host/files")" = top ]
 }
 
-@test "a missing volume that .required-volumes lists is neither seeded nor created" {
-    printf '%s\n' other data > "$L/host/.required-volumes"
+@test "a missing volume that is listed as required is neither seeded nor created" {
+    printf '%s\n' other data > "$L/processes/.app.required-volumes"
     script nested 'volumes: {/data: !Persistent {path: /data/sub, mkdir: true}}' <<< true
     for name in s nested; do
         run ! inside "$name"
         contains "$output" 'the required volume "data" is missing'
         [ ! -e "$VOLUME" ]
     done
-    echo database > "$L/host/.required-volumes"
+    echo database > "$L/processes/.app.required-volumes"
     inside s
-    echo data > "$L/host/.required-volumes"
+    echo data > "$L/processes/.app.required-volumes"
     inside nested
 }

@@ -19,6 +19,11 @@ pub fn resolve_dir(master: &Path, dir: &Path) -> PathBuf {
     master.parent().unwrap_or(Path::new("/")).join(dir)
 }
 
+/// Returns the path of the file that lists the volumes which lithos must not create again.
+pub fn required_volumes_file(processes_dir: &Path, sandbox: &str) -> PathBuf {
+    processes_dir.join(format!(".{sandbox}.required-volumes"))
+}
+
 /// The directories of a lithos installation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LithosDirectories {

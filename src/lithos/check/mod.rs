@@ -495,6 +495,8 @@ impl SandboxChecker<'_> {
             Err(reason) => return error(reason),
         };
         let loaded = LoadedContainerConfig {
+            // A check creates no volumes.
+            required_volumes_file: Default::default(),
             name: explain::container_name(self.sandbox_name, process, entry, 0),
             master: self.master.clone(),
             sandbox: self.sandbox.clone(),

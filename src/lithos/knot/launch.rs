@@ -491,9 +491,11 @@ impl ContainerLauncher {
                 ids: &self.spec.ids,
                 runtime_dir: &self.loaded.master.runtime_dir,
             };
-            let result = required_volumes::check(volume).and_then(|()| match &volume.seed {
-                Some(seed) => seeder.run(seed),
-                None => state::create_volume_dir(volume),
+            let result = required_volumes::check(volume, &self.loaded.required_volumes_file).and_then(|()| {
+                match &volume.seed {
+                    Some(seed) => seeder.run(seed),
+                    None => state::create_volume_dir(volume),
+                }
             });
             result.map_err(|e| format!("cannot prepare a volume on the host ({volume}): {e}"))?;
         }

@@ -90,11 +90,13 @@ fn follow_data(previous: &mut RoleTemplateVariables, scheduled: &RoleTemplateVar
     let is_application = scheduled
         .get("template")
         .is_some_and(|name| name == APPLICATION_TEMPLATE);
-    let Some(data) = scheduled.get("data").filter(|_| is_application) else {
+    if !is_application {
         return;
-    };
-    let old = previous.insert("data".into(), data.clone());
-    if old.is_some_and(|old| old["active"]["generation"] != data["active"]["generation"]) {
+    }
+    let data = scheduled.get("data").cloned().unwrap_or_default();
+    let old = previous.remove("data").unwrap_or_default();
+    previous.extend((!data.is_null()).then(|| ("data".into(), data.clone())));
+    if !old.is_null() && old["active"]["generation"] != data["active"]["generation"] {
         previous.remove("entries");
     }
 }

@@ -5,6 +5,7 @@ use super::{active_applications, select_cluster};
 use crate::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity};
 use crate::verwalter::applications::cli::cluster::ApplicationTarget;
 use crate::verwalter::applications::cli::data::{describe, require_answer, DataClient};
+use crate::verwalter::applications::data::EXIT_NOT_READY;
 use crate::verwalter::applications::node::protocol::{DataCommand, RestoreRequest};
 use crate::verwalter::provision::apply::OwnedCluster;
 use crate::verwalter::provision::{print_line, quorum};
@@ -139,6 +140,19 @@ fn no_node_error() -> String {
 fn move_data(client: &DataClient, requested: Option<&str>) -> Result<i32, String> {
     let source = client.data_node()?;
     if requested == Some(source) {
+        if client
+            .view
+            .overview
+            .status
+            .data_outcome
+            .as_ref()
+            .is_some_and(|outcome| !outcome.is_serving)
+        {
+            crate::report!(
+                "the data is on {source}, but the services are not ready yet; see `verwalter status`"
+            );
+            return Ok(EXIT_NOT_READY);
+        }
         print_line(&format!(
             "the data of {} is already on {source}",
             client.target.application

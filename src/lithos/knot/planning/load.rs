@@ -27,6 +27,7 @@ use crate::lithos::knot::planning::spec::ContainerSpec;
 use crate::lithos::knot::planning::timezone::ContainerTimeZone;
 use crate::lithos::knot::planning::{hosts, mount_order};
 use crate::lithos::{image, policy};
+use crate::lithos_config::master::required_volumes_file;
 use crate::sys::fd_passing::FdPassingSocket;
 use crate::sys::fs::FileKind;
 use crate::sys::hostnames;
@@ -49,6 +50,7 @@ pub struct LoadedContainerConfig {
     /// The instance configuration from the processes file.
     pub instance: ContainerInstanceConfig,
     pub image: OpenedImage,
+    pub required_volumes_file: std::path::PathBuf,
     /// Fingerprints of the loaded files and image.
     pub fingerprints: ContainerConfigFingerprints,
 }
@@ -78,6 +80,7 @@ pub fn load(master_path: &Path, name: &str, json: &str) -> Result<LoadedContaine
             .min(sandbox.max_memory.unwrap_or(limit));
     }
     Ok(LoadedContainerConfig {
+        required_volumes_file: required_volumes_file(&master.processes_dir(master_path), &name.sandbox),
         name,
         master,
         sandbox,

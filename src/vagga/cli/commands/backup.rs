@@ -58,7 +58,10 @@ pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
     "vagga _restore --from shop",
 ])
 .flags(&[FROM, UNDO, YES, ALLOW_EMPTY_VOLUMES])
-.positionals(&[optional("id", "Backup to restore (default: the latest)")])
+.positionals(&[optional(
+    "id",
+    "Backup to restore, or restore to undo (default: the latest)",
+)])
 .uncommon()
 .overridable();
 

@@ -127,7 +127,10 @@ impl ChildOutput {
 }
 
 fn summarize(stderr: &str) -> String {
-    let lines = stderr.lines().map(str::trim).filter(|line| !line.is_empty());
+    let lines = stderr
+        .lines()
+        .map(|line| line.trim().trim_start_matches("Fatal error: "))
+        .filter(|line| !line.is_empty());
     Vec::from_iter(lines.take(MAX_ERROR_LINES)).join("; ")
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::catalog::BackupCatalog;
 use super::child::{time_limit, ProgressCheck};
-use super::repository::ResticRepository;
+use super::repository::{is_locked, ResticRepository};
 use super::retention;
 use super::run::{BackupRun, TRANSFER_TIMEOUT};
 use super::settings::OFF_SITE;
@@ -58,7 +58,14 @@ impl BackupRun {
             repository.command(arguments).stdin(self.lock.share()?),
             &mut || limit().and_then(|()| check()),
         );
-        check().map(|()| result.err())
+        match check().map(|()| result.err())? {
+            // The lock of a node that has died expires after 30 minutes.
+            Some(reason) if is_locked(&reason) => Err(format!(
+                "the repository on {} is in use; try again in 30 minutes",
+                repository.destination
+            )),
+            error => Ok(error),
+        }
     }
 
     fn check_repository(

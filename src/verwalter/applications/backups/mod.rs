@@ -10,4 +10,5 @@ mod retention;
 pub mod run;
 pub mod settings;
 pub mod state;
+mod upload;
 pub mod worker;

@@ -129,7 +129,9 @@ impl DataMonitor {
                 Some(Err(reason)) => report.backup_errors.push(reason.clone()),
                 None => {}
             }
-            let removes_snapshot = !takes_backups && directory.snapshot_dir().exists();
+            let removes_snapshot = !takes_backups
+                && directory.snapshot_dir().exists()
+                && !BackupState::load(directory).has_irreplaceable_snapshot(directory);
             if is_applied
                 && status.operation.is_none()
                 && (removes_snapshot || !directory.expired_versions(now.wall).is_empty())

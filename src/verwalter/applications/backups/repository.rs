@@ -103,7 +103,7 @@ impl ResticRepository {
     /// Runs one of this repository's commands, and returns its output. A lock that a crash has left is removed.
     pub fn run(&self, command: &mut Command, check: ProgressCheck) -> Result<String, String> {
         match child::run(command, check) {
-            Err(reason) if reason.contains("already locked") => {
+            Err(reason) if is_locked(&reason) => {
                 self.query(&["unlock"])?;
                 child::run(command, check)
             }
@@ -145,6 +145,10 @@ impl ResticRepository {
             )),
         }
     }
+}
+
+pub fn is_locked(error: &str) -> bool {
+    error.contains("already locked")
 }
 
 /// restic 0.14 has no exit code for a missing repository.

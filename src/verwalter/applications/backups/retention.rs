@@ -19,11 +19,20 @@ pub fn kept<'a>(
     keep: &BackupRetentionConfig,
     now: UnixTime,
 ) -> BTreeSet<&'a str> {
-    let newest_per = |key: &dyn Fn(&VolumeBackup) -> u64| {
-        let mut seen = BTreeSet::new();
-        Vec::from_iter(backups.iter().copied().filter(|backup| seen.insert(key(backup))))
+    // A superseded node that is cut off keeps taking backups, which must not displace those of its successor.
+    let is_diverged = |backup: &VolumeBackup| {
+        backups
+            .iter()
+            .any(|other| other.generation > backup.generation && other.time < backup.time)
     };
     let all = || backups.iter().copied();
+    let newest_per = |key: &dyn Fn(&VolumeBackup) -> u64| {
+        let mut seen = BTreeSet::new();
+        let mut newest =
+            Vec::from_iter(all().filter(|backup| seen.insert((is_diverged(backup), key(backup)))));
+        newest.sort_by_key(|backup| is_diverged(backup));
+        newest
+    };
     let mut kept = Vec::from_iter(all().take(1));
     // With a short interval, the backup from just before a mistake must outlast the next one.
     kept.extend(all().filter(|backup| {
@@ -57,6 +66,26 @@ pub fn kept<'a>(
 mod tests {
     use super::*;
     use crate::lithos_config::backup::BackupConfig;
+
+    #[test]
+    fn the_backups_of_a_superseded_node_take_no_slots() {
+        let backups = [(5, 0), (4, 0), (3, 1), (2, 1)].map(|(hour, generation)| VolumeBackup {
+            id: hour.to_string(),
+            time: UnixTime::from_secs(hour * HOUR_SECS),
+            generation,
+            ..VolumeBackup::default()
+        });
+        let keep = BackupRetentionConfig {
+            hourly: 2,
+            daily: 0,
+            weekly: 0,
+            before_jobs: 0,
+        };
+        assert_eq!(
+            kept(&backups.each_ref(), &keep, backups[0].time),
+            ["2", "3", "5"].into()
+        );
+    }
 
     #[test]
     fn hourly_pruning_keeps_the_documented_backups() {

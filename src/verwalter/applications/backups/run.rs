@@ -1,14 +1,13 @@
 //! Takes one backup on the data node: a snapshot, followed by an upload to each destination.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_derive::Deserialize;
 
-use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB, MANUAL, SCHEDULED};
-use super::child::{self, time_limit, ProgressCheck, WatchedChild};
+use super::catalog::{VolumeBackup, BEFORE_JOB, MANUAL, SCHEDULED};
+use super::child::{self, ProgressCheck, WatchedChild};
 use super::lock::BackupLock;
-use super::repository::ResticRepository;
 use super::settings::BackupSettings;
 use super::state::BackupState;
 use crate::cli::units;
@@ -24,20 +23,21 @@ const LITHOS_EXIT_PAUSE_EXCEEDED: i32 = 10;
 /// A release or a person waits for these attempts. Each one has less to copy than the one before.
 const URGENT_SNAPSHOT_ATTEMPTS: u32 = 3;
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const CTIME_MARGIN_SECS: u64 = 2;
 
 pub struct BackupRun {
     pub(super) directory: DataDirectory,
     pub(super) status: DataStatus,
     pub(super) settings: BackupSettings,
-    pub(super) state: BackupState,
+    pub state: BackupState,
     pub(super) lock: BackupLock,
-    reserve: DiskSpaceReserve,
+    pub(super) reserve: DiskSpaceReserve,
 }
 
 /// The output of `lithos snapshot`.
 #[derive(Deserialize)]
 struct SnapshotSummary {
+    method: String,
     taken_at: UnixTime,
     pause_ms: u64,
     bytes: u64,
@@ -75,16 +75,17 @@ impl BackupRun {
             .clone()
             .filter(|_| self.state.has_open_request(&self.status));
         if let Some(request) = request {
-            self.store_irreplaceable_snapshot();
-            self.take_snapshot(&format!("{BEFORE_JOB}{}", request.job), &mut || Ok(()));
-            let error = self.state.snapshot_error.clone();
+            let error = self.store_irreplaceable_snapshot().err().or_else(|| {
+                self.take_snapshot(&format!("{BEFORE_JOB}{}", request.job), &mut || Ok(()));
+                self.state.snapshot_error.clone()
+            });
             self.state.requested_snapshot = Some(DataOutcome {
                 id: request.id,
                 error,
                 is_serving: false,
             });
         } else if self.state.needs_snapshot(&self.status, UnixTime::now())
-            && self.store_irreplaceable_snapshot()
+            && self.store_irreplaceable_snapshot().is_ok()
         {
             self.take_snapshot(SCHEDULED, &mut || Ok(()));
         }
@@ -98,7 +99,7 @@ impl BackupRun {
 
     /// Takes a backup for a person, and optionally reads and prunes all repositories.
     pub fn run_manually(&mut self, with_check: bool, check: ProgressCheck) -> Result<(), String> {
-        self.store_irreplaceable_snapshot();
+        self.store_irreplaceable_snapshot()?;
         self.take_snapshot(MANUAL, check);
         check()?;
         self.save();
@@ -114,18 +115,6 @@ impl BackupRun {
             self.maintain(true, check)?;
         }
         self.result()
-    }
-
-    /// Returns the new backup and the destinations that have it, if any has.
-    pub fn stored_backup(&self) -> Option<(&VolumeBackup, Vec<&str>)> {
-        let backup = self.state.snapshot.as_ref()?;
-        let copies = self
-            .state
-            .destinations
-            .iter()
-            .filter(|(_, state)| state.newest == Some(backup.time));
-        Some((backup, Vec::from_iter(copies.map(|(name, _)| &**name))))
-            .filter(|(_, copies)| !copies.is_empty())
     }
 
     fn result(&self) -> Result<(), String> {
@@ -155,22 +144,20 @@ impl BackupRun {
         }
     }
 
-    /// The snapshot from before a job may be the only copy of the data that the job has destroyed.
-    fn has_irreplaceable_snapshot(&self) -> bool {
-        self.state
-            .snapshot
-            .as_ref()
-            .is_some_and(|backup| backup.reason.starts_with(BEFORE_JOB))
-            && self.stored_backup().is_none()
-            && self.directory.snapshot_dir().exists()
-    }
-
-    /// Returns whether the snapshot directory can be overwritten without a loss.
-    fn store_irreplaceable_snapshot(&mut self) -> bool {
-        if self.has_irreplaceable_snapshot() {
+    /// Fails unless the snapshot directory can be overwritten without a loss.
+    fn store_irreplaceable_snapshot(&mut self) -> Result<(), String> {
+        if self.state.has_irreplaceable_snapshot(&self.directory) {
             self.upload(&mut || Ok(()));
         }
-        !self.has_irreplaceable_snapshot()
+        if !self.state.has_irreplaceable_snapshot(&self.directory) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} on {} has the only copy of the data from before the last release job, and no destination accepts it: {}",
+            self.directory.snapshot_dir().display(),
+            self.status.node,
+            self.state.run_errors().join("; ")
+        ))
     }
 
     fn take_snapshot(&mut self, reason: &str, check: ProgressCheck) {
@@ -187,7 +174,7 @@ impl BackupRun {
         self.state.snapshot = result.ok();
     }
 
-    fn create_snapshot(&self, reason: &str, check: ProgressCheck) -> Result<VolumeBackup, String> {
+    fn create_snapshot(&mut self, reason: &str, check: ProgressCheck) -> Result<VolumeBackup, String> {
         let (directory, status) = (&self.directory, &self.status);
         directory.verify(&directory.path, status.generation, &status.volumes)?;
         let disk = space(&directory.work_dir).map_err(|e| io_error("read", &directory.work_dir)(e.into()))?;
@@ -215,6 +202,12 @@ impl BackupRun {
         };
         let summary: SnapshotSummary =
             serde_json::from_str(&json).map_err(|e| format!("invalid output of lithos: {e}"))?;
+        let ctimes = summary.taken_at.as_secs().saturating_sub(CTIME_MARGIN_SECS)..=UnixTime::now().as_secs();
+        self.state.unsettled_ctimes = (summary.method == "btrfs").then_some(ctimes);
+        self.state
+            .destinations
+            .values_mut()
+            .for_each(|destination| destination.needed_bytes = 0);
         let (files, ids) = (directory.snapshot_dir().join("data"), directory.id_maps()?);
         // A restore may have replaced the data directory meanwhile.
         directory.verify(&files, status.generation, &status.volumes)?;
@@ -232,109 +225,6 @@ impl BackupRun {
             gid_map: ids.gid_map,
             ..VolumeBackup::default()
         })
-    }
-
-    /// Every destination gets its copy from the snapshot, so a damaged repository cannot affect the others.
-    fn upload(&mut self, check: ProgressCheck) {
-        let (Some(backup), outdated) = (self.state.snapshot.clone(), self.state.outdated_destinations())
-        else {
-            return;
-        };
-        let mut repositories = ResticRepository::all(&self.settings, &self.directory.application);
-        repositories.retain(|repository| outdated.contains(&repository.destination));
-        repositories.sort_by_key(|repository| {
-            self.state.destinations[&repository.destination]
-                .upload_error
-                .is_some()
-        });
-        for repository in repositories {
-            // A waiting backup replaces a scheduled one. It also need not wait for a destination that is failing.
-            let name = &repository.destination;
-            let may_yield = backup.reason == SCHEDULED
-                || backup.reason != MANUAL
-                    && self.state.destinations[name].upload_error.is_some()
-                    && !self.has_irreplaceable_snapshot();
-            let mut check = || {
-                check().and_then(|()| {
-                    if may_yield {
-                        self.lock.check_waiters()
-                    } else {
-                        Ok(())
-                    }
-                })
-            };
-            let result = self.upload_to(&repository, &backup, &mut check);
-            if result.is_err() && check().is_err() {
-                return;
-            }
-            let state = self.state.destinations.entry(name.clone()).or_default();
-            state.newest = result.is_ok().then_some(backup.time).or(state.newest);
-            state.upload_error = result
-                .err()
-                .map(|reason| format!("cannot store the backup on {name}: {reason}"));
-            self.save();
-        }
-    }
-
-    fn upload_to(
-        &self,
-        repository: &ResticRepository,
-        backup: &VolumeBackup,
-        check: ProgressCheck,
-    ) -> Result<(), String> {
-        self.check_space(repository)?;
-        let state = &self.state.destinations[&repository.destination];
-        // restic retries an unreachable destination for a long time, whereas this query has a timeout.
-        if state.newest.is_none() || state.upload_error.is_some() || state.check_error.is_some() {
-            repository.create_if_missing()?;
-        }
-        let mut restic =
-            repository.command(&["backup", "--quiet", "--host", &self.directory.application, "."]);
-        restic.args(backup.tags().iter().map(|tag| format!("--tag={tag}")));
-        restic
-            .current_dir(self.directory.snapshot_dir().join("data"))
-            .stdin(self.lock.share()?);
-        let (mut limit, mut checked_at) = (time_limit(TRANSFER_TIMEOUT), Instant::now());
-        let result = repository.run(&mut restic, &mut || {
-            if checked_at.elapsed() > SPACE_CHECK_INTERVAL {
-                self.check_space(repository)?;
-                checked_at = Instant::now();
-            }
-            limit().and_then(|()| check())
-        });
-        if result.is_err() && check().is_ok() {
-            self.forget_incomplete(repository, backup);
-        }
-        result.map(drop)
-    }
-
-    /// restic saves a snapshot even if it could not read some files.
-    fn forget_incomplete(&self, repository: &ResticRepository, backup: &VolumeBackup) {
-        let catalog = BackupCatalog::read(std::slice::from_ref(repository), None, &mut || Ok(()));
-        for id in catalog
-            .backups
-            .iter()
-            .filter(|stored| stored.id == backup.id)
-            .flat_map(|stored| stored.copies.values())
-        {
-            if let Err(reason) = repository.query(&["forget", id]) {
-                crate::report!(
-                    "warning: cannot remove the incomplete backup {} from {}: {reason}",
-                    backup.id,
-                    repository.destination
-                );
-            }
-        }
-    }
-
-    fn check_space(&self, repository: &ResticRepository) -> Result<(), String> {
-        match repository.space()? {
-            Some(disk) if disk.available <= self.reserve.bytes_for(disk.size) => Err(format!(
-                "its disk is full, apart from the reserve of {}; free some space, or lower `keep` under `backup` in the sandbox",
-                units::size(self.reserve.bytes_for(disk.size))
-            )),
-            _ => Ok(()),
-        }
     }
 }
 

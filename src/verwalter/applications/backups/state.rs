@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
+use std::ops::RangeInclusive;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
-use super::catalog::{BackupCatalog, VolumeBackup};
+use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB};
 use crate::sys::fs::replace;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::model::data::{DataOutcome, DataReport, DataStatus};
@@ -27,6 +28,9 @@ const FAILURES_BEFORE_ALERT: u32 = 2;
 pub struct BackupState {
     /// The backup whose files are in the snapshot directory. `None` while that directory may be incomplete.
     pub snapshot: Option<VolumeBackup>,
+    /// The seconds in which a btrfs snapshot was taken. It may have the new ctime but the old content of a file that
+    /// was written then, so restic must not trust that ctime in the next backup. `None` for a mirror.
+    pub unsettled_ctimes: Option<RangeInclusive<u64>>,
     pub snapshot_error: Option<String>,
     pub requested_snapshot: Option<DataOutcome>,
     pub attempted_at: UnixTime,
@@ -41,6 +45,9 @@ pub struct BackupState {
 pub struct DestinationState {
     /// The time of the newest backup that the destination has.
     pub newest: Option<UnixTime>,
+    pub unsettled_ctimes: Option<RangeInclusive<u64>>,
+    /// The free space for which the next attempt waits, after an upload of this snapshot has filled the disk.
+    pub needed_bytes: u64,
     pub upload_error: Option<String>,
     pub checked_at: Option<UnixTime>,
     /// The number of successful checks, which selects the part of the repository that the next one reads.
@@ -128,6 +135,26 @@ impl BackupState {
             .iter()
             .filter(|(_, state)| time.is_some() && state.newest != time);
         outdated.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the last backup and the destinations that have it, if any has.
+    pub fn stored_backup(&self) -> Option<(&VolumeBackup, Vec<&str>)> {
+        let backup = self.snapshot.as_ref()?;
+        let copies = self
+            .destinations
+            .iter()
+            .filter(|(_, state)| state.newest == Some(backup.time));
+        Some((backup, Vec::from_iter(copies.map(|(name, _)| &**name))))
+            .filter(|(_, copies)| !copies.is_empty())
+    }
+
+    /// The snapshot from before a job may be the only copy of the data that the job has destroyed.
+    pub fn has_irreplaceable_snapshot(&self, directory: &DataDirectory) -> bool {
+        self.snapshot
+            .as_ref()
+            .is_some_and(|backup| backup.reason.starts_with(BEFORE_JOB))
+            && self.stored_backup().is_none()
+            && directory.snapshot_dir().exists()
     }
 
     pub fn is_due(&self, status: &DataStatus, now: UnixTime) -> bool {

@@ -1,5 +1,7 @@
 //! The process in which the daemon takes a backup or deletes expired directories.
 
+use std::time::Duration;
+
 use serde_derive::{Deserialize, Serialize};
 
 use super::lock::BackupLock;
@@ -13,6 +15,8 @@ use crate::verwalter::distribution::accept::DiskSpaceReserve;
 
 /// The arguments are the application and a [`WorkerTask`] as JSON.
 pub const PROCESS_NAME: &str = "verwalter-backup";
+/// A command whose connection was lost keeps its lock until sshd notices that.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -64,6 +68,15 @@ fn run(application: &str, task: &str, reserve: DiskSpaceReserve) -> Result<(), S
 /// Excludes other processes from the versions of the data directory.
 pub fn lock_versions(application: &str) -> Result<FileLock, String> {
     let path = runtime_file(application, "versions.lock")?;
-    let held = lock(&path, true, false).map_err(io_error("lock", &path))?;
-    held.ok_or_else(|| format!("another restore or move of {application} is running; wait for its end"))
+    for second in 0..LOCK_TIMEOUT.as_secs() {
+        if let Some(held) = lock(&path, true, false).map_err(io_error("lock", &path))? {
+            return Ok(held);
+        } else if second == 0 {
+            crate::report!("waiting for another restore or move of {application}");
+        }
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    Err(format!(
+        "another restore or move of {application} is running; wait for its end"
+    ))
 }

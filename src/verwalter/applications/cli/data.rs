@@ -163,11 +163,22 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Resu
         require_answer("To continue, type the application's name: ", application)
     };
     if parsed.has(VerwalterAppOption::Undo) {
-        if id.is_some() || source.is_some() {
-            return Ok(TOOL.usage_error("--undo takes no backup ID and no --from"));
-        }
-        confirm("those from before the last restore")?;
-        return client.run(node, DataCommand::Undo { allows_empty_volumes });
+        let (Ok(generation), None) = (id.map(|text| text.parse().map_err(drop)).transpose(), source) else {
+            return Ok(
+                TOOL.usage_error("--undo takes only the number that a restore has printed, and no --from")
+            );
+        };
+        confirm(&format!(
+            "those from before {}",
+            id.map_or("the last restore".into(), |number| format!("restore {number}"))
+        ))?;
+        return client.run(
+            node,
+            DataCommand::Undo {
+                generation,
+                allows_empty_volumes,
+            },
+        );
     }
     let source = source.unwrap_or(application);
     let catalog = if source == application {

@@ -244,7 +244,13 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
             name: "restore",
             about: "Replace the volumes with a backup",
             flags: &[TO, KEY, KNOWN_HOSTS, FROM, UNDO, ALLOW_EMPTY_VOLUMES, YES],
-            positionals: &[APP, optional("ID", "Backup to restore (default: the latest)")],
+            positionals: &[
+                APP,
+                optional(
+                    "ID",
+                    "Backup to restore, or restore to undo (default: the latest)",
+                ),
+            ],
         },
         CliSubcommandSpec {
             name: "dump",

@@ -18,6 +18,7 @@ mod transfer;
 use std::time::Duration;
 
 use self::session::{print_line, DataSession};
+pub use self::switch::EXIT_NOT_READY;
 use super::backups::lock::BackupLock;
 use super::backups::run::BackupRun;
 use super::node::protocol::DataCommand;
@@ -29,7 +30,10 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
         DataCommand::List => restore::list(session, unreachable),
         DataCommand::Dump { id } => restore::dump(session, id, unreachable),
         DataCommand::Restore(request) => restore::restore(session, request, unreachable),
-        DataCommand::Undo { allows_empty_volumes } => restore::undo(session, *allows_empty_volumes),
+        DataCommand::Undo {
+            generation,
+            allows_empty_volumes,
+        } => restore::undo(session, *generation, *allows_empty_volumes),
         DataCommand::Move { target } => transfer::move_to(session, target),
     }
 }
@@ -46,7 +50,7 @@ fn back_up(session: &DataSession, with_check: bool) -> Result<i32, String> {
     let mut run = BackupRun::open(session.directory.clone(), status, session.reserve, lock)?;
     crate::report!("taking a snapshot on {}", session.node);
     let result = run.run_manually(with_check, &mut session::progress(|| "still working".into()));
-    if let Some((backup, copies)) = run.stored_backup() {
+    if let Some((backup, copies)) = run.state.stored_backup() {
         let pause = Duration::from_millis(backup.pause_ms).as_secs_f64();
         print_line(&format!(
             "backup {} is on {} (pause: {pause:.1}s)",

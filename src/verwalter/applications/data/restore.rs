@@ -125,20 +125,21 @@ pub fn restore(
         staging.discard();
     }
     result?;
-    if !request.is_recovery && !current.volumes.is_empty() {
-        print_line(&format!("the previous data stays for 7 days; to get it back, run: vagga --on {application} _restore --undo"));
-    }
     switch.wait_until_serving()
 }
 
-/// Exchanges the data directory with the one that the last restore has replaced.
-pub fn undo(session: &DataSession, allows_empty_volumes: bool) -> Result<i32, String> {
+/// Exchanges the data directory with the one that the last restore, or that of `generation`, has replaced.
+pub fn undo(
+    session: &DataSession,
+    generation: Option<u64>,
+    allows_empty_volumes: bool,
+) -> Result<i32, String> {
     let (directory, current) = (&session.directory, session.own_data()?);
     let _versions = lock_versions(&directory.application)?;
     // An expired directory may be partly deleted.
     let expired = directory.expired_versions(UnixTime::now());
     let is_usable = |name: &String| {
-        name.ends_with(&format!("-{}", current.generation))
+        name.ends_with(&format!("-{}", generation.unwrap_or(current.generation)))
             && !expired.contains(&directory.work_dir.join(name))
     };
     let name = directory
@@ -147,7 +148,7 @@ pub fn undo(session: &DataSession, allows_empty_volumes: bool) -> Result<i32, St
         .rfind(is_usable)
         .ok_or_else(|| {
             format!(
-                "there is no restore of the last 7 days to undo; `vagga --on {} _backups` lists the backups",
+                "there is no such restore in the last 7 days; `vagga --on {} _backups` lists the backups",
                 directory.application
             )
         })?;

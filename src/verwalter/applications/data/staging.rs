@@ -67,7 +67,7 @@ impl<'a> StagingDirectory<'a> {
             return Ok(usable);
         }
         Err(format!(
-            "{} has only {} above the node's reserve, which is too little for the data; free some space there",
+            "{} has only {} above the node's reserve, which is too little for the data; free some space there, for example by deleting its old directories",
             dir.display(),
             units::size(usable)
         ))

@@ -20,7 +20,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// lithos may report a service as stopped shortly before its last process has exited.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The data was replaced, but the services have not become ready.
-const EXIT_NOT_READY: i32 = 11;
+pub const EXIT_NOT_READY: i32 = 11;
 
 pub struct DataSwitch<'a> {
     session: &'a DataSession,
@@ -84,7 +84,11 @@ impl<'a> DataSwitch<'a> {
                     .as_ref()
                     .is_some_and(|outcome| outcome.id == id)
             };
-            if self.wait(OPERATION_LEASE / 10, &mut || Ok(()), is_decided)? {
+            let result = self.wait(OPERATION_LEASE / 10, &mut || Ok(()), is_decided);
+            let outcome = self.session.status()?.data_outcome;
+            self.may_be_committed =
+                !outcome.is_some_and(|outcome| outcome.id == id && outcome.error.is_some());
+            if result? {
                 return Ok(());
             }
         }
@@ -132,6 +136,10 @@ impl<'a> DataSwitch<'a> {
     /// Returns the exit code of the whole command.
     pub fn wait_until_serving(&self) -> Result<i32, String> {
         let (application, target) = (&self.session.directory.application, &self.operation.target);
+        if self.operation.kind == DataOperationKind::Restore {
+            let generation = self.operation.generation;
+            print_line(&format!("the replaced data stays for 7 days; to get it back, run: vagga --on {application} _restore --undo {generation}"));
+        }
         crate::report!("starting the services");
         let is_serving = self.wait(
             START_TIMEOUT,

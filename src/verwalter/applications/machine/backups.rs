@@ -50,9 +50,16 @@ impl ReleaseMachine<'_> {
             .release(&self.state.running)
             .values()
             .any(|process| process.spec.has_volume);
+        // A first backup of a database that is still creating its files would be useless.
+        let is_initializing = self.records.backups.enabled_since.is_none()
+            && matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing { .. })
+            && self
+                .records
+                .services(&self.state.running)
+                .any(|(name, service)| service.spec.has_volume && self.cluster_counts(name).ready == 0);
         let records = &mut self.records.backups;
         let is_possible = report.map_or(records.enabled_since.is_some(), |report| report.has_backups);
-        if config.is_off() || !has_volume || !is_possible {
+        if config.is_off() || !has_volume || !is_possible || is_initializing {
             records.enabled_since = None;
             return;
         }

@@ -25,6 +25,20 @@ pub struct DataNodeRecord {
     pub overridden: Option<String>,
     /// The former data nodes that have not set their directory aside yet, by machine ID.
     pub retiring: BTreeMap<String, RetirementReason>,
+    /// Whether generations and required volumes apply. They start with backups, so an upgrade alone changes nothing.
+    pub is_fenced: bool,
+}
+
+impl DataNodeRecord {
+    /// Returns the part that outlasts the removal of the application. If the application is created again, its
+    /// sandbox may name a former data node, and its backups must not fall behind those of an earlier generation.
+    pub fn after_removal(self) -> Option<DataNodeRecord> {
+        let active = ActiveData {
+            generation: self.active.generation,
+            ..ActiveData::default()
+        };
+        (active.generation > 0).then_some(DataNodeRecord { active, ..self })
+    }
 }
 
 impl<'a> ReleaseMachine<'a> {
@@ -148,13 +162,14 @@ impl<'a> ReleaseMachine<'a> {
         let is_complete = self.data_report().zip(self.records.data.as_ref());
         let is_complete =
             is_complete.is_none_or(|(report, data)| data.active.volumes.is_subset(&report.volumes));
-        let is_lost = self.data_holder().is_none() && self.settings.replica_nodes.is_empty();
+        let is_lost =
+            self.is_data_fenced() && self.data_holder().is_none() && self.settings.replica_nodes.is_empty();
         let previous = self.records.data.clone().unwrap_or_default();
         if previous.id != node.id || !is_complete {
             self.require_jobs();
         }
         let active = ActiveData {
-            generation: previous.active.generation + u64::from(previous.id != node.id),
+            generation: previous.active.generation + u64::from(previous.is_fenced && previous.id != node.id),
             ..ActiveData::default()
         };
         self.set_data_node(
@@ -190,6 +205,7 @@ impl<'a> ReleaseMachine<'a> {
         self.records.data = Some(DataNodeRecord {
             host: host.into(),
             id: id.into(),
+            is_fenced: previous.is_fenced || active.generation > 0,
             active,
             overridden,
             retiring,
@@ -213,12 +229,19 @@ impl<'a> ReleaseMachine<'a> {
     /// Records which volumes exist, and reports missing and superseded data.
     pub(super) fn observe_data(&mut self) {
         let (input, report, used) = (self.input, self.data_report(), self.used_volumes());
+        let has_backups = self
+            .data_holder()
+            .and_then(|node| node.data.as_ref())
+            .is_some_and(|report| report.has_backups);
         let Some(data) = &mut self.records.data else {
             return;
         };
+        data.is_fenced |= has_backups;
         let (name, volumes) = (&input.name, &mut data.active.volumes);
         if let Some(report) = report {
-            *volumes = &(&*volumes | &report.volumes) & &used;
+            volumes.retain(|_| data.is_fenced);
+            volumes.extend(report.volumes.iter().cloned());
+            volumes.retain(|name| used.as_ref().is_none_or(|used| used.contains(name)));
             for volume in volumes.difference(&report.volumes) {
                 let host = &data.host;
                 self.effects.error(None, format!(
@@ -245,28 +268,40 @@ impl<'a> ReleaseMachine<'a> {
         }
     }
 
-    fn used_volumes(&self) -> BTreeSet<String> {
+    /// Returns `None` for a release of 0.11, which does not name its volumes.
+    fn used_volumes(&self) -> Option<BTreeSet<String>> {
         let releases =
             [&*self.state.running, self.state.target()].map(|version| self.records.release(version));
-        let mounts = releases
-            .into_iter()
-            .flat_map(BTreeMap::values)
-            .flat_map(|process| process.spec.volumes.values());
-        mounts
-            .filter_map(|path| path.split('/').next())
-            .map(String::from)
-            .collect()
+        let mut used = BTreeSet::new();
+        for process in releases.into_iter().flat_map(BTreeMap::values) {
+            if process.spec.has_volume && process.spec.volumes.is_empty() {
+                return None;
+            }
+            used.extend(
+                process
+                    .spec
+                    .volumes
+                    .values()
+                    .filter_map(|path| path.split('/').next())
+                    .map(String::from),
+            );
+        }
+        Some(used)
     }
 
     pub(super) fn data_assignment(&self, host: &str) -> Option<DataAssignment> {
         let (data, id) = (self.records.data.as_ref()?, self.records.connected.get(host)?);
-        Some(match data.retiring.get(id) {
-            _ if *id == data.id => DataAssignment::Active(data.active.clone()),
+        match data.retiring.get(id) {
+            _ if !data.is_fenced => None,
+            _ if *id == data.id => Some(DataAssignment::Active(data.active.clone())),
             // A moved directory expires, so it stays in place until the new data node has activated its copy.
-            Some(RetirementReason::Moved) if self.data_report().is_none() => DataAssignment::Elsewhere,
-            Some(reason) => DataAssignment::Retired(*reason),
-            None => DataAssignment::Elsewhere,
-        })
+            Some(RetirementReason::Moved) if self.data_report().is_none() => None,
+            reason => reason.copied().map(DataAssignment::Retired),
+        }
+    }
+
+    pub(super) fn is_data_fenced(&self) -> bool {
+        self.records.data.as_ref().is_some_and(|data| data.is_fenced)
     }
 
     pub(super) fn data_status(&self) -> Option<DataStatus> {

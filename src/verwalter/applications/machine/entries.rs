@@ -7,7 +7,6 @@ use super::output::{NodeRole, PlacedService};
 use super::process::ScheduledProcess;
 use super::ReleaseMachine;
 use crate::application::process::ReleaseProcessKind;
-use crate::verwalter::applications::model::data::DataAssignment;
 use crate::verwalter::applications::model::status::ApplicationJobState;
 use crate::verwalter::applications::model::variables::ScheduledProcessKind;
 
@@ -46,9 +45,9 @@ impl ReleaseMachine<'_> {
             self.add_services(&host, &version, &mut role)?;
             self.add_commands(&host, &version, &mut role)?;
             self.add_jobs(&host, &mut role)?;
-            role.data = self
-                .data_assignment(&host)
-                .filter(|data| *data != DataAssignment::Elsewhere || !role.entries.is_empty());
+            role.data = self.data_assignment(&host);
+            role.waits_at_boot =
+                self.is_data_fenced() && self.input.members.len() > 1 && !role.entries.is_empty();
             role.machine_id = self
                 .records
                 .connected

@@ -59,6 +59,7 @@ pub struct NodeRole {
     pub machine_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<DataAssignment>,
+    pub waits_at_boot: bool,
     /// The images that the node must retain.
     pub images: BTreeSet<String>,
     /// The placement, in the form that the toolbox reads in its next run.

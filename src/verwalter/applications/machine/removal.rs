@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::data_node::DataNodeRecord;
 use super::input::StepInput;
 use super::output::{ApplicationSchedule, StepOutput};
 use super::period_start;
@@ -48,13 +49,14 @@ pub fn step(input: &StepInput) -> StepOutput {
     let network = retire_network(input, &mut records);
     let mut remaining = ApplicationRecords {
         is_removed: true,
+        data: records.data.and_then(DataNodeRecord::after_removal),
         retained: records.retained.filter(|retained| retained.is_valid(input.now)),
         ..ApplicationRecords::default()
     };
     if network.is_some() {
         (remaining.connected, remaining.emptied_at) = (records.connected, records.emptied_at);
     }
-    if network.is_some() || remaining.retained.is_some() {
+    if network.is_some() || remaining.retained.is_some() || remaining.data.is_some() {
         output.schedule = ApplicationSchedule {
             network,
             ..stored::save(ReleaseState::default(), remaining)

@@ -110,7 +110,6 @@ pub enum DataAssignment {
     Active(ActiveData),
     /// This node's directory is outdated, and must be set aside.
     Retired(RetirementReason),
-    Elsewhere,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -40,6 +40,8 @@ pub struct ApplicationRoleVariables {
     /// The variables of the entries, by digest.
     pub variable_sets: BTreeMap<String, VariableSet>,
     pub data: Option<DataAssignment>,
+    /// Whether the entries wait for a leader's schedule after a boot.
+    pub waits_at_boot: bool,
 }
 
 /// An entry of a lithos processes file.

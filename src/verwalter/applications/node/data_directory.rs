@@ -13,16 +13,14 @@ use std::time::Duration;
 use crate::config::document::read_limited;
 use crate::lithos_config::host_resources::SandboxHostPaths;
 use crate::lithos_config::images::SandboxImageConfig;
-use crate::lithos_config::master::LithosDirectories;
+use crate::lithos_config::master::{required_volumes_file, LithosDirectories};
 use crate::sys::fs::{btrfs, remove_tree, replace};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::model::data::{ActiveData, RetirementReason};
 
 const GENERATION_FILE: &str = ".generation";
-/// lithos does not create the volumes in this list.
-const REQUIRED_VOLUMES_FILE: &str = ".required-volumes";
-const MAX_MARKER_BYTES: u64 = 1 << 16;
+const MAX_GENERATION_BYTES: u64 = 32;
 const MAX_VOLUMES: usize = 1000;
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -140,15 +138,10 @@ impl DataDirectory {
 
     /// Makes `data` this node's data directory. After a power cut, the next call completes the work.
     pub fn activate(&self, data: &ActiveData) -> Result<(), String> {
-        let generation = if data.generation > 0 {
-            format!("{}\n", data.generation)
-        } else {
-            String::new()
-        };
         if let Some(name) = &data.source {
             let source = self.version(name)?;
             if source.exists() {
-                write_marker(&source, GENERATION_FILE, &generation)?;
+                set_generation(&source, data.generation)?;
                 if let Ok(old) = fs::metadata(&self.path) {
                     chown(&source, Some(old.uid()), Some(old.gid()))
                         .and_then(|()| fs::set_permissions(&source, old.permissions()))
@@ -162,14 +155,24 @@ impl DataDirectory {
             }
         } else {
             self.create()?;
-            write_marker(&self.path, GENERATION_FILE, &generation)?;
+            set_generation(&self.path, data.generation)?;
         }
-        self.create()?;
-        write_marker(
-            &self.path,
-            REQUIRED_VOLUMES_FILE,
-            &String::from_iter(data.volumes.iter().map(|name| format!("{name}\n"))),
-        )
+        self.create()
+    }
+
+    /// Keeps lithos from creating `volumes` again if they are missing.
+    pub fn require_volumes(&self, volumes: &BTreeSet<String>) -> Result<(), String> {
+        let dir = LithosDirectories::of_this_host().processes;
+        let (path, text) = (
+            required_volumes_file(&dir, &self.application),
+            String::from_iter(volumes.iter().map(|name| format!("{name}\n"))),
+        );
+        if fs::read_to_string(&path).unwrap_or_default() == text {
+            return Ok(());
+        }
+        fs::create_dir_all(dir)
+            .and_then(|()| replace(&path, text.as_bytes(), 0o644))
+            .map_err(io_error("write", &path))
     }
 
     pub fn retire(&self, reason: RetirementReason) -> Result<(), String> {
@@ -189,10 +192,7 @@ impl DataDirectory {
                 .and_then(io::Result::<Vec<_>>::from_iter)
                 .map_err(io_error("read", &self.path))?,
         };
-        if entries
-            .iter()
-            .all(|entry| is_marker(&entry.file_name().to_string_lossy()))
-        {
+        if entries.iter().all(|entry| entry.file_name() == GENERATION_FILE) {
             return remove_tree(&self.path).map_err(io_error("remove", &self.path));
         }
         self.create_work_dir()?;
@@ -230,18 +230,26 @@ impl DataDirectory {
 }
 
 pub fn generation(dir: &Path) -> u64 {
-    read_marker(dir, GENERATION_FILE)
-        .trim()
-        .parse()
-        .unwrap_or_default()
+    // A container may be able to replace the file, for example with a symlink.
+    let file = ConfinedRootDir::open(dir).and_then(|root| root.open_read(GENERATION_FILE));
+    let text = file.and_then(|file| io::read_to_string(io::Read::take(file, MAX_GENERATION_BYTES)));
+    text.unwrap_or_default().trim().parse().unwrap_or_default()
+}
+
+/// An unchanged file is not written, so that a node with a full disk can apply its role.
+fn set_generation(dir: &Path, number: u64) -> Result<(), String> {
+    let path = dir.join(GENERATION_FILE);
+    if generation(dir) == number {
+        return Ok(());
+    }
+    replace(&path, format!("{number}\n").as_bytes(), 0o644).map_err(io_error("write", &path))
 }
 
 pub fn volumes(dir: &Path) -> BTreeSet<String> {
-    list(dir).into_iter().filter(|name| !is_marker(name)).collect()
-}
-
-fn is_marker(name: &str) -> bool {
-    [GENERATION_FILE, REQUIRED_VOLUMES_FILE].contains(&name)
+    list(dir)
+        .into_iter()
+        .filter(|name| name != GENERATION_FILE)
+        .collect()
 }
 
 fn list(dir: &Path) -> BTreeSet<String> {
@@ -253,22 +261,6 @@ fn list(dir: &Path) -> BTreeSet<String> {
     entries
         .map(|entry| entry.file_name().to_string_lossy().into())
         .collect()
-}
-
-/// A container may be able to replace a marker, for example with a symlink.
-fn read_marker(dir: &Path, name: &str) -> String {
-    let file = ConfinedRootDir::open(dir).and_then(|root| root.open_read(name));
-    file.and_then(|file| io::read_to_string(io::Read::take(file, MAX_MARKER_BYTES)))
-        .unwrap_or_default()
-}
-
-/// An unchanged marker is not written, so that a node with a full disk can apply its role.
-fn write_marker(dir: &Path, name: &str, text: &str) -> Result<(), String> {
-    let path = dir.join(name);
-    if read_marker(dir, name) == text {
-        return Ok(());
-    }
-    replace(&path, text.as_bytes(), 0o644).map_err(io_error("write", &path))
 }
 
 pub fn io_error<'a>(verb: &'a str, path: &'a Path) -> impl Fn(io::Error) -> String + 'a {

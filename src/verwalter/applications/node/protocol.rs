@@ -51,12 +51,21 @@ pub enum ApplicationSshAction {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DataCommand {
-    Backup { with_check: bool },
+    Backup {
+        with_check: bool,
+    },
     List,
-    Dump { id: String },
+    Dump {
+        id: String,
+    },
     Restore(RestoreRequest),
-    Undo { allows_empty_volumes: bool },
-    Move { target: String },
+    Undo {
+        generation: Option<u64>,
+        allows_empty_volumes: bool,
+    },
+    Move {
+        target: String,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

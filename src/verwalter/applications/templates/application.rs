@@ -13,7 +13,6 @@ use crate::application::process::is_process_name;
 use crate::daemon::executable;
 use crate::lithos_config::host_resources::SandboxHostPaths;
 use crate::lithos_config::master::LithosDirectories;
-use crate::verwalter::applications::backups::settings::BackupSettings;
 use crate::verwalter::applications::model::data::DataAssignment;
 use crate::verwalter::applications::model::variable_sets::VariableField;
 use crate::verwalter::applications::model::variables::{
@@ -64,8 +63,12 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         }
         if let Some(directory) = &directory {
             match &variables.data {
-                Some(DataAssignment::Active(data)) => directory.activate(data),
-                _ => directory.create(),
+                Some(DataAssignment::Active(data)) => directory
+                    .require_volumes(&data.volumes)
+                    .and_then(|()| directory.activate(data)),
+                _ => directory
+                    .require_volumes(&BTreeSet::new())
+                    .and_then(|()| directory.create()),
             }
             .map_err(failed)?;
         }
@@ -96,10 +99,8 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         "{}\n"
     };
     let processes = steps.write_input("processes.yaml", processes).map_err(failed)?;
-    let may_be_replaced =
-        variables.data.is_some() && BackupSettings::load().is_ok_and(|settings| settings.nodes.len() > 1);
     let mut arguments = vec!["switch"];
-    arguments.extend(may_be_replaced.then_some(BOOT_DELAY_OPTION));
+    arguments.extend(variables.waits_at_boot.then_some(BOOT_DELAY_OPTION));
     arguments.extend([application, &processes]);
     steps
         .run(&lithos, &arguments)

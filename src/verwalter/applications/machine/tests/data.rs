@@ -121,6 +121,7 @@ impl DataScenario {
             }
             node.data = Some(DataReport {
                 generation,
+                has_backups: true,
                 volumes: rows.iter().map(|_| "db".into()).collect(),
                 ..DataReport::default()
             });
