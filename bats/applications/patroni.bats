@@ -62,7 +62,7 @@ teardown() { shop_report; }
 @test "mistakes in replicated and replica-nodes are refused" {
     before=$(instances 'db|etcd' notes)
     prints 'beta has the volumes of replica 1' set_replica_nodes 'alpha, gamma, beta'
-    prints '"gama", which is not a reachable node' set_replica_nodes 'alpha, beta, gama'
+    prints '"betta", which is not a reachable node' set_replica_nodes 'alpha, betta, gamma'
     prints 'lists beta twice' set_replica_nodes 'alpha, beta, beta'
     prints 'lacks the .data. node' set_replica_nodes 'alpha, beta'
     set_replica_nodes ''
