@@ -13,6 +13,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// restic needs this time after SIGINT to remove its lock.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_ERROR_BYTES: usize = 1 << 16;
+/// restic 0.18 would otherwise retry wrong credentials for 15 minutes.
+const MAX_OPEN_RETRIES: usize = 3;
 const MAX_ERROR_LINES: usize = 3;
 
 /// Is called several times per second. An error stops the program.
@@ -82,6 +84,7 @@ impl WatchedChild {
                 length > 0
             });
             output[1].truncate(MAX_ERROR_BYTES);
+            check_open_retries(&String::from_utf8_lossy(&output[1]))?;
             if let Err(reason) = check() {
                 // A program that keeps retrying has already printed the cause.
                 return Err(match summarize(&String::from_utf8_lossy(&output[1])).as_str() {
@@ -123,6 +126,19 @@ impl ChildOutput {
             (Some(code), text) if text.is_empty() => Err(format!("the program exited with code {code}")),
             (_, text) => Err(text),
         }
+    }
+}
+
+fn check_open_retries(stderr: &str) -> Result<(), String> {
+    let retries = stderr
+        .lines()
+        .filter(|line| line.starts_with("Stat(<config/>) returned error"));
+    match retries
+        .filter_map(|line| line.split_once(": "))
+        .nth(MAX_OPEN_RETRIES)
+    {
+        Some((_, cause)) => Err(format!("cannot open the repository: {cause}")),
+        None => Ok(()),
     }
 }
 

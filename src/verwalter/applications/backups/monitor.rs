@@ -101,7 +101,7 @@ impl DataMonitor {
                 Some(Ok(settings)) => {
                     let (mut state, destinations) =
                         (BackupState::load(directory), settings.destinations(&status.node));
-                    let has_new_destination = state.set_destinations(&destinations);
+                    let has_new_destination = state.set_destinations(settings, &status.node);
                     state.add_to(&mut report);
                     self.warning = self
                         .warning

@@ -56,7 +56,7 @@ impl BackupRun {
         lock: BackupLock,
     ) -> Result<BackupRun, String> {
         let (settings, mut state) = (BackupSettings::load()?, BackupState::load(&directory));
-        state.set_destinations(&settings.destinations(&status.node));
+        state.set_destinations(&settings, &status.node);
         Ok(BackupRun {
             directory,
             status,

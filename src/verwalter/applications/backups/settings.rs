@@ -85,6 +85,27 @@ impl BackupSettings {
         settings.map_err(|e| format!("cannot read {SETTINGS_FILE}: {e}; run `verwalter setup` to replace it"))
     }
 
+    /// Returns a text that changes when `destination` is reinstalled or replaced, and so has lost its backups.
+    pub fn identity(&self, destination: &str) -> String {
+        match (
+            self.nodes.get(destination),
+            self.off_site.as_ref().map(|storage| &storage.location),
+        ) {
+            (Some(node), _) => node.public_key.clone(),
+            (_, Some(OffSiteLocation::S3 { url, .. })) => url.clone(),
+            (
+                _,
+                Some(OffSiteLocation::Sftp {
+                    user,
+                    host,
+                    port,
+                    path,
+                }),
+            ) => format!("{user}@{host}:{port}:{path}"),
+            (None, None) => String::new(),
+        }
+    }
+
     /// Returns the destinations of the backups that `data_node` takes: the next two nodes by name, and the
     /// off-site storage. A single server uses its own disk.
     pub fn destinations(&self, data_node: &str) -> Vec<String> {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_derive::{Deserialize, Serialize};
 
 use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB};
+use super::settings::BackupSettings;
 use crate::sys::fs::replace;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::model::data::{DataOutcome, DataReport, DataStatus};
@@ -43,6 +44,7 @@ pub struct BackupState {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DestinationState {
+    identity: String,
     /// The time of the newest backup that the destination has.
     pub newest: Option<UnixTime>,
     pub unsettled_ctimes: Option<RangeInclusive<u64>>,
@@ -102,14 +104,20 @@ impl BackupState {
     }
 
     /// Returns whether a destination is new.
-    pub fn set_destinations(&mut self, names: &[String]) -> bool {
-        let has_new = names.iter().any(|name| !self.destinations.contains_key(name));
-        let mut previous = std::mem::take(&mut self.destinations);
-        self.destinations.extend(
-            names
-                .iter()
-                .map(|name| (name.clone(), previous.remove(name).unwrap_or_default())),
-        );
+    pub fn set_destinations(&mut self, settings: &BackupSettings, data_node: &str) -> bool {
+        let (mut previous, mut has_new) = (std::mem::take(&mut self.destinations), false);
+        for name in settings.destinations(data_node) {
+            let identity = settings.identity(&name);
+            let known = previous.remove(&name).filter(|state| state.identity == identity);
+            has_new |= known.is_none();
+            self.destinations.insert(
+                name,
+                known.unwrap_or(DestinationState {
+                    identity,
+                    ..DestinationState::default()
+                }),
+            );
+        }
         has_new
     }
 
@@ -242,7 +250,9 @@ mod tests {
             },
             time
         ));
-        state.set_destinations(&["beta".into()]);
+        state
+            .destinations
+            .insert("beta".into(), DestinationState::default());
         state.failures = 2;
         assert_eq!(due(&state), [true, false, true, true]);
     }
