@@ -4,7 +4,6 @@
 pub mod applications;
 pub mod apply;
 mod audit;
-mod cluster_backup;
 mod ctl;
 mod daemon;
 pub mod distribution;
@@ -58,7 +57,10 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_domains", tables(&workstation::domains::TOOL)),
         ("verwalter_keys", tables(&workstation::keys::TOOL)),
         ("verwalter_app", tables(&applications::cli::TOOL)),
-        ("verwalter_cluster_backup", tables(&cluster_backup::command::TOOL)),
+        (
+            "verwalter_cluster_backup",
+            tables(&provision::cluster_backup::command::TOOL),
+        ),
         ("verwalter_mesh", tables(&provision::mesh_command::TOOL)),
         ("verwalter_nodes_exclude", tables(&provision::quorum::TOOL)),
         ("verwalter_nodes_remove", tables(&provision::remove_node::TOOL)),

@@ -6,9 +6,7 @@ use std::path::Path;
 use crate::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
 use crate::cli::{CliOption, CliProgramSpec, OptionValueKind};
 use crate::verwalter::applications::cli;
-use crate::verwalter::{
-    cluster_backup, ctl, daemon, help, plan, provision, render, scheduler, simulate, workstation,
-};
+use crate::verwalter::{ctl, daemon, help, plan, provision, render, scheduler, simulate, workstation};
 
 const NAME: &str = "verwalter";
 /// `verwalter domains` means `verwalter domains list`.
@@ -140,8 +138,8 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "cluster-backup",
         about: "Save the configuration, keys and releases off-site now",
-        tool: || cluster_backup::command::TOOL.untyped(),
-        main: cluster_backup::command::main,
+        tool: || provision::cluster_backup::command::TOOL.untyped(),
+        main: provision::cluster_backup::command::main,
     },
     MulticallSubcommand {
         name: "plan",

@@ -10,9 +10,7 @@
 //! Only that last response proves that the containers stayed frozen. The supervisor can end the freeze with another
 //! response at any time.
 
-pub mod client;
 pub mod mounts;
-pub mod server;
 
 use std::fs::DirBuilder;
 use std::io::{self, Write};
@@ -34,9 +32,9 @@ use crate::sys::time::UnixTime;
 /// Notifies a container's init process of a freeze in its sandbox. The signal is sent during the freeze, so it is
 /// pending when a frozen process resumes. An init process of an older release ignores it.
 pub const RESUME_SIGNAL: i32 = libc::SIGURG;
-const DIRECTORY: &str = "freeze";
-const SOCKET_SUFFIX: &str = ".sock";
-const NO_FREEZER: &str =
+pub const DIRECTORY: &str = "freeze";
+pub const SOCKET_SUFFIX: &str = ".sock";
+pub const NO_FREEZER: &str =
     "no cgroup freezer is available; mount cgroup2 or the v1 freezer controller and remove \
                           `cgroup-name: null` from the master file, or keep the volumes in a btrfs subvolume";
 
@@ -81,11 +79,11 @@ pub fn thaw_containers(cgroups: &CgroupManager, prefix: &str) {
     }
 }
 
-fn start_lock_path(dir: &Path, sandbox: &str) -> PathBuf {
+pub fn start_lock_path(dir: &Path, sandbox: &str) -> PathBuf {
     dir.join(format!("{sandbox}.starts"))
 }
 
-fn create_directory(runtime: &Path) -> io::Result<PathBuf> {
+pub fn create_directory(runtime: &Path) -> io::Result<PathBuf> {
     let dir = runtime.join(DIRECTORY);
     match DirBuilder::new().mode(0o700).create(&dir) {
         Err(e) if e.kind() != io::ErrorKind::AlreadyExists => Err(e),
@@ -94,12 +92,12 @@ fn create_directory(runtime: &Path) -> io::Result<PathBuf> {
 }
 
 /// The path goes through `/proc`, because a socket address has only 108 bytes.
-fn socket_path(dir: &ConfinedRootDir, sandbox: &str) -> PathBuf {
+pub fn socket_path(dir: &ConfinedRootDir, sandbox: &str) -> PathBuf {
     Path::new(&at::proc_fd_path(dir.as_fd())).join(format!("{sandbox}{SOCKET_SUFFIX}"))
 }
 
 /// Ignores errors, because the next read detects a closed connection.
-fn send(mut stream: &UnixStream, message: &impl serde::Serialize) {
+pub fn send(mut stream: &UnixStream, message: &impl serde::Serialize) {
     if let Ok(line) = serde_json::to_string(message) {
         let _ = stream.write_all(format!("{line}\n").as_bytes());
     }

@@ -2,6 +2,7 @@
 
 mod destination;
 pub(super) mod flags;
+mod freeze_client;
 mod mirror;
 mod reserve;
 mod subvolume;
@@ -15,10 +16,10 @@ use serde_derive::Serialize;
 
 use self::destination::SnapshotDestination;
 use self::flags::{LithosSnapshotFlag, TOOL};
+use self::freeze_client::{FreezeClient, FreezeError};
 use self::mirror::VolumeMirror;
 use self::reserve::FreeSpaceReserve;
 use super::config::{self, LithosMasterConfig, SandboxConfig};
-use super::freeze::client::{FreezeClient, FreezeError};
 use super::freeze::{mounts, FreezeRequest};
 use super::instance::is_component;
 use super::service::require_root;

@@ -8,8 +8,8 @@ use sha2::{Digest, Sha256};
 use super::server::SetupServer;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::backups::settings::{BackupNode, NODE_KEY_FILE, OFF_SITE};
-use crate::verwalter::cluster_backup::node_files::{ClusterBackupSetup, DISABLED_FILE};
 use crate::verwalter::mesh::MemberList;
+use crate::verwalter::provision::cluster_backup::node_files::{ClusterBackupSetup, DISABLED_FILE};
 
 impl SetupServer {
     pub fn backup_setup(&self) -> Option<ClusterBackupSetup> {

@@ -4,6 +4,7 @@
 
 pub mod apply;
 mod backup_nodes;
+pub mod cluster_backup;
 pub mod cluster_dir;
 pub mod clusters;
 mod console_domain;

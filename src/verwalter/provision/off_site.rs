@@ -8,7 +8,7 @@ use nix::sys::termios::{tcgetattr, tcsetattr, LocalFlags, SetArg};
 use super::prepare::run;
 use crate::cli::output::print_stderr;
 use crate::verwalter::applications::backups::settings::{OffSiteLocation, OffSiteStorage, OFF_SITE};
-use crate::verwalter::cluster_backup::node_files::ClusterBackupSetup;
+use crate::verwalter::provision::cluster_backup::node_files::ClusterBackupSetup;
 
 /// The port of a URL that has none, until the user's SSH configuration has been read.
 const UNSPECIFIED_PORT: u16 = 0;

@@ -8,7 +8,7 @@ use crate::verwalter::applications::backups::settings::{
     NODE_KEY_FILE, REPOSITORIES_DIR, STORAGE_DIR, STORAGE_USER,
 };
 use crate::verwalter::applications::node::programs::PackagedProgram;
-use crate::verwalter::cluster_backup::node_files::AUTHORIZED_KEYS_FILE;
+use crate::verwalter::provision::cluster_backup::node_files::AUTHORIZED_KEYS_FILE;
 use crate::verwalter::provision::write_file;
 use crate::verwalter::secrets_key;
 

@@ -13,8 +13,8 @@ use super::server::SetupServer;
 use super::ssh::quote;
 use super::{print_line, vagga_settings};
 use crate::cli::output::print_stderr;
-use crate::verwalter::cluster_backup::contents::ClusterBackupContents;
-use crate::verwalter::cluster_backup::restore::REBUILD_DIR;
+use crate::verwalter::provision::cluster_backup::contents::ClusterBackupContents;
+use crate::verwalter::provision::cluster_backup::restore::REBUILD_DIR;
 
 /// A deployment ignores hidden directories.
 pub const PREVIOUS_FILES_DIR: &str = ".before-rebuild";

@@ -10,8 +10,8 @@ use crate::sys::random;
 use crate::verwalter::applications::backups::settings::{
     PASSWORD_FILE, SETTINGS_FILE, STORAGE_DIR, STORAGE_USER,
 };
-use crate::verwalter::cluster_backup::node_files::{ClusterBackupSetup, SETUP_FILE};
-use crate::verwalter::cluster_backup::storage::{owner_password, StorageRequest};
+use crate::verwalter::provision::cluster_backup::node_files::{ClusterBackupSetup, SETUP_FILE};
+use crate::verwalter::provision::cluster_backup::storage::{owner_password, StorageRequest};
 use crate::verwalter::provision::off_site::OffSiteAccess;
 use crate::verwalter::provision::server::SetupServer;
 use crate::verwalter::provision::ssh::quote;

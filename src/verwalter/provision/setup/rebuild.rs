@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::ClusterSetup;
-use crate::verwalter::cluster_backup::storage::{owner_password, StorageRequest};
+use crate::verwalter::provision::cluster_backup::storage::{owner_password, StorageRequest};
 use crate::verwalter::provision::off_site::OffSiteAccess;
 use crate::verwalter::provision::rebuild::{has_download, is_finished, PREVIOUS_FILES_DIR};
 use crate::verwalter::provision::server::SetupServer;

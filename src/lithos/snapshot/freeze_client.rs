@@ -7,10 +7,10 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
 
-use super::{
+use crate::lithos::config::LithosMasterConfig;
+use crate::lithos::freeze::{
     create_directory, send, socket_path, thaw_containers, FreezeRequest, FreezeResponse, NO_FREEZER,
 };
-use crate::lithos::config::LithosMasterConfig;
 use crate::lithos::knot::setup::cgroup::find_tree_cgroups;
 use crate::lithos::tree::{restart_requests, running_tree};
 use crate::sys::cgroup::CgroupManager;

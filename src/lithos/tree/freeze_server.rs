@@ -7,9 +7,9 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::mounts::is_any_mounted;
-use super::{send, socket_path, start_lock_path, FreezeRequest, FreezeResponse};
-use super::{DIRECTORY, NO_FREEZER, RESUME_SIGNAL, SOCKET_SUFFIX};
+use crate::lithos::freeze::mounts::is_any_mounted;
+use crate::lithos::freeze::{send, socket_path, start_lock_path, FreezeRequest, FreezeResponse};
+use crate::lithos::freeze::{DIRECTORY, NO_FREEZER, RESUME_SIGNAL, SOCKET_SUFFIX};
 use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
 use crate::sys::cgroup::{CgroupManager, ContainerCgroup};
 use crate::sys::fs::{lock, FileLock};
