@@ -26,15 +26,16 @@ edit_randomly() {
 
 describe_image() { (cd .vagga/c && cat seen && find . -printf '%p %y %m %U:%G %l\n' -type f -exec md5sum {} + | sort); }
 
-@test "a rebuild equals a clean build, even for programs that look at link counts" {
+# $1 is the value of auto-clean, and $2 is an additional step of the first stage.
+compare_rebuilds() {
     RANDOM=$SEED
-    write_project <<<'containers: { c: { auto-clean: true, setup: [ !Dockerfile Dockerfile ] } }'
+    write_project <<<"containers: { c: { auto-clean: $1, setup: [ !Dockerfile Dockerfile ] } }"
     mkdir a b
     touch {a,b}/{0,1}
     steps=("${STEPS[@]:1:6}")
     for round in 1 2 3 4 5 6; do
         [ $round -le 2 ] || edit_randomly
-        printf '%s\n' 'FROM scratch AS base' 'ADD busybox.tar /' 'COPY a /data/a' 'FROM base' "${steps[@]}" \
+        printf '%s\n' 'FROM scratch AS base' 'ADD busybox.tar /' "${2:-}" 'COPY a /data/a' 'FROM base' "${steps[@]}" \
             "RUN find /bin /data -type f -exec stat -c '$round %n %h %a %s' {} + | sort > /seen" | tee Dockerfile
         vagga _build c
         grep -q /data/a/0 .vagga/c/seen
@@ -43,4 +44,13 @@ describe_image() { (cd .vagga/c && cat seen && find . -printf '%p %y %m %U:%G %l
         (cd "$clean" && vagga _build c)
         diff <(describe_image) <(cd "$clean" && describe_image)
     done
+}
+
+@test "a rebuild equals a clean build, even for programs that look at link counts" {
+    compare_rebuilds true
+}
+
+@test "a rebuild in the tree of a compacted image equals a clean build" {
+    compare_rebuilds false 'RUN mkdir /many && cd /many && touch $(seq 1000)'
+    ls -d .vagga/.roots/.compacted.c.*
 }

@@ -53,6 +53,8 @@ pub(super) struct ContainerBuildJob<'a> {
     pub is_stage: bool,
     /// An old image whose directory the build may reuse.
     pub spare: Option<SpareImage>,
+    /// Whether the settings allow later builds to take the directory tree of the result.
+    pub allows_compaction: bool,
 }
 
 impl ContainerBuildJob<'_> {

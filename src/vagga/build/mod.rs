@@ -4,6 +4,7 @@ pub mod alpine;
 pub mod builder;
 mod changed_files;
 pub mod command;
+mod compaction;
 pub mod debian;
 pub mod distro;
 pub mod dockerfile;

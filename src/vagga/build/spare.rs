@@ -1,6 +1,7 @@
-//! Reuses the directories of old images for containers with `auto-clean`.
+//! Reuses the directories of old images.
 //!
-//! An image is *superseded* when `.vagga/NAME` moves to another version. Once no process uses it, it is
+//! With `auto-clean`, an image is *superseded* when `.vagga/NAME` moves to another version. Without it, a build
+//! first saves an old version (see the `compaction` module). Once no process uses the image, it is
 //! renamed to `.roots/.spare.NAME.ID` and becomes a *spare*. The next build moves a spare into its build
 //! directory and updates only the entries that differ. The current image and images in use are never touched,
 //! and a build that is killed loses only the spare. `vagga _clean` treats spares as old images.
@@ -114,7 +115,8 @@ fn try_collect(storage: &ProjectStorage, container: &str, auto_clean: bool) -> R
     }
     let mut kept = 0;
     for dir in image_dirs(storage, &spare_name(container)) {
-        if auto_clean && kept < MAX_SPARES && image_layers::stack(&dir).is_some() {
+        let is_wanted = auto_clean || ImageFlag::Compactable.is_set(&dir);
+        if is_wanted && kept < MAX_SPARES && image_layers::stack(&dir).is_some() {
             kept += 1;
         } else if let Some(lock) = lock_unused(&dir) {
             // A partly deleted directory must not look like a spare.
@@ -143,7 +145,7 @@ fn spare_name(container: &str) -> String {
 }
 
 /// Returns the directories `.roots/NAME.*`, most recently used first.
-fn image_dirs(storage: &ProjectStorage, name: &str) -> Vec<PathBuf> {
+pub(super) fn image_dirs(storage: &ProjectStorage, name: &str) -> Vec<PathBuf> {
     let entries = fs::read_dir(storage.roots()).into_iter().flatten().flatten();
     let mut dirs: Vec<PathBuf> = entries
         .map(|entry| entry.path())

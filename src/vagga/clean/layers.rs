@@ -2,7 +2,7 @@
 //!
 //! Nothing is removed while a build is running, because the build's overlayfs mount may include any layer.
 //! Removing a layer does not affect images, because they share files with layers only through hard links or
-//! reflinks.
+//! reflinks. The exception is a compacted image, whose layers are never removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,8 +14,8 @@ use super::usage::linked_images;
 use super::{io_failure, list_entries, VaggaError};
 use crate::cli::units::size;
 use crate::sys::fs::lock;
-use crate::vagga::layers::{inventory, select_for_pruning, LayerCachePrunePolicy, MARKER_FILE};
-use crate::vagga::storage::ProjectStorage;
+use crate::vagga::layers::{inventory, select_for_pruning, LayerCachePrunePolicy, MARKER_FILE, UNSHARED_DIR};
+use crate::vagga::storage::{ProjectStorage, COMPACTED_PREFIX};
 
 /// Time for which unused layers are kept, so that they are still cached when the user returns to another Git
 /// branch.
@@ -48,7 +48,7 @@ pub fn remove(
 }
 
 /// Removes the cached layers that no build has used for a week. Keeps the layers of each container's current
-/// image, and of any image that was used in the last week. Called after a build.
+/// image, of compacted images, and of any image that was used in the last week. Called after a build.
 ///
 /// Images are never removed. A failure is only logged as a warning. This function does not wait for other
 /// builds.
@@ -118,10 +118,18 @@ fn try_remove_idle(storage: &ProjectStorage) -> Result<(), VaggaError> {
     let linked = linked_images(storage).map_err(to_failure)?;
     let unused = list_entries(&storage.roots())?.into_iter().filter_map(|image| {
         let name = image.path.file_name()?.to_os_string();
-        let is_active = linked.contains(&name) || !is_idle(&image.path, "last_use");
+        let is_compacted = name.to_string_lossy().starts_with(COMPACTED_PREFIX);
+        let is_active = is_compacted || linked.contains(&name) || !is_idle(&image.path, "last_use");
         (!is_active).then(|| name.to_string_lossy().into_owned())
     });
     let all = inventory(storage, &unused.collect()).map_err(to_failure)?;
+    // Only builds need the unshared copy of a layer.
+    let idle_copies = all
+        .iter()
+        .filter(|layer| layer.is_pinned() && layer.idle() >= LAYER_RETENTION)
+        .map(|layer| candidate(&dir.join(&layer.key).join(UNSHARED_DIR)))
+        .filter(|copy| copy.path.exists());
+    QUIET_CLEANER.remove(storage, idle_copies.collect())?;
     let rule = LayerCachePrunePolicy {
         min_idle: Some(LAYER_RETENTION),
         ..LayerCachePrunePolicy::default()

@@ -34,6 +34,7 @@ pub use layers::{remove_idle as remove_idle_layers, remove_outdated as remove_ou
 pub use remove::remove_trees;
 use remove::StorageCleaner;
 use select::{entries, PathRemovalCandidate};
+pub use usage::linked_images;
 
 /// Exit code when `--global` is given without a storage directory, or with an action that does not support
 /// `--global`.

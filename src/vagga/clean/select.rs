@@ -8,6 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::vagga::storage::COMPACTED_PREFIX;
+
 /// Number of hex digits of the version hash in an image directory's name.
 const SHORT_HASH_LEN: usize = 8;
 
@@ -111,6 +113,7 @@ fn with_lock_files(entry: &StorageDirEntry, name: &str) -> PathRemovalCandidate 
 fn images(entries: &[StorageDirEntry]) -> impl Iterator<Item = (&StorageDirEntry, &str, &str)> {
     entries.iter().filter(|e| e.is_dir).filter_map(|e| {
         let (name, short) = e.name().rsplit_once('.')?;
+        let name = name.strip_prefix(COMPACTED_PREFIX).unwrap_or(name);
         let is_hash = short.len() == SHORT_HASH_LEN && short.bytes().all(|b| b.is_ascii_hexdigit());
         (is_hash && !name.is_empty() && !name.starts_with(".tmp")).then_some((e, name, short))
     })

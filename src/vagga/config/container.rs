@@ -32,8 +32,7 @@ keys! {
         uids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
         /// Group IDs that must exist in the container.
         gids: Vec<ConfiguredIdRange> = DEFAULT_ID_RANGE,
-        /// Discards previous versions and outdated layers after a build. Rebuilds are faster, because they update
-        /// the directory of a discarded version.
+        /// Discards previous versions and outdated layers after a build.
         auto_clean: bool,
         /// Keeps only these directories after the build. Such a data container can be mounted as a volume, but
         /// cannot run commands.

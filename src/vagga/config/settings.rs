@@ -53,7 +53,7 @@ keys! {
         build_lock_wait: bool,
         /// Names temporary build directories `.tmp.NAME.HASH`.
         versioned_build_dir: bool,
-        /// Keeps old images and layers, even for containers that set `auto-clean`.
+        /// Keeps old images and layers, even for containers that set `auto-clean`. Never compacts an image.
         disable_auto_clean: bool,
         /// Shows the full output of build steps, even if they succeed.
         verbose: bool,

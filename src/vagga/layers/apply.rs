@@ -27,6 +27,20 @@ pub fn copy_method(dir: &ConfinedRootDir) -> FileCopyMethod {
     }
 }
 
+/// Applies `layers`, lowest first, to the empty directory `target`. Returns whether an entry has an owner or
+/// group other than root.
+pub fn flatten<'a>(
+    layers: impl IntoIterator<Item = &'a ConfinedRootDir>,
+    target: &ConfinedRootDir,
+) -> io::Result<bool> {
+    let method = copy_method(target);
+    let mut has_non_root_owner = false;
+    for layer in layers {
+        has_non_root_owner |= apply(layer, target, method)?;
+    }
+    Ok(has_non_root_owner)
+}
+
 /// Applies the changes in a layer's `diff` directory to `target`. Returns whether an entry has an owner or
 /// group other than root.
 pub fn apply(diff: &ConfinedRootDir, target: &ConfinedRootDir, method: FileCopyMethod) -> io::Result<bool> {

@@ -9,12 +9,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_derive::Serialize;
 
 use super::image_layers;
-use super::key::BuildLayerCacheKey;
+use super::key::{replaced_key, BuildLayerCacheKey};
 use super::marker::BuildLayerMetadata;
 use super::store::{self, MARKER_FILE};
 use crate::sys::path::ConfinedRootDir;
 
-use crate::vagga::storage::ProjectStorage;
+use crate::vagga::storage::{ProjectStorage, COMPACTED_PREFIX};
 
 /// Summary of one cached layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -37,6 +37,11 @@ pub struct CachedBuildLayerSummary {
 }
 
 impl CachedBuildLayerSummary {
+    /// Returns whether the layer is part of a compacted image, which has no other copy of the files.
+    pub fn is_pinned(&self) -> bool {
+        self.images.iter().any(|name| name.starts_with(COMPACTED_PREFIX))
+    }
+
     /// Returns the time since a build last used the layer.
     pub fn idle(&self) -> Duration {
         Duration::from_secs(self.idle)
@@ -108,7 +113,13 @@ fn images_by_layer(
     names.sort_unstable();
     for name in names {
         let layers = image_layers::read(&roots.join(&name));
-        let keys: BTreeSet<String> = layers.into_iter().flat_map(|layers| layers.keys()).collect();
+        let mut keys = BTreeSet::new();
+        if let Some(layers) = layers {
+            if name.starts_with(COMPACTED_PREFIX) {
+                keys.extend(layers.stack.iter().map(|id| replaced_key(id).to_string()));
+            }
+            keys.extend(layers.keys());
+        }
         for key in keys {
             by_layer.entry(key).or_default().push(name.clone());
         }
@@ -119,7 +130,8 @@ fn images_by_layer(
 /// Criteria for selecting the layers to remove from the cache.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LayerCachePrunePolicy {
-    /// Whether to also remove layers that are part of an image. The images themselves stay intact.
+    /// Whether to also remove layers that are part of an image. The images themselves stay intact, so the
+    /// layers of compacted images are always kept.
     pub include_in_use: bool,
     /// If set, only layers unused for at least this long are removed.
     pub min_idle: Option<Duration>,
@@ -135,7 +147,7 @@ pub fn select_for_pruning(layers: &[CachedBuildLayerSummary], policy: LayerCache
     layers
         .iter()
         .filter(|layer| {
-            let is_eligible = policy.include_in_use || layer.images.is_empty();
+            let is_eligible = policy.include_in_use && !layer.is_pinned() || layer.images.is_empty();
             let old = policy.min_idle.is_none_or(|age| layer.idle() >= age);
             let mut remove = is_eligible && old && policy.max_size.is_none();
             if let Some(max) = policy.max_size {

@@ -249,6 +249,15 @@ pub fn merged_key(layers: &[super::BuildLayerId]) -> BuildLayerCacheKey {
     all.finish()
 }
 
+/// Returns the key to which the retained layer `id` moves when another build of its step replaces it.
+pub fn replaced_key(id: &super::BuildLayerId) -> BuildLayerCacheKey {
+    let hasher = LayerCacheKeyHasher::default().field("replaced");
+    hasher
+        .field(id.key.as_bytes())
+        .field(id.build_id.as_bytes())
+        .finish()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,6 +7,7 @@
 //! .layers/KEY/layer.json   the marker: the layer's identity and its parents; its mtime is the last use
 //! .layers/KEY/diff/        the step's changes in overlayfs format; missing if the step changed nothing
 //! .layers/KEY/unshared/    an optional copy of `diff` without links to images
+//! .layers/KEY/retained     a compacted image may need the layer, so it gets a new key when it is replaced
 //! ```
 //!
 //! A layer and its marker file `layer.json` are created by a single rename and never modified afterwards.
@@ -26,12 +27,13 @@ mod store;
 mod unshared;
 mod update;
 
-pub use apply::{apply, copy_method};
+pub use apply::{apply, copy_method, flatten};
 pub use content::BuildLayerFingerprint;
 pub use inventory::{inventory, select_for_pruning, LayerCachePrunePolicy};
 pub use key::{merged_key, tools_key, BuildLayerCacheKey, CommonLayerKeyFields, LayerCacheKeyChain};
 pub use listing::listing;
 pub use marker::{BuildLayerId, BuildLayerMetadata};
 pub use merged::{merged_entries, merged_subdir, visible_entry};
-pub use store::{has_layers, BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};
+pub use store::{has_layers, retain_layers, BuildLayerCache, BuildLayerStagingDir, DIFF_DIR, MARKER_FILE};
+pub use unshared::UNSHARED_DIR;
 pub use update::update;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::content::BuildLayerFingerprint;
-use super::key::BuildLayerCacheKey;
+use super::key::{replaced_key, BuildLayerCacheKey};
 use super::marker::{BuildLayerId, BuildLayerMetadata};
 use crate::sys::fs::{lock, FileKind, FileLock, FileStatMetadata, FileTimestamp};
 use crate::sys::path::ConfinedRootDir;
@@ -16,6 +16,8 @@ use crate::sys::path::ConfinedRootDir;
 pub const MARKER_FILE: &str = "layer.json";
 /// Name of the subdirectory that holds a layer's files.
 pub const DIFF_DIR: &str = "diff";
+/// Name of the empty file that `retain_layers` creates in a layer's directory.
+const RETAINED_FILE: &str = "retained";
 /// Maximum size of a layer's metadata file, `layer.json`.
 const MAX_MARKER_BYTES: u64 = 8 << 20;
 /// Name prefix of build directories and of replaced layers that await removal.
@@ -97,6 +99,16 @@ impl BuildLayerCache {
         self.open_unverified(&id.key)
             .ok()
             .filter(|_| has_layer(&self.root, id))
+    }
+
+    /// Like `open_verified`, but also finds a retained layer that has been replaced.
+    pub fn open_retained(&self, id: &BuildLayerId) -> Option<ConfinedRootDir> {
+        self.open_verified(id).or_else(|| {
+            self.open_verified(&BuildLayerId {
+                key: replaced_key(id).to_string(),
+                build_id: id.build_id.clone(),
+            })
+        })
     }
 
     fn matches_fingerprint(&self, id: &BuildLayerId, diff: &ConfinedRootDir) -> bool {
@@ -189,15 +201,35 @@ impl BuildLayerCache {
         }
         let is_valid = |id: &BuildLayerId| marker.below.contains(id) || self.open_verified(id).is_some();
         let existing = self.load(&marker.key);
-        let existing = existing.filter(|existing| !replace && existing.stack().iter().all(is_valid));
-        if let Some(existing) = existing {
-            return Ok(existing);
+        let reusable = existing
+            .as_ref()
+            .filter(|existing| !replace && existing.stack().iter().all(is_valid));
+        if let Some(reusable) = reusable {
+            return Ok(reusable.clone());
         }
         // Another build may have the old layer mounted, so it is only renamed here. It is removed when no
         // build is running.
-        self.claim_temp_name(|name| self.root.rename_new(to, name))?;
+        let replaced = self.claim_temp_name(|name| self.root.rename_new(to, name))?;
         self.root.rename(&from, to)?;
+        if let Some(existing) = existing.filter(|_| self.root.exists(replaced.join(RETAINED_FILE))) {
+            self.keep_replaced(&replaced, existing)?;
+        }
         Ok(marker.clone())
+    }
+
+    /// Stores the replaced layer in the directory `name` under a key that no build looks up.
+    fn keep_replaced(&self, name: &Path, mut marker: BuildLayerMetadata) -> io::Result<()> {
+        let id = BuildLayerId {
+            key: marker.key,
+            build_id: marker.build_id.clone(),
+        };
+        marker.key = replaced_key(&id).to_string();
+        let text = serde_json::to_vec(&marker).map_err(io::Error::other)?;
+        io::Write::write_all(&mut self.root.create(name.join(MARKER_FILE), 0o644)?, &text)?;
+        match self.root.rename(name, Path::new(&marker.key)) {
+            Err(e) if is_name_taken(&e) => Ok(()),
+            result => result,
+        }
     }
 
     /// Removes a build's temporary directory.
@@ -222,6 +254,17 @@ pub fn has_layers(dir: &Path, ids: &[BuildLayerId]) -> bool {
     ConfinedRootDir::open(dir).is_ok_and(|root| {
         root.stat("/").is_ok_and(|stat| is_trusted(&stat)) && ids.iter().all(|id| has_layer(&root, id))
     })
+}
+
+/// Makes the layers `ids` in the cache directory `dir` survive their replacement, for example by `_build --force`.
+/// Returns whether all of them exist.
+pub fn retain_layers(dir: &Path, ids: &[BuildLayerId]) -> bool {
+    let mark = |root: ConfinedRootDir| {
+        ids.iter()
+            .all(|id| root.create(Path::new(&id.key).join(RETAINED_FILE), 0o644).is_ok())
+    };
+    // The second check detects a concurrent build that replaced a layer before it was marked.
+    has_layers(dir, ids) && ConfinedRootDir::open(dir).is_ok_and(mark) && has_layers(dir, ids)
 }
 
 fn has_layer(root: &ConfinedRootDir, id: &BuildLayerId) -> bool {

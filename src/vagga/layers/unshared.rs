@@ -13,7 +13,8 @@ use crate::sys::fs::{copy_tree, for_each_entry, lock, DirTreeCopyOptions, FileKi
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::proc::boot_id;
 
-pub(super) const UNSHARED_DIR: &str = "unshared";
+/// Name of the copy in the directory of a layer.
+pub const UNSHARED_DIR: &str = "unshared";
 /// Holds the ID of the boot in which the copy was last complete. The copy is not synced to disk.
 const VERIFIED_FILE: &str = "unshared.boot";
 

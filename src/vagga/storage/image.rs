@@ -9,6 +9,9 @@ use std::time::SystemTime;
 use super::{check_container_name, fail, is_real_dir, ProjectStorage, VaggaError};
 use crate::sys::fs::{lock, try_lock_file, FileLock};
 
+/// Name prefix of the images in `.roots` that have only metadata and layers. See `build::compaction`.
+pub const COMPACTED_PREFIX: &str = ".compacted.";
+
 /// One built version of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerImage {

@@ -158,6 +158,8 @@ pub enum ImageFlag {
     LayersOnly,
     /// The image's build relied on an earlier `ImageVerification` instead of checking the reused files.
     Unchecked,
+    /// A later build may take the image's directory tree. Images of earlier releases lack this flag.
+    Compactable,
 }
 
 impl ImageFlag {
@@ -166,6 +168,7 @@ impl ImageFlag {
             ImageFlag::Superseded => "superseded",
             ImageFlag::LayersOnly => "layers_only",
             ImageFlag::Unchecked => "unchecked",
+            ImageFlag::Compactable => "compactable",
         }
     }
 
@@ -176,10 +179,25 @@ impl ImageFlag {
             .map(drop)
     }
 
+    /// Removes the flag from the image in `dir`, if the storage is writable.
+    pub fn clear(self, dir: &Path) {
+        let _ = fs::remove_file(dir.join(self.file_name()));
+    }
+
     /// Returns whether the image in `dir` has the flag.
     pub fn is_set(self, dir: &Path) -> bool {
         dir.join(self.file_name()).exists()
     }
+}
+
+/// Returns whether the metadata file `name` is invalid for another directory tree of the same image.
+pub fn describes_tree(name: &str) -> bool {
+    let flags = [
+        ImageFlag::Superseded,
+        ImageFlag::Unchecked,
+        ImageFlag::Compactable,
+    ];
+    [OWNER_MARKER_FILE, VERIFICATION_FILE].contains(&name) || flags.map(ImageFlag::file_name).contains(&name)
 }
 
 /// Name of the file whose modification time is the time of an `ImageVerification`.

@@ -20,7 +20,7 @@ pub mod volume_protection;
 
 pub use anonymous::{base_group_name, AnonymousVolumeOwner};
 pub use health_check::ImageHealthCheck;
-pub use image::ContainerImage;
+pub use image::{ContainerImage, COMPACTED_PREFIX};
 pub use marker_files::IGNORE_FILES;
 pub use startup::ImageStartupConfig;
 pub use subdir::{foreign_owner, init as init_storage_dir};

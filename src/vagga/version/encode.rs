@@ -21,6 +21,7 @@ use crate::sys::path::{is_escape_error, ConfinedRootDir};
 use crate::vagga::build::step::SetupStep;
 use crate::vagga::config::{ConfiguredIdRange, VaggaContainerConfig, VaggaProject};
 use crate::vagga::ids::ContainerIdMaps;
+use crate::vagga::storage::metadata::ImageFlag;
 use crate::vagga::storage::ProjectStorage;
 
 /// Size of the read buffer for hashing files.
@@ -278,6 +279,8 @@ impl<'a> VersionHashInputEncoder<'a> {
         let root = ConfinedRootDir::open(dir.join("root")).map_err(|error| {
             VersionHashError::missing_or_failed(format_args!("image of container {name:?}"), &error)
         })?;
+        // `_version_hash` and `--no-build` need these files again after a return to this version.
+        ImageFlag::Compactable.clear(&dir);
         Ok((PathBuf::from(dir.file_name().unwrap_or_default()), root))
     }
 

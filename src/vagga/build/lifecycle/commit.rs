@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{fail, ContainerBuildCoordinator};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::process::ChildWaitStatus;
-use crate::vagga::build::{changed_files, spare};
+use crate::vagga::build::{changed_files, compaction, spare};
 use crate::vagga::config::VaggaContainerConfig;
 use crate::vagga::failure::{IoErrorContextExt, VaggaError};
 use crate::vagga::ids;
@@ -37,6 +37,12 @@ impl ContainerBuildCoordinator<'_> {
         config.auto_clean && !self.project.settings.disable_auto_clean
     }
 
+    /// Returns whether builds may compact old images. An index costs more than a new directory tree.
+    pub(super) fn allows_compaction(&self) -> bool {
+        let settings = &self.project.settings;
+        settings.layers && !settings.disable_auto_clean && !settings.index_all_images
+    }
+
     /// Activates an image that was built earlier. A return to an older version changes files too.
     pub(super) fn activate_existing_image(
         &self,
@@ -44,6 +50,7 @@ impl ContainerBuildCoordinator<'_> {
         config: &VaggaContainerConfig,
     ) -> Result<(), VaggaError> {
         if let Some(previous) = changed_files::previous_image(self.storage, &image.name, config, &image.dir) {
+            let _in_use = self.storage.use_image(image);
             let update = || {
                 changed_files::update_times(
                     self.storage,
@@ -105,13 +112,14 @@ pub(super) struct CommittedImage {
 }
 
 /// Moves a finished image from the build directory to its final directory. An existing image of the same
-/// version becomes a spare if it is in use or `auto_clean` is set. Otherwise it gets a temporary name.
+/// version becomes a spare if it is in use or compactable, or if `auto_clean` is set. Otherwise it gets a
+/// temporary name.
 ///
 /// This function does not sync to disk. If the process is killed, each rename is either complete or not
 /// started. After a power failure, a journaling filesystem replays the renames in order. If the contents of
 /// recently written files were lost, the file with the image's UID and GID maps is lost too. The image is
 /// then considered unusable and is rebuilt.
-fn commit(
+pub(super) fn commit(
     storage: &ProjectStorage,
     name: &str,
     version: &ContainerVersionHash,
@@ -129,7 +137,8 @@ fn commit(
                 .and_then(|()| fs::hard_link(target.join("last_use"), &lock_file))
                 .with_path("replace", &lock_file)?;
         }
-        if is_in_use || auto_clean && image_layers::stack(&target).is_some() {
+        let is_reusable = auto_clean || ImageFlag::Compactable.is_set(&target);
+        if is_in_use || is_reusable && image_layers::stack(&target).is_some() {
             spare::retire(storage, name, &target)?;
         }
     }
@@ -139,6 +148,7 @@ fn commit(
         rename(&target, &old)?;
     }
     rename(dir, &target)?;
+    compaction::remove_compacted(&target).with_path("remove", compaction::compacted_dir(&target))?;
     Ok(CommittedImage {
         image: ContainerImage {
             name: name.to_string(),

@@ -12,12 +12,12 @@ use std::time::Instant;
 use self::commit::discard_leftover;
 use self::versions::write_extra_inputs_digest;
 use super::job::ContainerBuildJob;
-use super::pull;
 use super::spare::{self, SpareImage};
 use super::step::containers::sub_config::{SubConfigFileLocation, SubConfigStep};
 use super::step::repositories::config_checkout::ensure_checkout;
 use super::step::repositories::tracked::{is_tracked, is_tracked_image, with_untracked_cache};
 use super::step::SetupStep;
+use super::{compaction, pull};
 use crate::cli::units;
 use crate::sys::fs::FileLock;
 use crate::vagga::clean;
@@ -26,7 +26,7 @@ use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::ids::{self, ContainerIdMaps};
 use crate::vagga::layers::image_layers;
 use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::vagga::storage::{metadata, ContainerImage, ProjectStorage};
 use crate::vagga::version::{ContainerVersionHash, ContainerVersionHasher, VersionHashCache};
 
 /// Builds or downloads the current version of `container` if necessary, including its dependencies, and
@@ -202,7 +202,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             return Ok(image);
         }
         let mut version = self.version(name, &ids)?;
-        if let Some(image) = self.reusable_image(name, version, &ids) {
+        if let Some(image) = self.reuse_or_restore(name, config, version, &ids)? {
             self.activate_existing_image(&image, config)?;
             return Ok(image);
         }
@@ -228,12 +228,64 @@ impl<'a> ContainerBuildCoordinator<'a> {
         let images = self.dependencies(&config.setup)?;
         if version.is_none() {
             version = self.version(name, &ids)?;
-            if let Some(image) = self.reusable_image(name, version, &ids) {
+            if let Some(image) = self.reuse_or_restore(name, config, version, &ids)? {
                 self.activate_existing_image(&image, config)?;
                 return Ok(image);
             }
         }
         self.build(name, config, &ids, version, images)
+    }
+
+    /// Returns the existing image of `version`, and restores it first if it is compacted. No build step runs.
+    fn reuse_or_restore(
+        &self,
+        name: &str,
+        config: &VaggaContainerConfig,
+        version: Option<ContainerVersionHash>,
+        ids: &ContainerIdMaps,
+    ) -> Result<Option<ContainerImage>, VaggaError> {
+        let reusable = self.reusable_image(name, version, ids);
+        let Some(version) = version.filter(|_| reusable.is_none() && !self.force) else {
+            return Ok(reusable);
+        };
+        let compacted = compaction::compacted_dir(&self.storage.image_dir(name, &version.short()));
+        let is_restorable = self.storage.is_image_dir(&compacted)
+            && metadata::same_maps(&compacted, ids).unwrap_or(false)
+            && self.extra_inputs_match(name, &compacted)
+            && !is_tracked(&compacted)
+            && !is_tracked(&self.storage.layers());
+        // Commands that use an existing image must not fail because they start at the same time.
+        let lock = is_restorable
+            .then(|| self.lock(name, Some(version), true))
+            .transpose()?;
+        // Another process may have restored the image in the meantime.
+        let reusable = self.reusable_image(name, Some(version), ids);
+        let Some((dir, _lock)) = lock.filter(|_| reusable.is_none()) else {
+            return Ok(reusable);
+        };
+        if !self
+            .job(name, config, ids, &dir, BTreeMap::new())
+            .restore(&compacted)?
+        {
+            return Ok(None);
+        }
+        let committed = commit::commit(self.storage, name, &version, &dir, self.auto_cleans(config))?;
+        committed.finish(self.storage).map(Some)
+    }
+
+    /// Finds a directory tree for the next build of `name` to update. Compacts an old image if necessary.
+    fn find_spare(&self, name: &str, ids: &ContainerIdMaps, auto_clean: bool) -> Option<SpareImage> {
+        spare::collect(self.storage, name, auto_clean);
+        let compacts = !auto_clean && self.allows_compaction() && !self.force && !self.stages.contains(name);
+        let verify = self.verify_files || !(auto_clean || compacts);
+        let spare = SpareImage::find(self.storage, name, ids, verify);
+        if spare.is_some() || !compacts {
+            return spare;
+        }
+        if let Err(e) = compaction::compact_one(self.storage, name, ids) {
+            log::info!("cannot reuse the files of an old image: {e}");
+        }
+        SpareImage::find(self.storage, name, ids, verify)
     }
 
     /// Selects the cache directory for builds. If git tracks files in the default cache directory, another
@@ -325,6 +377,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         &self,
         name: &str,
         version: Option<ContainerVersionHash>,
+        wait: bool,
     ) -> Result<(PathBuf, FileLock), VaggaError> {
         let (settings, storage) = (&self.project.settings, self.active_storage());
         storage.create_dir(&storage.roots())?;
@@ -335,7 +388,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             .filter(|_| settings.versioned_build_dir)
             .map(|version| version.short());
         let dir = storage.build_dir(name, short.as_deref())?;
-        let guard = storage.lock_build(&dir, self.wait_for_lock)?;
+        let guard = storage.lock_build(&dir, wait)?;
         Ok((dir, guard))
     }
 
@@ -357,7 +410,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         {
             return Ok(None);
         }
-        let (dir, _lock) = self.lock(name, Some(version))?;
+        let (dir, _lock) = self.lock(name, Some(version), self.wait_for_lock)?;
         let image = match self.reusable_image(name, Some(version), ids) {
             Some(image) => image,
             None => {
@@ -401,6 +454,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             // Each build replaces the layers that git tracks, so a stage cannot rely on them.
             is_stage: self.stages.contains(name) && !is_tracked(&self.storage.layers()),
             spare: None,
+            allows_compaction: self.allows_compaction(),
         }
     }
 
@@ -414,7 +468,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
         images: BTreeMap<String, ContainerImage>,
     ) -> Result<ContainerImage, VaggaError> {
         let storage = self.storage;
-        let (dir, _lock) = self.lock(name, version)?;
+        let (dir, _lock) = self.lock(name, version, self.wait_for_lock)?;
         if let Some(image) = self.reusable_image(name, version, ids) {
             self.activate_existing_image(&image, config)?;
             return Ok(image);
@@ -424,9 +478,8 @@ impl<'a> ContainerBuildCoordinator<'a> {
         let dependencies: Vec<String> = images.keys().cloned().collect();
         let extra_inputs = self.extra_input_digests.borrow().get(name).cloned().flatten();
         let auto_clean = self.auto_cleans(config);
-        spare::collect(storage, name, auto_clean);
         let built = ContainerBuildJob {
-            spare: SpareImage::find(storage, name, ids, self.verify_files || !auto_clean),
+            spare: self.find_spare(name, ids, auto_clean),
             ..self.job(name, config, ids, &dir, images)
         }
         .run();

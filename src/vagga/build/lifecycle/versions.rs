@@ -6,6 +6,7 @@ use std::io;
 use std::path::Path;
 
 use super::{fail, ContainerBuildCoordinator};
+use crate::vagga::build::compaction::compacted_dir;
 use crate::vagga::build::input_tracking::BuildInputChangeTiming;
 use crate::vagga::build::step::repositories::tracked::is_tracked_image;
 use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
@@ -166,7 +167,7 @@ impl ContainerBuildCoordinator<'_> {
 
     /// Returns whether the image in `dir` is up to date with the files that affect it but are not part of its
     /// version hash, such as local archives.
-    fn extra_inputs_match(&self, name: &str, dir: &Path) -> bool {
+    pub(super) fn extra_inputs_match(&self, name: &str, dir: &Path) -> bool {
         let current = self.extra_input_digests.borrow().get(name).cloned().flatten();
         match fs::read_to_string(dir.join(EXTRA_INPUTS_FILE)) {
             Ok(recorded) => current.is_none_or(|now| now == recorded),
@@ -178,7 +179,8 @@ impl ContainerBuildCoordinator<'_> {
     /// version hash does not cover, such as local archives. A prebuilt image of the same version could then
     /// be outdated too.
     pub(super) fn extra_inputs_changed(&self, name: &str, version: ContainerVersionHash) -> bool {
-        !self.extra_inputs_match(name, &self.storage.image_dir(name, &version.short()))
+        let dir = self.storage.image_dir(name, &version.short());
+        !self.extra_inputs_match(name, &dir) || !self.extra_inputs_match(name, &compacted_dir(&dir))
     }
 
     /// Returns the version hash under which to store a newly built image. It is based on the file contents

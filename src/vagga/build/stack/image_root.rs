@@ -1,45 +1,58 @@
 //! Produces the root directories of images from layers: by flattening, by updating a spare, or by mounting.
 
+use std::fs;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::thread;
 use std::time::SystemTime;
 
 use super::{copy_mode_and_owner, BuildOverlayLayerStack};
 use crate::sys::mount;
 use crate::sys::path::ConfinedRootDir;
 use crate::vagga::build::job::ContainerBuildJob;
-use crate::vagga::build::spare::SpareImage;
+use crate::vagga::build::spare::{self, SpareImage};
+use crate::vagga::config::SetupStep;
+use crate::vagga::dockerfile::instruction::DockerfileOperation;
+use crate::vagga::failure::IoErrorContextExt;
 use crate::vagga::layers::{self, image_layers, BuildLayerId};
-use crate::vagga::storage::metadata::{ImageFlag, ImageVerification};
+use crate::vagga::storage::metadata::{self, ImageFlag, ImageVerification};
 use crate::vagga::storage::ContainerImage;
+
+/// A smaller image gets a new directory tree in a few milliseconds, so its old versions keep theirs.
+const MIN_COMPACTABLE_ENTRIES: u64 = 1000;
 
 impl BuildOverlayLayerStack {
     /// Flattens all layers into the empty directory `target`, including the uncommitted upper directory if
     /// there is one. `target` must be on the same filesystem as the layers. Returns whether an entry has an
     /// owner other than root.
     pub fn apply(&self, target: &ConfinedRootDir) -> io::Result<bool> {
-        let method = layers::copy_method(target);
         let upper = self.upper.map(|_| self.changes()).transpose()?;
-        let mut has_non_root_owner = false;
-        for layer in self.lower_layers.iter().map(|(_, root)| root).chain(&upper) {
-            has_non_root_owner |= layers::apply(layer, target, method)?;
-        }
-        Ok(has_non_root_owner)
+        layers::flatten(
+            self.lower_layers.iter().map(|(_, root)| root).chain(&upper),
+            target,
+        )
     }
 
     /// Writes the root directory and the layer list of the image that `job` builds. All layers must be
     /// committed. Returns whether an entry has an owner other than root.
     pub fn write_image(&self, job: &ContainerBuildJob) -> io::Result<bool> {
         let spare = job.spare.as_ref();
+        let is_compactable =
+            job.allows_compaction && !job.is_stage && self.count_entries() >= MIN_COMPACTABLE_ENTRIES;
         let has_non_root_owner = if job.is_stage {
             ImageFlag::LayersOnly.set(job.dir)?;
             spare.map(|spare| spare.move_into(job.dir)).transpose()?;
             // The owners are unknown, so a copy of the storage directory must not be trusted.
             true
+        } else if is_compactable && needs_first_spare(job) {
+            self.write_root_and_spare(job)?
         } else {
             self.write_root(job.dir, spare)?
         };
+        if is_compactable {
+            ImageFlag::Compactable.set(job.dir)?;
+        }
         let inherited = spare.and_then(|spare| spare.verification);
         if inherited.is_some() {
             ImageFlag::Unchecked.set(job.dir)?;
@@ -48,6 +61,47 @@ impl BuildOverlayLayerStack {
             .unwrap_or(ImageVerification(SystemTime::now()))
             .write(job.dir)?;
         image_layers::write(job.dir, &self.ids(), &self.used_keys())?;
+        Ok(has_non_root_owner)
+    }
+
+    fn count_entries(&self) -> u64 {
+        let contents = self
+            .lower_layers
+            .iter()
+            .filter_map(|(id, _)| self.store.load(&id.key)?.content);
+        contents.fold(0, |sum, content| sum.saturating_add(content.entries))
+    }
+
+    /// Flattens the layers into the image, and on a second thread into a spare for the first rebuild.
+    fn write_root_and_spare(&self, job: &ContainerBuildJob) -> io::Result<bool> {
+        let dir = job.dir.join("spare");
+        let (lower, ids, maps) = (&self.lower_layers, self.ids(), job.ids);
+        let write_spare = || {
+            fs::create_dir_all(dir.join("root"))?;
+            let root = ConfinedRootDir::open(dir.join("root"))?;
+            let has_non_root_owner = layers::flatten(lower.iter().map(|(_, root)| root), &root)?;
+            metadata::write_owner_marker(&dir, maps, Some(has_non_root_owner))?;
+            ConfinedRootDir::open(&dir)?.create("last_use", 0o644)?;
+            ImageVerification(SystemTime::now()).write(&dir)?;
+            ImageFlag::Compactable.set(&dir)?;
+            image_layers::write(&dir, &ids, &[])
+        };
+        let (image, written) = thread::scope(|scope| {
+            let writer = thread::Builder::new().spawn_scoped(scope, write_spare);
+            let image = self.write_root(job.dir, None);
+            (
+                image,
+                writer.and_then(|writer| writer.join().unwrap_or(Err(io::ErrorKind::Other.into()))),
+            )
+        });
+        let has_non_root_owner = image?;
+        let stored = written
+            .and_then(|()| metadata::write_maps(&dir, maps))
+            .with_path("write", &dir);
+        if let Err(e) = stored.and_then(|()| spare::retire(job.storage, job.name, &dir)) {
+            log::info!("cannot prepare a directory for the first rebuild: {e}");
+            ConfinedRootDir::open(job.dir)?.remove_all("spare")?;
+        }
         Ok(has_non_root_owner)
     }
 
@@ -99,4 +153,15 @@ impl BuildOverlayLayerStack {
     fn open_existing(&self, ids: &[BuildLayerId]) -> Option<Vec<ConfinedRootDir>> {
         ids.iter().map(|id| self.store.open_existing(id)).collect()
     }
+}
+
+/// Returns whether `job` is the first build of a container that copies files, which an edit will soon rebuild.
+fn needs_first_spare(job: &ContainerBuildJob) -> bool {
+    let copies_files = |step: &SetupStep| match step {
+        SetupStep::Instruction(step) => matches!(step.op, DockerfileOperation::Copy(_)),
+        step => matches!(step, SetupStep::Copy(_)),
+    };
+    job.spare.is_none()
+        && job.storage.current_image(job.name).is_none()
+        && job.config.setup.iter().any(copies_files)
 }
