@@ -160,6 +160,8 @@ pub enum ImageFlag {
     Unchecked,
     /// A later build may take the image's directory tree. Images of earlier releases lack this flag.
     Compactable,
+    /// The container was first built by a release that compacts images.
+    AllowsCompaction,
 }
 
 impl ImageFlag {
@@ -169,6 +171,7 @@ impl ImageFlag {
             ImageFlag::LayersOnly => "layers_only",
             ImageFlag::Unchecked => "unchecked",
             ImageFlag::Compactable => "compactable",
+            ImageFlag::AllowsCompaction => "allows_compaction",
         }
     }
 

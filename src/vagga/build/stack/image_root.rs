@@ -50,6 +50,9 @@ impl BuildOverlayLayerStack {
         } else {
             self.write_root(job.dir, spare)?
         };
+        if job.allows_compaction {
+            ImageFlag::AllowsCompaction.set(job.dir)?;
+        }
         if is_compactable {
             ImageFlag::Compactable.set(job.dir)?;
         }
