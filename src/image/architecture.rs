@@ -22,6 +22,11 @@ const ELF_MACHINES: [(u16, &str); 3] = [(62, "x86_64"), (183, "aarch64"), (243, 
 /// The extensions of native libraries. npm and pip packages often bundle them for several architectures.
 const LIBRARY_EXTENSIONS: [&str; 2] = ["so", "node"];
 
+/// Returns the architectures that can be detected.
+pub fn known() -> impl Iterator<Item = &'static str> {
+    ELF_MACHINES.into_iter().map(|(_, name)| name)
+}
+
 /// Returns the architecture that all ELF programs among `executables` share. Returns `None` if there are no
 /// such programs, or if they differ, as in an image with a cross-compiled program.
 pub fn detect<'a>(
@@ -45,6 +50,15 @@ pub fn of_base_system(root: &ConfinedRootDir) -> Option<&'static str> {
 
 /// Returns the architectures for which this host has an emulator, such as QEMU, enabled in binfmt_misc.
 pub fn emulated() -> BTreeSet<String> {
+    emulated_with_flag("")
+}
+
+/// Like [`emulated`], but only with the flag `F`. Without it, the kernel looks for the emulator in the container.
+pub fn emulated_in_containers() -> BTreeSet<String> {
+    emulated_with_flag("F")
+}
+
+fn emulated_with_flag(flag: &str) -> BTreeSet<String> {
     let dir = Path::new("/proc/sys/fs/binfmt_misc");
     let read_enabled = |path| {
         fs::read_to_string(path)
@@ -54,6 +68,10 @@ pub fn emulated() -> BTreeSet<String> {
     let entries = read_enabled(dir.join("status")).and_then(|_| fs::read_dir(dir).ok());
     let architecture = |entry: fs::DirEntry| {
         let text = read_enabled(entry.path())?;
+        let flags = text.lines().find_map(|line| line.strip_prefix("flags:"));
+        if !flags.unwrap_or_default().contains(flag) {
+            return None;
+        }
         let magic = text.lines().find_map(|line| line.strip_prefix("magic "))?;
         of_elf_header(&magic.from_hex().ok()?).map(String::from)
     };
@@ -71,7 +89,8 @@ fn of_program(root: &ConfinedRootDir, path: &Path) -> Option<&'static str> {
     of_elf_header(&header)
 }
 
-fn of_elf_header(header: &[u8]) -> Option<&'static str> {
+/// Returns the architecture of the program that starts with `header`.
+pub fn of_elf_header(header: &[u8]) -> Option<&'static str> {
     // The two bytes after the magic number mean 64-bit and little-endian.
     let [0x7f, b'E', b'L', b'F', 2, 1, .., low, high] = *header.first_chunk::<20>()? else {
         return None;

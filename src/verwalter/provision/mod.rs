@@ -15,6 +15,7 @@ mod members;
 pub mod mesh_command;
 mod migration;
 pub mod new;
+mod node_programs;
 mod off_site;
 mod operating_system;
 mod plan;

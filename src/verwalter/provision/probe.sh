@@ -21,6 +21,7 @@ if [ ! -e $bin/verwalter ] && [ -e /usr/bin/verwalter ]; then bin=/usr/bin; fi
 echo "bin $bin"
 for name in verwalter lithos cantal-agent; do
     [ ! -e $bin/$name ] || echo "digest-$name $(digest < $bin/$name)"
+    [ ! -e $bin/$name ] || echo "version-$name $($bin/$name --version)"
 done
 [ ! -d $bin/.verwalter-setup ] || echo unfinished-install yes
 [ ! -e $bin/verwalter ] || echo "version $($bin/verwalter --version)"

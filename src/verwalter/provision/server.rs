@@ -1,13 +1,13 @@
 //! One server of `verwalter setup`: its state, the checks that it must pass, and the steps that change it.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::cluster_dir::InventoryNode;
+use super::node_programs::{LocalNodeProgram, NodePrograms, VERSION};
 use super::operating_system::{is_supported, SUPPORTED_SYSTEMS};
 use super::prepare::REQUIRED_PROGRAMS;
 use super::ssh::{quote, SshConnection};
@@ -25,34 +25,11 @@ const CANNOT_RUN_HINT: &str = "the program does not run on this server, so no pr
     build statically linked programs with `make` instead of `cargo install`";
 const RESTART: &str = include_str!("../../../packaging/restart-daemons");
 
-/// An executable on the workstation that every node needs.
-pub struct LocalNodeProgram {
-    name: &'static str,
-    path: PathBuf,
-    digest: String,
-}
-
-impl LocalNodeProgram {
-    /// Finds the programs in the directory of the running executable.
-    pub fn find_all() -> Result<Vec<LocalNodeProgram>, String> {
-        let own = std::env::current_exe().map_err(|e| format!("cannot locate this program: {e}"))?;
-        let find = |name| {
-            let path = own.with_file_name(name);
-            let bytes = std::fs::read(&path).map_err(|e| {
-                format!(
-                    "cannot read {}: {e}; setup copies this program to the servers, so install all tools \
-                     into one directory",
-                    path.display()
-                )
-            })?;
-            let digest = Sha256::digest(bytes).to_hex();
-            Ok(LocalNodeProgram { name, path, digest })
-        };
-        ["verwalter", "lithos", "cantal-agent"]
-            .into_iter()
-            .map(find)
-            .collect()
+fn check_version(version: &str) -> Result<(), String> {
+    if version == VERSION {
+        return Ok(());
     }
+    Err(format!("it has version {version:?} instead of {VERSION}, so no program was replaced; use the programs of one release"))
 }
 
 /// Returns whether a `line` of `ss -Hlntup` describes a socket on `port`.
@@ -121,6 +98,10 @@ impl SetupServer {
         self.values(key).next().is_some()
     }
 
+    pub fn architecture(&self) -> &str {
+        self.value("arch").unwrap_or_default()
+    }
+
     /// Returns whether `init` or `join` has configured the server.
     pub fn is_member(&self) -> bool {
         self.has("cluster-key") && self.has("accept")
@@ -128,13 +109,6 @@ impl SetupServer {
 
     /// Checks the requirements that do not depend on other servers.
     pub fn check(&self) -> Result<(), String> {
-        let (arch, own_arch) = (self.value("arch").unwrap_or_default(), std::env::consts::ARCH);
-        if arch != own_arch {
-            return Err(format!(
-                "its architecture is {arch}, but these programs are built for {own_arch}; run setup on a host \
-                 with the server's architecture, such as the server itself"
-            ));
-        }
         if !self.has("systemd") {
             return Err("it does not run systemd; install the programs and run `verwalter init` or `verwalter join` there".into());
         }
@@ -299,7 +273,8 @@ impl SetupServer {
     }
 
     /// Describes what [`SetupServer::install`] would change.
-    pub fn planned_changes(&self, programs: &[LocalNodeProgram]) -> Result<Vec<String>, String> {
+    pub fn planned_changes(&self, programs: &NodePrograms) -> Result<Vec<String>, String> {
+        let programs = programs.for_server(self)?;
         if !self.needs_programs(programs) {
             let script = format!("{}/verwalter prepare --dry-run || [ $? = 10 ]", self.bin());
             let output = self.ssh.run(&script)?;
@@ -337,21 +312,25 @@ impl SetupServer {
     }
 
     /// Installs or upgrades the programs, and runs `verwalter prepare`.
-    pub fn install(&self, programs: &[LocalNodeProgram]) -> Result<(), String> {
+    pub fn install(&self, programs: &NodePrograms) -> Result<(), String> {
+        let programs = programs.for_server(self)?;
         if !self.needs_programs(programs) {
             return self.prepare("");
         }
         let enter = format!("mkdir -p {0}/{STAGING_DIR}; cd {0}/{STAGING_DIR}", self.bin());
         let mut activate = String::new();
         for program in programs.iter().filter(|program| !self.has_program(program)) {
-            let LocalNodeProgram { name, path, digest } = program;
+            let LocalNodeProgram {
+                name, path, digest, ..
+            } = program;
             // Every copy must run before any is activated, because the server may lack the workstation's libraries.
             let script = format!(
                 "{enter}; rm -f {name}; cat > {name}; echo '{digest}  {name}' | sha256sum -c > /dev/null; \
                  chmod 755 {name}; sync {name}; ./{name} --version || {{ echo {} >&2; exit 1; }}",
                 quote(CANNOT_RUN_HINT)
             );
-            if let Err(reason) = self.ssh.run_with_file(&script, path) {
+            let uploaded = self.ssh.run_with_file(&script, path);
+            if let Err(reason) = uploaded.and_then(|version| check_version(version.trim())) {
                 // The directory would make the next run restart the daemons, although nothing was replaced.
                 if !self.has("unfinished-install") {
                     let _ = self.ssh.run(&format!("rm -r {}/{STAGING_DIR}", self.bin()));

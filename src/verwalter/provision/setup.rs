@@ -14,7 +14,8 @@ use zeroize::Zeroizing;
 use self::backups::BackupChange;
 use self::mesh::{ClusterTransport, TransportOptions};
 use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
-use super::server::{LocalNodeProgram, SetupServer};
+use super::node_programs::NodePrograms;
+use super::server::SetupServer;
 use super::ssh::{is_destination, quote};
 use super::wait::{wait_for_leader, wait_until};
 use super::{clusters, confirm, console_domain, firewall, print_line, vagga_settings, webhook, write_file};
@@ -37,6 +38,7 @@ pub enum ClusterSetupOption {
     Key,
     Network,
     Directory,
+    Archive,
     Webhook,
     ConsoleDomain,
     Transport,
@@ -53,6 +55,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Key, &["--key"], "The owner's private key, which is created for a new cluster if it is missing (default ~/.config/verwalter/owner)").takes("FILE"),
         CliOption::new(ClusterSetupOption::Network, &["--network"], "For a new cluster, the subnet in which the nodes communicate, such as 10.1.0.0/16; may be repeated").takes("CIDR"),
         CliOption::new(ClusterSetupOption::Directory, &["--directory", "--cluster"], "Name or directory of the cluster (default ./cluster; without servers, also the default in `verwalter clusters`)").takes("DIR"),
+        CliOption::new(ClusterSetupOption::Archive, &["--archive"], "Install the programs of this release archive, for servers with another CPU architecture; may be repeated").takes("FILE"),
         CliOption::new(ClusterSetupOption::Webhook, &["--webhook"], "Read the URL of the alert webhook from standard input, install it on all nodes, and send a test alert from each"),
         CliOption::new(ClusterSetupOption::ConsoleDomain, &["--console-domain"], "Serve the web UI over HTTPS on this domain, or stop serving it with `none`").takes("DOMAIN"),
         CliOption::new(ClusterSetupOption::Transport, &["--transport"], "`encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs").takes("MODE"),
@@ -98,7 +101,7 @@ struct ClusterSetup {
     backups: BackupChange,
     /// `None` if the cluster has never been encrypted.
     members: Option<MemberList>,
-    programs: Vec<LocalNodeProgram>,
+    programs: NodePrograms,
     /// The servers that have not failed, with the cluster's members first.
     servers: Vec<SetupServer>,
     /// The SSH destinations of the servers that have failed.
@@ -148,7 +151,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         members: None,
         networks: IpSubnet::parse_options(&parsed.values(ClusterSetupOption::Network))?,
         inventory: recorded.clone(),
-        programs: Vec::new(),
+        programs: NodePrograms::default(),
         servers: Vec::new(),
         failed: Vec::new(),
         directory,
@@ -188,7 +191,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
             !setup.inventory.nodes.is_empty() || parsed.positionals.contains(destination)
         });
     }
-    setup.programs = LocalNodeProgram::find_all()?;
+    setup.programs = NodePrograms::load(&parsed.values(ClusterSetupOption::Archive))?;
     setup.check_servers(&destinations, &parsed.positionals)?;
     let mut cluster_changes = setup.plan_transport()?;
     cluster_changes.extend(setup.plan_backups()?);
@@ -320,6 +323,7 @@ impl ClusterSetup {
             .any(|node| self.failed.contains(&node.ssh));
         self.for_each_server(|setup, server| {
             server.check()?;
+            setup.programs.check(server, &setup.servers)?;
             let key = server.value("cluster-key");
             if key.is_some() && cluster_key.is_some() && key != cluster_key.as_deref() && !setup.is_rotating_key(server) {
                 return Err(format!("it belongs to another cluster, because its {KEY_FILE} differs; reinstall the server, or leave it out"));
