@@ -144,6 +144,9 @@ pub struct DeployedApplication {
     pub processes: ReleaseProcesses,
     /// The service of each domain. An empty name selects the release's web service.
     pub domains: BTreeMap<String, String>,
+    /// The CPU architecture to build the next release for. The client adds it to the node's response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub architecture: Option<String>,
 }
 
 /// Returns whether `name` is safe as a process name in paths, hosts files and command lines.

@@ -135,7 +135,9 @@ impl MaskedProjectDirs {
 pub fn is_trusted_cache(cache: &Path) -> bool {
     let first = cache.components().next().map(Component::as_os_str);
     let first = first.map(OsStr::to_string_lossy).unwrap_or_default();
-    TRUSTED_CACHES.contains(&first.as_ref()) || first.starts_with(TRUSTED_APT_LISTS_PREFIX)
+    TRUSTED_CACHES.contains(&first.as_ref())
+        || first.starts_with(TRUSTED_APT_LISTS_PREFIX)
+        || first.starts_with(super::platform::CROSS_DIR_PREFIX)
 }
 
 /// Returns `true` if `text`, such as a command line, contains `.vagga`.

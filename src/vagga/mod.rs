@@ -32,6 +32,7 @@ pub mod masking;
 pub mod network;
 pub mod oci;
 pub mod options;
+pub mod platform;
 pub mod program;
 pub mod proxies;
 pub mod repository;

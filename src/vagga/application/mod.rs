@@ -3,6 +3,7 @@
 //! | Step | Module |
 //! |---|---|
 //! | Read `APP.deploy.yaml` | [`deploy_file`] |
+//! | Select the nodes' CPU architecture | [`cross_build`] |
 //! | Choose the services, jobs and commands | `plan` |
 //! | Apply the production values | `production_values`, `variables` |
 //! | Refuse missing or inconsistent values | `missing_values`, `development_secrets`, `passwords` |
@@ -19,6 +20,7 @@ mod command_words;
 mod compose;
 mod copied_env_files;
 mod credential_names;
+pub mod cross_build;
 mod declarations;
 pub mod deploy_file;
 mod deploy_file_edit;

@@ -14,7 +14,7 @@ use super::project_files::{warn_if_behind, DeployedProjectFiles};
 use super::rules::DeploymentRules;
 use super::variables::{self, DeployedContainerEnviron, DeployedEnvironByContainer};
 use super::verwalter::VerwalterInvocation;
-use super::{compose, development_secrets, env_file_import, export, missing_values, plan};
+use super::{compose, cross_build, development_secrets, env_file_import, export, missing_values, plan};
 use crate::sys::process::ChildWaitStatus;
 use crate::vagga::build;
 use crate::vagga::config::VaggaProject;
@@ -37,6 +37,7 @@ pub fn deploy(
     if let Some(commit) = &deployed.commit {
         warn_if_behind(project, commit);
     }
+    let project = &*cross_build::select(project, deployed.architecture.as_deref())?;
     let rules = DeploymentRules::select(&file, &deployed)?;
     let mut problems = DeploymentProblems::default();
     variables::check_secrets(&file)?;
@@ -142,7 +143,7 @@ fn build_image(
     name: &str,
     mode: ContainerRebuildPolicy,
 ) -> Result<ContainerImage, VaggaError> {
-    let image = build::ensure(project, storage, name, mode, false)?;
+    let image = build::ensure(project, storage, name, mode, false).map_err(cross_build::explain_failure)?;
     // The export verifies the layers that it reads. Without layers, it has to read the image itself.
     if image_layers::stack(&image.dir).is_some_and(|ids| !has_layers(&storage.layers(), &ids)) {
         return build::ensure_for_export(project, storage, name, mode);

@@ -125,5 +125,8 @@ fn lockable_candidates(storage: &ProjectStorage) -> Result<Vec<PathRemovalCandid
     let mut out = select::temporary(&roots);
     out.extend(select::old(&roots, &BTreeSet::new()));
     out.extend(select::volumes(&volumes, &|_| false));
+    for cross in storage.cross_storages() {
+        out.extend(lockable_candidates(&cross)?);
+    }
     Ok(out)
 }

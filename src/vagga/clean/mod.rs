@@ -12,6 +12,7 @@
 //! | 122 | Invalid command line |
 
 mod cache;
+mod cross;
 mod everything;
 mod layers;
 mod remove;
@@ -144,13 +145,17 @@ pub fn clean(project: &VaggaProject, options: &StorageCleanupOptions) -> Result<
     }
     let storage = find_storage(project)?;
     for action in &options.actions {
+        if let Some(storage) = &storage {
+            cross::clean(project, storage, *action, options, &remover)?;
+        }
         match (action, &storage) {
             (StorageCleanupCategory::Cache, _) => {
                 let project_cache = project.settings.cache_dir.clone();
                 let project_cache = project_cache.or_else(|| storage.as_ref().map(|s| s.cache.clone()));
                 let shared =
                     shared_cache::user_cache_dir(&project.settings, &|name| std::env::var(name).ok());
-                for dir in project_cache.into_iter().chain(shared) {
+                let cross_caches = cross::cache_dirs(project, storage.as_ref());
+                for dir in project_cache.into_iter().chain(shared).chain(cross_caches) {
                     cache::remove(
                         &dir,
                         options.at_least.unwrap_or(cache::DEFAULT_MIN_IDLE_TIME),
@@ -340,6 +345,13 @@ fn clean_all_projects(
             }
             (_, Some(age)) => {
                 for base in everything::project_dirs(storage_dir)? {
+                    cross::clean(
+                        project,
+                        &other_project_storage(base.clone()),
+                        *action,
+                        options,
+                        remover,
+                    )?;
                     let chosen = idle_images(&base.join(".roots"), age)?;
                     remove_unused(&other_project_storage(base), chosen, Some(age), remover)?;
                 }

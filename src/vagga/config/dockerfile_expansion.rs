@@ -128,7 +128,8 @@ fn expand_dockerfile(
     let request = DockerfileBuildRequest {
         target: step.target.as_deref(),
         args: &step.args,
-        platform: &OciPlatform::host().to_string(),
+        platform: &OciPlatform::target().to_string(),
+        build_platform: &OciPlatform::host().to_string(),
     };
     let DockerfileBuildPlan {
         steps,

@@ -26,6 +26,8 @@ pub struct DockerfileBuildRequest<'a> {
     pub args: &'a BTreeMap<String, String>,
     /// The operating system and CPU architecture, such as `linux/amd64`.
     pub platform: &'a str,
+    /// The platform of the host, for `BUILDPLATFORM` and the related arguments.
+    pub build_platform: &'a str,
 }
 
 /// A parsed Dockerfile instruction with its line number and original text.
@@ -201,19 +203,14 @@ impl DockerfileStagePlanner<'_> {
     /// predefined platform arguments, such as `TARGETARCH`.
     fn supplied_arg(&self, name: &str) -> Option<String> {
         let platform_value = || {
-            let rest = name
-                .strip_prefix("TARGET")
-                .or_else(|| name.strip_prefix("BUILD"))?;
+            let (rest, platform) = match name.strip_prefix("TARGET") {
+                Some(rest) => (rest, self.request.platform),
+                None => (name.strip_prefix("BUILD")?, self.request.build_platform),
+            };
             let (_, part) = PLATFORM_ARGS.iter().find(|(word, _)| *word == rest)?;
             Some(match part {
-                0 => self.request.platform.to_string(),
-                part => self
-                    .request
-                    .platform
-                    .split('/')
-                    .nth(part - 1)
-                    .unwrap_or_default()
-                    .into(),
+                0 => platform.to_string(),
+                part => platform.split('/').nth(part - 1).unwrap_or_default().into(),
             })
         };
         self.request.args.get(name).cloned().or_else(platform_value)
@@ -398,6 +395,7 @@ mod tests {
                 target,
                 args: &args,
                 platform,
+                build_platform: platform,
             },
         )
     }

@@ -8,6 +8,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use crate::image::architecture::HOST_ARCHITECTURE;
+use crate::vagga::platform;
 use crate::vagga::signature::{verify, OpenPgpKeyring, OpenPgpVerifier};
 
 /// The first line of every manifest.
@@ -125,11 +126,17 @@ impl PackedImageManifest {
     }
 }
 
-/// Fails if the `architecture` of a prebuilt image is known and differs from the host's.
+/// Fails if the `architecture` of a prebuilt image is known and differs from that of the build.
 pub fn check_architecture(architecture: Option<&str>) -> Result<(), String> {
+    let target = platform::target();
+    let subject = if target == HOST_ARCHITECTURE {
+        "this host is"
+    } else {
+        "the nodes are"
+    };
     match architecture {
-        Some(other) if other != HOST_ARCHITECTURE => Err(format!(
-            "it is built for {other}, but this host is {HOST_ARCHITECTURE}; use ${{short_hash}} in \
+        Some(other) if other != target => Err(format!(
+            "it is built for {other}, but {subject} {target}; use ${{short_hash}} in \
              `image-cache-url`, and push the image from a host of each architecture"
         )),
         _ => Ok(()),

@@ -147,7 +147,7 @@ fn root_key(context: CommonLayerKeyFields, before: &ContainerVersionHasher) -> B
     ];
     let mut hasher = LayerCacheKeyHasher::default()
         .field(KEY_FORMAT_TAG)
-        .field(std::env::consts::ARCH)
+        .field(crate::vagga::platform::target())
         .field(ids.uid.to_string())
         .field(ids.gid.to_string())
         .field([u8::from(ids.is_single_id())])

@@ -63,6 +63,11 @@ impl OciPlatform {
         OciPlatform::linux(std::env::consts::ARCH)
     }
 
+    /// Returns the platform of new images.
+    pub fn target() -> OciPlatform {
+        OciPlatform::linux(crate::vagga::platform::target())
+    }
+
     /// Returns the Linux platform for an `architecture` as `uname -m` prints it.
     pub fn linux(architecture: &str) -> OciPlatform {
         OciPlatform {

@@ -6,6 +6,7 @@
 mod anonymous;
 mod cache;
 mod checkout;
+pub mod cross;
 pub mod health_check;
 mod image;
 mod link;
@@ -57,7 +58,7 @@ impl ProjectStorage {
     /// Locates the project's directories and creates them if necessary. Failures exit with code 121 and
     /// suggest a fix.
     pub fn open(project: &VaggaProject) -> Result<ProjectStorage, VaggaError> {
-        ProjectStorage::open_with(project, &|name| std::env::var(name).ok())
+        ProjectStorage::open_with(project, &|name| std::env::var(name).ok())?.into_target_storage()
     }
 
     /// Opens the storage like `open`, but reads environment variables (for `storage-subdir-from-env-var`)

@@ -32,7 +32,7 @@ use super::failure::{exit, VaggaError};
 use super::ids::ContainerIdMaps;
 use super::storage::ProjectStorage;
 use crate::cli::output::print_raw;
-use crate::image::architecture::HOST_ARCHITECTURE;
+use crate::vagga::platform;
 
 pub use cache::VersionHashCache;
 pub use encode::{parse_json, strip_work_prefix, VersionHashInputEncoder};
@@ -211,8 +211,8 @@ fn encode(encoder: &mut VersionHashInputEncoder, container: &str) -> Result<(), 
     encoder.ranges("gids", &config.gids);
     // Hosts of different architectures may share an image cache or a project directory. The field is omitted
     // on x86-64, so that existing versions stay valid there.
-    if HOST_ARCHITECTURE != "x86_64" {
-        encoder.field("architecture", HOST_ARCHITECTURE);
+    if platform::target() != "x86_64" {
+        encoder.field("architecture", platform::target());
     }
     encoder.boundary();
     for step in &config.setup {

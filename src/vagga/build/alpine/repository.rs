@@ -178,9 +178,9 @@ pub fn is_valid_url_component(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(is_allowed) && text != "." && text != ".."
 }
 
-/// Returns Alpine's name for the host architecture.
-pub fn native_arch() -> &'static str {
-    match std::env::consts::ARCH {
+/// Returns Alpine's name for the architecture of new images.
+pub fn target_arch() -> &'static str {
+    match crate::vagga::platform::target() {
         "arm" => "armv7",
         "powerpc64" => "ppc64le",
         other => other,

@@ -103,7 +103,7 @@ impl AlpinePackageManager {
         }
         Ok(AlpinePackageManager {
             version: version.to_string(),
-            arch: repository::native_arch().to_string(),
+            arch: repository::target_arch().to_string(),
             prepared: false,
             keys: ApkKeyring::default(),
             trusted_urls: BTreeSet::new(),

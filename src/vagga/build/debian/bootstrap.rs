@@ -48,13 +48,13 @@ pub struct DebianBootstrapSpec {
 }
 
 impl DebianBootstrapSpec {
-    /// Creates a spec with the distribution's defaults and the host's architecture.
+    /// Creates a spec with the distribution's defaults and the architecture of new images.
     pub fn new(family: AptDistroFamily, codename: &str) -> DebianBootstrapSpec {
         DebianBootstrapSpec {
             family,
             codename: codename.to_string(),
             mirror: None,
-            arch: mirror::native_arch().to_string(),
+            arch: mirror::target_arch().to_string(),
             variant: DebianBootstrapVariant::Minbase,
             components: family.default_components(),
             keyring: None,

@@ -218,7 +218,16 @@ pub fn flat_name(url: &str, suite: &str) -> String {
 
 /// Returns Debian's name for the host architecture.
 pub fn native_arch() -> &'static str {
-    match std::env::consts::ARCH {
+    debian_arch(std::env::consts::ARCH)
+}
+
+/// Returns Debian's name for the architecture of new images.
+pub fn target_arch() -> &'static str {
+    debian_arch(crate::vagga::platform::target())
+}
+
+fn debian_arch(architecture: &str) -> &str {
+    match architecture {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         "x86" => "i386",

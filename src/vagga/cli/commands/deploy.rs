@@ -14,6 +14,7 @@ use super::{
 };
 use crate::daemon::executable;
 use crate::sys::process::ChildWaitStatus;
+use crate::vagga::application::cross_build;
 use crate::vagga::application::verwalter::{run_with_image_ids, VerwalterInvocation};
 use crate::vagga::clean::remove_trees;
 use crate::vagga::storage::lock::lock_path;
@@ -103,6 +104,9 @@ fn run(
         let values = parsed.values(flag.key).into_iter();
         argv.extend(values.map(|value| format!("{}={value}", flag.names.concat()).into()));
     }
+    let application = parsed.last(APPLICATION.key).unwrap_or(name);
+    let architecture = cross_build::query_architecture(&cluster, application);
+    let project = &*cross_build::select(project, architecture.as_deref())?;
     let storage = ProjectStorage::open(project)?;
     crate::vagga::storage::check_container_name(name)?;
     storage.create_dir(&storage.roots())?;
@@ -119,10 +123,12 @@ fn run(
         &dir,
         globals.build_mode,
     );
-    let status = exported.and_then(|exported| {
-        warn_about_jobs(&exported.jobs, parsed.last(APPLICATION.key).unwrap_or(name));
-        run_verwalter_ctl(&program, argv, &exported)
-    });
+    let status = exported
+        .map_err(cross_build::explain_failure)
+        .and_then(|exported| {
+            warn_about_jobs(&exported.jobs, application);
+            run_verwalter_ctl(&program, argv, &exported)
+        });
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
     exit_code(status.and_then(|status| removed.map(|()| status))?)

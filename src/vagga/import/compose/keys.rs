@@ -142,9 +142,9 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
                     note("deploy: memory and CPU limits apply only in production".into());
                 }
             }
-            "platform" if item.get("build").is_some() => {
-                note("platform is ignored; the image is built for the host's architecture".into())
-            }
+            "platform" if item.get("build").is_some() => note(
+                "platform is ignored; the image is built for this host, or by _deploy for the nodes".into(),
+            ),
             "extra_hosts" if item.get_text("network_mode") == Some("host") => {
                 note("extra_hosts is ignored on the host network; edit /etc/hosts on the host".into())
             }

@@ -1,4 +1,4 @@
-//! `verwalter app describe`, which fetches the running release of an application.
+//! `verwalter app describe` and `verwalter app architecture`, which vagga runs before it builds a release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,9 +6,10 @@ use std::time::Duration;
 use super::cluster::ApplicationTarget;
 use crate::application::process::DeployedApplication;
 use crate::cluster::api_client::parse_json_response;
+use crate::image::architecture::HOST_ARCHITECTURE;
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::distribution::client::read_key;
 use crate::verwalter::distribution::client::report::{is_unknown_route, signed_get};
+use crate::verwalter::distribution::client::{architecture, read_key};
 use crate::verwalter::distribution::messages::require_upgrade;
 use crate::verwalter::remote::explain_unreachable_node;
 
@@ -16,11 +17,21 @@ use crate::verwalter::remote::explain_unreachable_node;
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Asks all given nodes at once and returns the first description, so an unreachable node causes no delay.
 pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> {
+    let mut deployed: DeployedApplication = fetch_first(target, "deployed")?;
+    deployed.architecture = Some(fetch_architecture(target)?);
+    Ok(deployed)
+}
+
+pub fn fetch_architecture(target: &ApplicationTarget) -> Result<String, String> {
+    Ok(architecture::for_build(&fetch_first(target, "terms")?, HOST_ARCHITECTURE).into())
+}
+
+/// Asks all given nodes at once and returns the first response, so an unreachable node causes no delay.
+fn fetch_first<T: serde::de::DeserializeOwned>(target: &ApplicationTarget, route: &str) -> Result<T, String> {
     let key = read_key(&target.key_file)?;
     let mut client = target.connection.client(TIMEOUT)?;
-    let path = format!("/v1/deployed/{}", target.application);
+    let path = format!("/v1/{route}/{}", target.application);
     let request = |address| signed_get(address, &key, &path).idle_timeout(TIMEOUT);
     let deadline = MonotonicTime::now() + TIMEOUT;
     let mut pending = BTreeMap::from_iter(

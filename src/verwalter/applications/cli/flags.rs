@@ -259,6 +259,12 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
             positionals: &[APP, required("ID", "Backup to download")],
         },
         CliSubcommandSpec {
+            name: "architecture",
+            about: "Print the CPU architecture to build the next release for",
+            flags: &[TO, KEY, KNOWN_HOSTS],
+            positionals: &[APP],
+        },
+        CliSubcommandSpec {
             name: "describe",
             about: "Print the running release with its processes and volumes as JSON",
             flags: &[TO, KEY, KNOWN_HOSTS],

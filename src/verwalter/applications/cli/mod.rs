@@ -100,6 +100,7 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
         "logs" => print_logs(parsed, &target),
         "run" => run::run(&target, parsed.positional(2), parsed.positionals_from(3)),
         "exec" => run::exec(&target, parsed.positional(2), parsed.positionals_from(3)),
+        "architecture" => print_text(&format!("{}\n", describe::fetch_architecture(&target)?)),
         "describe" => print_text(&format!("{:#}\n", serde_json::json!(describe::fetch(&target)?))),
         "encrypt" => print_text(&encrypt::encrypt_stdin(&target, is_json)?),
         _ => repeat_release(parsed, &target),

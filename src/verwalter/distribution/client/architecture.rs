@@ -23,6 +23,33 @@ pub fn is_mixed(top: Option<&str>, base: Option<&str>, base_path: &Path) -> bool
     top.zip(base).is_some_and(|(top, base)| top != base)
 }
 
+/// Returns the architecture for which a workstation with the architecture `host` builds the next release.
+///
+/// This is `host` if a node may have that architecture, or if the nodes differ. [`check_nodes`] then decides.
+pub fn for_build<'a>(preflight: &'a DeployPreflightResponse, host: &'a str) -> &'a str {
+    let nodes = &preflight.architectures;
+    let Some(first) = nodes.values().find(|name| !name.is_empty()) else {
+        return host;
+    };
+    // An application that runs under emulation keeps its architecture, because database files can depend on it.
+    let mut deployed = preflight
+        .newest
+        .iter()
+        .flat_map(|release| release.architectures.values());
+    let emulates_host = |node: &String| {
+        preflight
+            .emulated_architectures
+            .get(node)
+            .is_some_and(|all| all.contains(host))
+    };
+    let is_emulated = deployed.any(|name| name == host) && nodes.keys().all(emulates_host);
+    if is_emulated || nodes.values().any(|name| name != first) {
+        host
+    } else {
+        first
+    }
+}
+
 /// Fails if an image cannot run on the nodes that may be scheduled to run it.
 ///
 /// The built-in scheduler places an application on any node, so all nodes must match. A custom scheduler can
@@ -54,7 +81,8 @@ pub fn check_nodes(
         );
         if mismatches.len() == nodes.len() {
             return Err(format!(
-                "{problem}; build and deploy it on a host with the nodes' architecture, such as a CI runner"
+                "{problem}; build and deploy it on a host with the nodes' architecture, such as a CI runner. \
+                 With `vagga _deploy`, remove the `platform`, `arch` or download that selects {required}"
             ));
         }
         if release.processes().is_some() {
@@ -86,6 +114,27 @@ mod tests {
         };
         let release = SignedReleaseManifest::new(manifest, &keys()[0]).unwrap();
         check_nodes(&release, &preflight)
+    }
+
+    #[test]
+    fn builds_use_the_common_architecture_unless_the_application_is_emulated() {
+        let mut preflight = DeployPreflightResponse::default();
+        assert_eq!(for_build(&preflight, "aarch64"), "aarch64");
+        preflight.architectures.insert("alpha".into(), "x86_64".into());
+        preflight
+            .emulated_architectures
+            .insert("alpha".into(), ["aarch64".to_string()].into());
+        assert_eq!(for_build(&preflight, "aarch64"), "x86_64");
+
+        let mut mixed = preflight.clone();
+        mixed.architectures.insert("beta".into(), "aarch64".into());
+        assert_eq!(for_build(&mixed, "aarch64"), "aarch64");
+
+        let newest = preflight.newest.insert(sample_manifest("v1"));
+        newest.architectures.insert("app".into(), "aarch64".into());
+        assert_eq!(for_build(&preflight, "aarch64"), "aarch64");
+        preflight.emulated_architectures.clear();
+        assert_eq!(for_build(&preflight, "aarch64"), "x86_64");
     }
 
     #[test]

@@ -11,7 +11,7 @@
 //! | `outcome` | turns the rollout status into output lines and an exit code |
 //! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
 
-mod architecture;
+pub mod architecture;
 mod base_image;
 pub mod checkout;
 mod omitted;

@@ -52,7 +52,7 @@ impl BuildStep for FromImageStep {
         let platform = self
             .platform
             .as_deref()
-            .map_or(Ok(OciPlatform::host()), OciPlatform::parse)?;
+            .map_or(Ok(OciPlatform::target()), OciPlatform::parse)?;
         let registry = b.project.settings.image_registry.clone();
         if oci::is_file(&self.image) {
             self.unpack_file(b, &self.image, &platform)?

@@ -240,7 +240,7 @@ fn mount_caches(b: &mut ImageBuilder, config: &PipConfigStep) -> Result<(), Vagg
             .chars()
             .map(|c| if c.is_alphanumeric() || c == '.' { c } else { '-' })
             .collect();
-        let arch = crate::vagga::build::debian::mirror::native_arch();
+        let arch = crate::vagga::build::debian::mirror::target_arch();
         let mount_point = format!("{CACHE_DIR}/wheels");
         b.mount_cache(
             Path::new(&mount_point),

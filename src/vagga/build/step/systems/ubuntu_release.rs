@@ -6,7 +6,7 @@ use super::apt::hash_trust;
 use super::ubuntu::{finish, with_locales};
 use crate::vagga::archive::ArchiveUnpackOptions;
 use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
-use crate::vagga::build::debian::mirror::{native_arch, AptDistroFamily};
+use crate::vagga::build::debian::mirror::{target_arch, AptDistroFamily};
 use crate::vagga::build::debian::release_quirks;
 use crate::vagga::build::debian::system::AptPackageManager;
 use crate::vagga::build::step::archives::unpack;
@@ -44,7 +44,7 @@ impl BuildStep for UbuntuReleaseStep {
         e.opt("codename", &self.codename);
         e.opt("version", &self.version);
         e.opt("url", &self.url);
-        e.field("arch", arch_or_native(&self.arch));
+        e.field("arch", arch_or_default(&self.arch));
         e.field("keep_chfn_command", self.keep_chfn_command);
         hash_trust(e, self.keyring.as_deref(), self.trusted)
     }
@@ -94,7 +94,7 @@ impl UbuntuReleaseStep {
             }
         };
         let mut release = DebianBootstrapSpec::new(AptDistroFamily::Ubuntu, &codename);
-        release.arch = arch_or_native(&self.arch).into();
+        release.arch = arch_or_default(&self.arch).into();
         release.eatmydata = self.eatmydata;
         release.keyring = self.keyring.clone();
         release.trusted = self.trusted;
@@ -123,13 +123,13 @@ impl UbuntuReleaseStep {
     }
 }
 
-fn arch_or_native(arch: &Option<String>) -> &str {
-    arch.as_deref().unwrap_or(native_arch())
+fn arch_or_default(arch: &Option<String>) -> &str {
+    arch.as_deref().unwrap_or(target_arch())
 }
 
 /// Layer cache keys include the serialized step, and existing keys contain the default value instead of null.
 fn serialize_arch<S: serde::Serializer>(arch: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(arch_or_native(arch))
+    serializer.serialize_str(arch_or_default(arch))
 }
 
 fn codename_of(version: &str) -> Result<&'static str, VaggaError> {
