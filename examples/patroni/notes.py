@@ -5,7 +5,7 @@ import sys
 import threading
 from wsgiref.types import StartResponse, WSGIEnvironment
 
-import psycopg
+import psycopg  # type: ignore[import-not-found]  # Only the container has this package.
 
 thread = threading.local()
 
