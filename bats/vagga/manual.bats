@@ -36,6 +36,8 @@ setup() { EXAMPLES=$VAGGA_BATS/vagga/examples; }
 
 @test "the example for people from Compose" { manual run "$VAGGA_DOCS/development/compose.md"; }
 
+@test "the example of the README" { manual run "$VAGGA_SOURCE/README.md"; }
+
 @test "examples of the development guides" {
     manual run "$VAGGA_DOCS"/development/{services,environment-variables,ports,volumes,hot-reload,ci-caching,disk-space}.md \
         "$VAGGA_DOCS/concepts/images.md"
@@ -45,7 +47,7 @@ setup() { EXAMPLES=$VAGGA_BATS/vagga/examples; }
 
 # bats test_tags=root,young,network
 @test "examples of build steps that install packages of Debian, PyPI and npm" {
-    manual run --network "$VAGGA_SOURCE/README.md" "$VAGGA_DOCS/reference/build-steps.md" "$EXAMPLES/steps.md"
+    manual run --network "$VAGGA_DOCS/reference/build-steps.md" "$EXAMPLES/steps.md"
 }
 
 @test "examples that cannot run here are accepted by the parser" { manual check $(pages); }

@@ -80,7 +80,7 @@ impl VolumeBackup {
         tags.into_iter().map(|tag| tag.replace(',', "_")).collect()
     }
 
-    /// Returns `None` for a snapshot that somebody else has added to the repository.
+    /// Returns `None` for a snapshot that another program has added to the repository.
     fn from_tags(tags: &[String]) -> Option<VolumeBackup> {
         let values = |name: &'static str| {
             tags.iter()

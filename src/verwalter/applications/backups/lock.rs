@@ -1,4 +1,4 @@
-//! Serializes the backups of one application, and lets routine work give way to a backup that somebody awaits.
+//! Serializes the backups of one application, and lets routine work yield to a requested backup.
 
 use std::fs::File;
 use std::path::PathBuf;

@@ -104,7 +104,7 @@ fn run_on_node(
     Ok(code)
 }
 
-/// Runs `ssh`, and closes its connection if this process is told to stop.
+/// Runs `ssh`, and closes its connection if this process receives a stop signal.
 pub fn wait_for_ssh(command: &mut Command) -> Result<i32, String> {
     let mut child = command.spawn().map_err(ssh::spawn_error)?;
     let failure = |e: io::Error| format!("cannot wait for ssh: {e}");

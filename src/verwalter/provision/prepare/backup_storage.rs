@@ -39,7 +39,7 @@ impl NodePreparation {
                 run("useradd", options.split(' '))
             })?;
         }
-        // sshd accepts a root directory only if nobody but root can write to it.
+        // sshd accepts a root directory only if root alone can write to it.
         let repositories = format!("{STORAGE_DIR}/{REPOSITORIES_DIR}");
         for (path, owner, uid, mode) in [
             (STORAGE_DIR, "root", Some(0), 0o755),

@@ -21,7 +21,7 @@ struct DataScenario {
     /// The rows of each sealed directory. A backup has none, and starts a new history.
     staged: BTreeMap<String, u64>,
     acknowledged: u64,
-    /// The generations below this one were given up in a restore or a recovery.
+    /// The generations below this one were discarded in a restore or a recovery.
     first_valid_generation: u64,
     /// The node on which the driving process runs, and its operation.
     driver: Option<(usize, DataOperation)>,
