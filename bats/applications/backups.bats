@@ -282,11 +282,16 @@ hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD
 @test "an erased data node is recovered in place, and can then be drained and removed" {
     write_row survivor
     shop _backup
+    # A lock that a crashed restic has left.
+    locks=$CLUSTER/$other/lib/verwalter-backup/repositories/shop/locks
+    lock=$locks/$(openssl rand -hex 32)
+    echo stale >"$lock"
     server_create "$node"
     cluster_set_up
     within 90 prints 'was reinstalled' shop _ps
     workstation verwalter recover shop "$node" --yes
     serves_row survivor
+    [ ! -e "$lock" ]
     run -1 workstation verwalter nodes remove "$node" --yes
     contains "$output" --move-data
     workstation verwalter drain "$node" --move-data

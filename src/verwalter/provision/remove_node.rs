@@ -111,7 +111,7 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> Result<i32, String> {
     if needs_checks {
         if let Some((application, _)) = data_nodes.iter().find(|(_, node)| node.as_ref() == Some(name)) {
             return Err(format!(
-                "{name} is the data node of {application}; run `verwalter drain {name} --move-data` first, or `verwalter recover {application}` if the node is lost. To give up the data, pass --force"
+                "{name} is the data node of {application}; run `verwalter drain {name} --move-data` first, or `verwalter recover {application}` if the node is lost. To discard the data, pass --force"
             ));
         }
         removal.check_majority()?;

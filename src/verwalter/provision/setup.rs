@@ -391,7 +391,7 @@ impl ClusterSetup {
                     (false, Some(member)) => {
                         // The old machine ID of a reinstalled node would count towards the quorum forever. The
                         // removal fails harmlessly if the cluster does not know that ID.
-                        if setup.was_reinstalled(server) && member.remove_peer(&server.name).is_ok() {
+                        if setup.was_reinstalled(server) && remove_old_installation(member, &server.name) {
                             print_line(&format!(
                                 "{}: removed its previous installation from the cluster",
                                 server.name
@@ -581,6 +581,20 @@ fn check_client(inventory: &ClusterInventory, directory: &Path) -> Result<(), St
     fetched
         .map(drop)
         .map_err(|e| format!("the nodes are set up, but this host cannot deploy to them: {e}"))
+}
+
+/// cantal refuses to remove a node that it saw in the last 20 seconds, and a reinstallation can be faster.
+fn remove_old_installation(member: &SetupServer, name: &String) -> bool {
+    let is_down = || {
+        Ok(!member
+            .mesh_state()?
+            .live_peer_names
+            .unwrap_or_default()
+            .contains(name))
+    };
+    wait_until("it is still up", is_down)
+        .and_then(|()| member.remove_peer(name))
+        .is_ok()
 }
 
 fn has_secrets_key(server: &SetupServer) -> bool {

@@ -173,7 +173,8 @@ impl EntrySelector {
                 .unwrap_or(reason);
             return Err(format!(
                 "{destination}: the host key of the node or its jump host is unknown or has changed, so the \
-                 connection may be intercepted. If the server is new or was reinstalled, {hint}\n  ssh: {details}"
+                 connection may be intercepted. If the server is new or was reinstalled, {hint}. If somebody has done that \
+                 already, update your checkout\n  ssh: {details}"
             ));
         }
         if reason.contains("this account has no shell") {

@@ -52,7 +52,7 @@ pub const RECOVER: WorkstationProgram = WorkstationProgram {
         CliOption::new(
             WorkstationOption::AllowEmptyVolumes,
             &["--allow-empty-volumes"],
-            "Start with empty volumes in place of those that the backup lacks",
+            "Let the volumes that the backup lacks start empty",
         ),
         YES,
         CLUSTER,

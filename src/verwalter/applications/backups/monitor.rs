@@ -99,14 +99,13 @@ impl DataMonitor {
             let takes_backups = status.machine_id == self.machine_id && status.is_backed_up;
             match settings.as_ref().filter(|_| takes_backups) {
                 Some(Ok(settings)) => {
-                    let (mut state, destinations) =
-                        (BackupState::load(directory), settings.destinations(&status.node));
+                    let mut state = BackupState::load(directory);
                     let has_new_destination = state.set_destinations(settings, &status.node);
                     state.add_to(&mut report);
                     self.warning = self
                         .warning
                         .take()
-                        .or_else(|| storage_warning(settings, &destinations));
+                        .or_else(|| storage_warning(settings, &status.node));
                     let is_requested = state.has_open_request(status);
                     self.has_open_request |= is_requested;
                     let is_due = is_requested || has_new_destination || state.is_due(status, now.wall);
@@ -115,28 +114,20 @@ impl DataMonitor {
                         && status.operation.is_none()
                         && report.generation == status.generation
                     {
-                        let snapshot_request = status.snapshot_request.clone().filter(|_| is_requested);
                         tasks.push((
                             state.attempted_at,
                             name.clone(),
-                            WorkerTask::BackUp(Box::new(DataStatus {
-                                snapshot_request,
-                                ..status.clone()
-                            })),
+                            backup_task(status, is_requested),
                         ));
                     }
                 }
                 Some(Err(reason)) => report.backup_errors.push(reason.clone()),
                 None => {}
             }
-            let removes_snapshot = !takes_backups
-                && directory.snapshot_dir().exists()
-                && !BackupState::load(directory).has_irreplaceable_snapshot(directory);
-            if is_applied
-                && status.operation.is_none()
-                && (removes_snapshot || !directory.expired_versions(now.wall).is_empty())
-            {
-                tasks.push((now.wall, name.clone(), WorkerTask::Clean { removes_snapshot }));
+            if is_applied && status.operation.is_none() {
+                tasks.extend(
+                    cleanup_task(directory, takes_backups, now).map(|task| (now.wall, name.clone(), task)),
+                );
             }
             reports.insert(name.clone(), report);
         }
@@ -197,6 +188,22 @@ impl DataMonitor {
     }
 }
 
+fn backup_task(status: &DataStatus, is_requested: bool) -> WorkerTask {
+    let snapshot_request = status.snapshot_request.clone().filter(|_| is_requested);
+    WorkerTask::BackUp(Box::new(DataStatus {
+        snapshot_request,
+        ..status.clone()
+    }))
+}
+
+fn cleanup_task(directory: &DataDirectory, takes_backups: bool, now: ClockReading) -> Option<WorkerTask> {
+    let removes_snapshot = !takes_backups
+        && directory.snapshot_dir().exists()
+        && !BackupState::load(directory).has_irreplaceable_snapshot(directory);
+    (removes_snapshot || !directory.expired_versions(now.wall).is_empty())
+        .then_some(WorkerTask::Clean { removes_snapshot })
+}
+
 fn read_report(directory: &DataDirectory, has_backups: bool) -> DataReport {
     let superseded = directory.versions(SUPERSEDED).into_iter();
     DataReport {
@@ -210,8 +217,8 @@ fn read_report(directory: &DataDirectory, has_backups: bool) -> DataReport {
     }
 }
 
-fn storage_warning(settings: &BackupSettings, destinations: &[String]) -> Option<String> {
-    (settings.nodes.len() == 1 && !destinations.iter().any(|name| name == OFF_SITE)).then(|| {
+fn storage_warning(settings: &BackupSettings, node: &str) -> Option<String> {
+    (settings.nodes.len() == 1 && !settings.destinations(node).iter().any(|name| name == OFF_SITE)).then(|| {
         "the backups are on the same server as the data; add off-site storage with `verwalter setup --backup-to URL`".into()
     })
 }

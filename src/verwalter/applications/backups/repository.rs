@@ -105,7 +105,11 @@ impl ResticRepository {
         match child::run(command, check) {
             Err(reason) if is_locked(&reason) => {
                 self.query(&["unlock"])?;
-                child::run(command, check)
+                child::run(command, check).map_err(|reason| {
+                    let hint = is_locked(&reason)
+                        .then_some("; the lock of a node that has died expires after 30 minutes");
+                    reason + hint.unwrap_or_default()
+                })
             }
             result => result,
         }

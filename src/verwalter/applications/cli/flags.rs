@@ -104,7 +104,7 @@ const UNDO: CliOption<VerwalterAppOption> = CliOption::new(
 const ALLOW_EMPTY_VOLUMES: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::AllowEmptyVolumes,
     &["--allow-empty-volumes"],
-    "Start with empty volumes in place of those that the backup lacks",
+    "Let the volumes that the backup lacks start empty",
 );
 const YES: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Yes,

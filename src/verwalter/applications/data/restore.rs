@@ -125,7 +125,38 @@ pub fn restore(
         staging.discard();
     }
     result?;
+    if request.is_recovery {
+        remove_locks(&current.node, &catalog, &repositories)?;
+    }
     switch.wait_until_serving()
+}
+
+/// The lost node may have died with a lock, which would block the next backups for 30 minutes.
+fn remove_locks(
+    lost_node: &str,
+    catalog: &BackupCatalog,
+    repositories: &[ResticRepository],
+) -> Result<(), String> {
+    let destinations = BackupSettings::load()?.destinations(lost_node);
+    let was_used = |name: &String| {
+        destinations.contains(name)
+            && catalog
+                .backups
+                .iter()
+                .any(|backup| backup.copies.contains_key(name))
+    };
+    for repository in repositories
+        .iter()
+        .filter(|repository| was_used(&repository.destination))
+    {
+        if let Err(reason) = repository.query(&["unlock", "--remove-all"]) {
+            crate::report!(
+                "warning: cannot unlock the repository on {}: {reason}",
+                repository.destination
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Exchanges the data directory with the one that the last restore, or that of `generation`, has replaced.

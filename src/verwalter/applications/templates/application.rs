@@ -61,35 +61,7 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
                  and {NETWORK_ROLE} in `verwalter status`"
             )));
         }
-        if let Some(directory) = &directory {
-            match &variables.data {
-                Some(DataAssignment::Active(data)) => directory
-                    .require_volumes(&data.volumes)
-                    .and_then(|()| directory.activate(data)),
-                _ => directory
-                    .require_volumes(&BTreeSet::new())
-                    .and_then(|()| directory.create()),
-            }
-            .map_err(failed)?;
-        }
-        let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());
-        for dir in data_dir.into_iter().chain(paths.hosts_file.parent()) {
-            // lithos creates each volume in the data directory, and gives it to the container's user.
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o755)
-                .create(dir)
-                .map_err(|e| {
-                    failed(format!(
-                        "cannot create {}: {e}; check free space and permissions",
-                        dir.display()
-                    ))
-                })?;
-        }
-        // A directory with another name may be shared with other programs of the host.
-        if let Some(dir) = data_dir.filter(|dir| dir.ends_with(application)) {
-            close_to_other_users(dir).map_err(failed)?;
-        }
+        prepare_directories(application, &paths, directory.as_ref(), &variables)?;
     }
     steps.write(&paths.hosts_file, &hosts, 0o644).map_err(failed)?;
     let generation_check = check_generation(directory.as_ref(), &variables);
@@ -109,6 +81,44 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
     // This comes last, because lithos would create empty volumes for the previous processes file.
     if let (Some(directory), Some(DataAssignment::Retired(reason))) = (directory, variables.data) {
         directory.retire(reason).map_err(failed)?;
+    }
+    Ok(())
+}
+
+fn prepare_directories(
+    application: &str,
+    paths: &SandboxHostPaths,
+    directory: Option<&DataDirectory>,
+    variables: &ApplicationRoleVariables,
+) -> Result<(), RoleRenderError> {
+    if let Some(directory) = directory {
+        match &variables.data {
+            Some(DataAssignment::Active(data)) => directory
+                .require_volumes(&data.volumes)
+                .and_then(|()| directory.activate(data)),
+            _ => directory
+                .require_volumes(&BTreeSet::new())
+                .and_then(|()| directory.create()),
+        }
+        .map_err(failed)?;
+    }
+    let data_dir = paths.writable_paths.get(Path::new("/")).map(|dir| dir.as_path());
+    for dir in data_dir.into_iter().chain(paths.hosts_file.parent()) {
+        // lithos creates each volume in the data directory, and gives it to the container's user.
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(dir)
+            .map_err(|e| {
+                failed(format!(
+                    "cannot create {}: {e}; check free space and permissions",
+                    dir.display()
+                ))
+            })?;
+    }
+    // A directory with another name may be shared with other programs of the host.
+    if let Some(dir) = data_dir.filter(|dir| dir.ends_with(application)) {
+        close_to_other_users(dir).map_err(failed)?;
     }
     Ok(())
 }

@@ -111,7 +111,9 @@ impl ClusterRebuild<'_> {
                 let new = &largest_first[position % nodes.len()].name;
                 sandbox.set(&["application", "data"], new.as_str())?;
                 write_file(&sandbox.path, &sandbox.text.unwrap_or_default(), 0o644)?;
-                print_line(&format!("{name}: the data node is {new} instead of {old}"));
+                print_line(&format!(
+                    "{name}: changed `data` in the sandbox from {old} to {new}"
+                ));
             }
         }
         for file in sandboxes::list(&directory.join(SANDBOXES_DIR)).unwrap_or_default() {

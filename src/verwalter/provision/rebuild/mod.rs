@@ -94,7 +94,7 @@ pub fn run(servers: &[SetupServer], directory: &Path, url: &str) -> Result<(), S
     print_line(&format!(
         "\nThe cluster is rebuilt, but makes no off-site backups yet. Unless this is a rehearsal, switch the old servers \
          off, point DNS at the new ones, and run:\n  verwalter setup --directory {} --backup-to {url}",
-        directory.display()
+        directory.canonicalize().unwrap_or(directory.into()).display()
     ));
     Ok(())
 }
