@@ -8,8 +8,8 @@ load data
 load faults
 
 setup() {
-    # The short run has no time for backups.
-    [[ ${BATS_TEST_TAGS[*]} == *seeded* ]] || unset SITE_BACKUPS
+    # Only the random sequence includes operations on the data.
+    [[ $BATS_TEST_DESCRIPTION == 'a random sequence'* ]] || unset SITE_BACKUPS
     writable_shop_create alpha beta gamma
     : >"$CLUSTER/salvaged"
 }

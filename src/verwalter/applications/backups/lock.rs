@@ -14,13 +14,10 @@ pub struct BackupLock {
 }
 
 impl BackupLock {
-    /// Waits for the lock. `is_urgent` asks its holder to stop any work that can be repeated later.
-    pub fn acquire(application: &str, is_urgent: bool) -> Result<BackupLock, String> {
-        let (path, waiters) = (
-            runtime_file(application, "backup.lock")?,
-            runtime_file(application, "waiters.lock")?,
-        );
-        let _waiting = is_urgent.then(|| lock(&waiters, false, true));
+    /// Waits for the lock, and asks its holder to stop any work that can be repeated later.
+    pub fn acquire(application: &str) -> Result<BackupLock, String> {
+        let [path, waiters] = paths(application)?;
+        let _waiting = lock(&waiters, false, true);
         let held = lock_waiting(&path, || {
             crate::report!("waiting for the previous backup of {application}")
         });
@@ -28,6 +25,13 @@ impl BackupLock {
             held: held.map_err(io_error("lock", &path))?,
             waiters,
         })
+    }
+
+    pub fn try_acquire(application: &str) -> Result<Option<BackupLock>, String> {
+        let [path, waiters] = paths(application)?;
+        Ok(lock(&path, true, false)
+            .map_err(io_error("lock", &path))?
+            .map(|held| BackupLock { held, waiters }))
     }
 
     pub fn check_waiters(&self) -> Result<(), String> {
@@ -45,4 +49,11 @@ impl BackupLock {
             .try_clone()
             .map_err(|e| format!("cannot duplicate the backup lock: {e}"))
     }
+}
+
+fn paths(application: &str) -> Result<[PathBuf; 2], String> {
+    Ok([
+        runtime_file(application, "backup.lock")?,
+        runtime_file(application, "waiters.lock")?,
+    ])
 }

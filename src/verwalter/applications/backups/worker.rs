@@ -47,7 +47,12 @@ pub fn main(reserve: DiskSpaceReserve) -> i32 {
 fn run(application: &str, task: &str, reserve: DiskSpaceReserve) -> Result<(), String> {
     let task: WorkerTask = serde_json::from_str(task).map_err(|e| format!("invalid task: {e}"))?;
     let directory = DataDirectory::of(application)?;
-    let lock = BackupLock::acquire(application, task.request_id().is_some())?;
+    // Routine work does not queue, because the data may have moved by the time that it would get the lock.
+    let lock = match task.request_id() {
+        Some(_) => Some(BackupLock::acquire(application)?),
+        None => BackupLock::try_acquire(application)?,
+    };
+    let Some(lock) = lock else { return Ok(()) };
     match task {
         WorkerTask::BackUp(status) => BackupRun::open(directory, *status, reserve, lock)?.run_unattended(),
         WorkerTask::Clean {

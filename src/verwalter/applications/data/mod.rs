@@ -40,7 +40,7 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
 
 fn back_up(session: &DataSession, with_check: bool) -> Result<i32, String> {
     let application = &session.directory.application;
-    let lock = BackupLock::acquire(application, true)?;
+    let lock = BackupLock::acquire(application)?;
     let status = session.own_data()?;
     if status.node.is_empty() {
         return Err(format!(

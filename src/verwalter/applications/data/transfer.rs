@@ -16,7 +16,8 @@ use crate::cli::units;
 use crate::sys::fs::replace;
 use crate::sys::time::UnixTime;
 use crate::verwalter::applications::backups::child::{self, time_limit, ProgressCheck, WatchedChild};
-use crate::verwalter::applications::backups::repository::QUERY_TIMEOUT;
+use crate::verwalter::applications::backups::lock::BackupLock;
+use crate::verwalter::applications::backups::repository::{ResticRepository, QUERY_TIMEOUT};
 use crate::verwalter::applications::backups::settings::BackupSettings;
 use crate::verwalter::applications::backups::state::runtime_file;
 use crate::verwalter::applications::backups::worker::lock_versions;
@@ -78,6 +79,7 @@ pub fn move_to(session: &DataSession, target: &str) -> Result<i32, String> {
         &current,
     )?;
     let result = transfer.copy_while_running().and_then(|()| {
+        let _backups = release_repositories(session, &settings)?;
         switch.run(|check| {
             transfer.pass(true, check)?;
             transfer.request("seal", check)
@@ -88,6 +90,24 @@ pub fn move_to(session: &DataSession, target: &str) -> Result<i32, String> {
         let _ = transfer.request("discard", &mut time_limit(QUERY_TIMEOUT));
     }
     result.and_then(|()| switch.wait_until_serving())
+}
+
+/// Ends this node's backup work. If the node were switched off with a restic lock, that lock would block the backups
+/// of the new data node for 30 minutes.
+fn release_repositories(session: &DataSession, settings: &BackupSettings) -> Result<BackupLock, String> {
+    let (application, destinations) = (
+        &session.directory.application,
+        settings.destinations(&session.node),
+    );
+    let lock = BackupLock::acquire(application)?;
+    for repository in ResticRepository::all(settings, application)
+        .iter()
+        .filter(|repository| destinations.contains(&repository.destination))
+    {
+        // A missing or unreachable repository must not prevent the move.
+        let _ = repository.query(&["unlock"]);
+    }
+    Ok(lock)
 }
 
 impl VolumeTransfer<'_> {
