@@ -5,6 +5,7 @@ load shop
 
 setup() {
     [ -x "${RELEASE_0_11:-}/bin/vagga" ] || skip 'needs RELEASE_0_11, the directory that `bats/fixtures/previous-release 0.11.0` prints'
+    [[ $BATS_TEST_DESCRIPTION != *backups* ]] || export SITE_BACKUPS=1
     PATH=$RELEASE_0_11/bin:$PATH cluster_create alpha
     cluster_set_up
     workstation verwalter new shop --domain shop.example.com
@@ -97,4 +98,19 @@ has_state() { diff <(echo "$1") <(state); }
     prints "^web .*$((64 << 20))" limits
     run -0 shop _exec web /site/cgi-bin/state
     for line in /{named,anonymous,data,declared}': first second' 'production 127.0.0.1:8000'; do contains "$output" "$line"; done
+}
+
+@test "setup enables backups for the running containers of 0.11.0, and a backup can be restored" {
+    shop _secret API_TOKEN <<<production
+    commit 'Add the project'
+    shop _deploy
+    within 60 serves one
+    before=$(https alpha 'https://shop.example.com/cgi-bin/state?first') processes=$(instances '[a-z]+')
+    upgrade
+    within 90 prints '^last backup: .* ago' shop _ps
+    [ "$(instances '[a-z]+')" = "$processes" ]
+    [ "$(https alpha 'https://shop.example.com/cgi-bin/state?second')" != "$before" ]
+    shop _restore --yes
+    is_restored() { [ "$(https alpha https://shop.example.com/cgi-bin/state)" = "$before" ]; }
+    within 30 is_restored
 }
