@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # WordPress and MariaDB from Debian's packages, in images that are laid out like the official ones. An ordinary user deploys them.
-# bats file_tags=root,young,network
+# bats file_tags=root,young,network,long
 load shop
 
 setup() {

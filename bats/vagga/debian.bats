@@ -36,7 +36,7 @@ YAML
     [ "$output" = UTF-8 ]
 }
 
-# bats test_tags=network
+# bats test_tags=network,long
 @test "packages, build dependencies and a PyPI requirement" {
     shared_cache
     setup_project python

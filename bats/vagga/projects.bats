@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Projects of several languages, with the `vagga.yaml` that `_init` writes for them: docs/development/languages.md shows the same recipes.
-# bats file_tags=root,young,network
+# bats file_tags=root,young,network,long
 load project
 
 # All tests have one copy: its containers take minutes, and have layers in common.
@@ -29,7 +29,6 @@ passes() { # passes TEXT COMMAND…: vagga succeeds, and prints this
 
 served() { curl -s http://127.0.0.1:5199/src/main.jsx | grep -q "$1"; }
 
-# bats test_tags=root,young,network,long
 @test "Vite and React: a build, and an edit that is served at once" {
     passes 'built in' react-build
     [ -s react/dist/index.html ]
@@ -67,7 +66,6 @@ YAML
     passes 'written by hand' psql -At -c 'select text from notes'
 }
 
-# bats test_tags=root,young,network,long
 @test "what uv, poetry and pipenv lock is installed" {
     cd fastapi
     printf '[packages]\nsix = "*"\n' > Pipfile
@@ -82,7 +80,6 @@ YAML
     done
 }
 
-# bats test_tags=root,young,network,long
 @test "Rust and Go: crates are downloaded once" {
     passes Downloaded rust-run
     rm -r rust/target

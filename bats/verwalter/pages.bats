@@ -216,6 +216,7 @@ with Browser() as browser:
 PY
 }
 
+# bats test_tags=long
 @test "the overview sends the same requests for 3 nodes and for 300, and sorts the nodes" {
     for nodes in 3 300; do
         echo "return { scheduler = function()
