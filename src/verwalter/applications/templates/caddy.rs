@@ -88,7 +88,7 @@ fn replace_caddyfile(
         })?;
     }
     steps.write_unlogged(CADDYFILE.as_ref(), &text, 0o644)?;
-    if connect_to_admin_socket().is_ok() {
+    if connect_to(ADMIN_SOCKET.as_ref(), SockType::Stream).is_ok() {
         caddy_reload::reload(steps, CADDYFILE).inspect_err(|_| {
             // Caddy still runs the previous file, and must be able to start from it again.
             let _ = steps.write_unlogged(CADDYFILE.as_ref(), existing, 0o644);
@@ -119,7 +119,7 @@ pub fn served_domains() -> Result<BTreeSet<String>, String> {
         .lines()
         .filter_map(|line| line.strip_prefix("https://")?.strip_suffix(" {"));
     let domains: BTreeSet<String> = sites.map(String::from).collect();
-    match connect_to_admin_socket() {
+    match check_is_bound(ADMIN_SOCKET.as_ref()) {
         Err(e) if !domains.is_empty() => Err(format!(
             "Caddy is not running ({ADMIN_SOCKET}: {}); see `journalctl -u caddy` and run `systemctl restart caddy` there",
             e.desc()
@@ -136,11 +136,20 @@ pub(super) fn read_caddyfile() -> Result<String, String> {
     }
 }
 
+/// Checks a stream socket without waking its process. The kernel compares the socket types only after it has found
+/// a bound socket, so a datagram connection fails differently for a file that a dead process has left.
+pub(super) fn check_is_bound(path: &Path) -> Result<(), Errno> {
+    match connect_to(path, SockType::Datagram) {
+        Err(Errno::EPROTOTYPE) => Ok(()),
+        result => result,
+    }
+}
+
 /// A blocking socket would wait forever once the backlog of a hung Caddy is full.
-fn connect_to_admin_socket() -> Result<(), Errno> {
+fn connect_to(path: &Path, socket_type: SockType) -> Result<(), Errno> {
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
-    let client = socket(AddressFamily::Unix, SockType::Stream, flags, None)?;
-    connect(client.as_raw_fd(), &UnixAddr::new(ADMIN_SOCKET)?)
+    let client = socket(AddressFamily::Unix, socket_type, flags, None)?;
+    connect(client.as_raw_fd(), &UnixAddr::new(path)?)
 }
 
 fn header(body: &str) -> String {

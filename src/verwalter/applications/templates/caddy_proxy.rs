@@ -205,8 +205,13 @@ impl RouteProxy<'_> {
     }
 }
 
+/// With `compression`, Caddy would request gzip for a client that does not accept it, and decompress the response.
 fn transport(options: &str) -> String {
-    "flush_interval 100ms\n".to_owned() + &block("transport http", &format!("dial_timeout 2s\n{options}"))
+    "flush_interval 100ms\n".to_owned()
+        + &block(
+            "transport http",
+            &format!("dial_timeout 2s\ncompression off\n{options}"),
+        )
 }
 
 fn retry_options(retry_secs: u32) -> String {

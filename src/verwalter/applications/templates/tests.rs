@@ -292,3 +292,15 @@ fn a_reinstalled_node_ignores_the_role_of_its_predecessor() {
         assert_eq!(found, is_ignored, "{role}");
     }
 }
+
+#[test]
+fn the_check_of_caddy_makes_no_connection_and_detects_a_leftover_socket() {
+    let dir = crate::sys::fs::tests::TestTempDir::new();
+    let path = dir.0.join("admin.sock");
+    let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    assert_eq!(caddy::check_is_bound(&path), Ok(()));
+    assert!(listener.accept().is_err());
+    drop(listener);
+    assert_eq!(caddy::check_is_bound(&path), Err(nix::errno::Errno::ECONNREFUSED));
+}
