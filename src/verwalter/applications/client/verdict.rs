@@ -175,6 +175,13 @@ impl RolloutMonitor {
             if !lines.is_empty() && now < self.all_running_since? + PROXY_TIMEOUT {
                 return None;
             }
+        } else if !is_timed_out
+            && self
+                .all_running_since
+                .is_some_and(|since| now < since + STABILITY_PERIOD)
+        {
+            // The operator may just have repaired a node, whose next check then withdraws the error.
+            return None;
         }
         if !lines.is_empty() {
             lines.push(format!(

@@ -353,3 +353,16 @@ fn the_scheduler_decides_when_a_release_is_stable() {
     assert_eq!(code, Some(0));
     assert!(!lines.concat().contains("migrate"), "{lines:?}");
 }
+
+#[test]
+fn a_deployment_without_changes_waits_for_an_outdated_error_to_clear() {
+    let newest = serde_json::json!({"version": "v2", "phase": "deployed"});
+    let problem = serde_json::json!({"severity": "error", "message": "beta cannot serve HTTPS"});
+    let broken = application_status("v2", serde_json::json!({"newest": newest, "problems": [problem]}));
+    let repaired = application_status("v2", serde_json::json!({"newest": newest}));
+    for (later, code) in [(&repaired, 0), (&broken, EXIT_UNFINISHED)] {
+        let mut monitor = new_monitor(Duration::from_secs(900));
+        assert_eq!(monitor.step(&broken, at(0)).1, None);
+        assert_eq!(monitor.step(later, at(5000)).1, Some(code));
+    }
+}
