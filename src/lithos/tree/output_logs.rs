@@ -243,7 +243,8 @@ fn reopen_container_logs(
     match knot_status.and_then(|knot_status| knot_status.logs) {
         Some(logs) => {
             let error = reopen::reopen_logs(pid, &logs).err()?;
-            Some(format!("{lost} or the next reload: {error}"))
+            let has_exited = error.raw_os_error() == Some(libc::ESRCH);
+            (!has_exited).then(|| format!("{lost} or the next reload: {error}"))
         }
         // Older versions of `lithos_knot` do not report their log files.
         None => {

@@ -241,7 +241,7 @@ mod tests {
     }
 
     /// A `lithos_tree` that is PID 1 may already be inside the lithos slice (the parent cgroup of all
-    /// containers). It must derive the slice's parent from its own cgroup path (`[F33]`).
+    /// containers). It must derive the slice's parent from its own cgroup path.
     #[test]
     fn base_strips_slice_and_supervisor_components() {
         let base = |path| base(Path::new(path), "lithos.slice").map(|p| p.to_str().unwrap());

@@ -211,7 +211,7 @@ fn uses_v1_and_v2_controllers_on_hybrid_host() {
     fake.write("unified/lithos.slice/app:web.0.scope/pids.max", "");
     let cgroups = fake.detect(&[]).unwrap();
     cgroups.enter().unwrap();
-    // PID 1 is already in `lithos.slice`, so no second `lithos.slice` cgroup is created inside it (`[F33]`).
+    // PID 1 is already in `lithos.slice`, so no second `lithos.slice` cgroup is created inside it.
     assert_eq!(fake.read("memory/lithos.slice/tasks"), "0");
     assert_eq!(fake.read("cpu,cpuacct/c/lithos.slice/tasks"), "0");
     let limits = CgroupLimits {
