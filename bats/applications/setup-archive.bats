@@ -46,6 +46,8 @@ refuses() {
     workstation verwalter setup --yes --archive dist/*.tar.gz root@alpha
     cmp "$CLUSTER"/{,alpha/local/}bin/cantal-agent
     refuses 'its architecture is aarch64, but alpha is x86_64' root@beta
+    run workstation verwalter nodes add --yes --archive bad.tar.gz root@beta
+    [[ $status != 0 && $output == *'cannot use the archive'* ]]
 
     server_use_whole_disk alpha
     application_create shop

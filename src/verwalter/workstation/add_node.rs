@@ -5,10 +5,20 @@ use std::process::Command;
 
 use super::flags::{required, rest, WorkstationOption, WorkstationProgram, CLUSTER, YES};
 use super::select_cluster;
+use crate::cli::CliOption;
 use crate::daemon::executable;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
-    flags: &[CLUSTER, YES],
+    flags: &[
+        CLUSTER,
+        YES,
+        CliOption::new(
+            WorkstationOption::Archive,
+            &["--archive"],
+            "Release archive for servers with another CPU architecture; may be repeated",
+        )
+        .takes("FILE"),
+    ],
     positionals: &[
         required(
             "USER@HOST",
@@ -29,6 +39,9 @@ pub fn main() -> i32 {
         let mut setup = Command::new(executable::current_path()?);
         setup.args(["setup", "--directory"]).arg(&cluster.directory);
         setup.args(parsed.has(WorkstationOption::Yes).then_some("--yes"));
+        for archive in parsed.values(WorkstationOption::Archive) {
+            setup.arg("--archive").arg(archive);
+        }
         Err(format!(
             "cannot run verwalter setup: {}",
             setup.arg("--").args(&parsed.positionals).exec()

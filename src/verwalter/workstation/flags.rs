@@ -27,6 +27,7 @@ pub enum WorkstationOption {
     NoBrowser,
     Backup,
     AllowEmptyVolumes,
+    Archive,
 }
 
 pub type WorkstationArgs = ParsedArgs<WorkstationOption>;

@@ -95,7 +95,7 @@ pub fn require_sandbox(
     let node = &process.settings.hostname;
     Err((
         404,
-        format!("{node} has no application {application}; create it with `verwalter new {application}`"),
+        format!("{node} has no application {application}; check the name with `verwalter apps`, or create it with `verwalter new {application}`"),
     ))
 }
 
