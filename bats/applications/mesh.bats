@@ -23,6 +23,8 @@ SH
     release "$marker"
     within 60 serves "$marker"
     prints "worker $marker started" shop _logs worker
+    # A script from before the encrypted transport names the node without a scheme.
+    prints "$marker" workstation verwalter app logs shop worker --to alpha --key "$CLUSTER/home/.config/verwalter/owner"
 
     background verwalter console --no-browser
     within 30 grep -q '#pass=' "$CLUSTER/output"

@@ -14,6 +14,7 @@ pub mod exchange;
 pub mod facts;
 mod help;
 pub mod instances;
+mod inventory;
 pub mod logs;
 pub mod mesh;
 mod multicall;

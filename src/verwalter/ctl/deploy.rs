@@ -18,6 +18,7 @@ use crate::verwalter::distribution::client::checkout::ProtectedChanges;
 use crate::verwalter::distribution::client::{DeployOptions, LocalBaseImage};
 use crate::verwalter::distribution::ipc::ImageRetentionReason;
 use crate::verwalter::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
+use crate::verwalter::inventory;
 pub use crate::verwalter::remote::resolve_addresses;
 use crate::verwalter::schedule::diff::sanitize_for_terminal;
 use crate::verwalter::transport::ClusterConnection;
@@ -74,7 +75,7 @@ pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Re
         (deployment.release_images, deployment.variables) = (file.images, file.variables);
         deployment.base_images = file.base_images;
     }
-    deployment.connection = ClusterConnection::open(
+    deployment.connection = inventory::connect(
         &parsed.values(VerwalterCtlOption::To),
         &deployment.key,
         parsed.last(VerwalterCtlOption::KnownHosts).map(AsRef::as_ref),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::cluster_dir::{fetch_configuration, ClusterInventory};
+use super::cluster_dir::fetch_configuration;
 use super::plan::{ConfigurationPlan, DesiredConfiguration};
 use super::{clusters, print_line, read_optional, write_file, yaml_edit};
 use crate::cli::output::print_stderr;
@@ -24,6 +24,7 @@ use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::CONFIGURATION;
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
 use crate::verwalter::distribution::revisions::ConfigListings;
+use crate::verwalter::inventory::{known_clusters, ClusterInventory};
 use crate::verwalter::transport::ClusterConnection;
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -41,7 +42,7 @@ impl OwnedCluster {
     /// `value` is the value of `--cluster`.
     pub fn select(value: Option<&str>) -> Result<OwnedCluster, String> {
         let directory = clusters::select(value)?;
-        if value.is_none() && clusters::known().len() > 1 {
+        if value.is_none() && known_clusters().len() > 1 {
             let name = clusters::name_of(&directory).unwrap_or_else(|| directory.display().to_string());
             print_stderr(&format!("using the cluster {name}\n"));
         }

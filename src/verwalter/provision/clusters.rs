@@ -3,16 +3,16 @@
 //! Each known cluster is a symlink from `~/.config/verwalter/clusters/NAME` to its directory. The default cluster
 //! is the one that vagga deploys to, so the two tools cannot have different defaults.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::cluster_dir::{home, ClusterInventory, InventoryNode, DEFAULT_DIRECTORY};
+use super::cluster_dir::DEFAULT_DIRECTORY;
 use super::vagga_settings;
 use crate::cli::output::print_stderr;
 use crate::cli::CliOption;
 use crate::sys::fs::replace_symlink;
 use crate::verwalter::distribution::manifest::is_application_name;
+use crate::verwalter::inventory::{known_clusters, registry, ClusterInventory, InventoryNode};
 
 pub const fn option<K: Copy>(key: K) -> CliOption<K> {
     CliOption::new(
@@ -23,23 +23,6 @@ pub const fn option<K: Copy>(key: K) -> CliOption<K> {
     .takes("DIR")
 }
 
-fn registry() -> Result<PathBuf, String> {
-    Ok(home()?.join(".config/verwalter/clusters"))
-}
-
-/// Returns the directory of each known cluster, by name.
-pub fn known() -> BTreeMap<String, PathBuf> {
-    let links = registry().into_iter().flat_map(fs::read_dir).flatten().flatten();
-    links
-        .filter_map(|link| {
-            Some((
-                link.file_name().into_string().ok()?,
-                fs::read_link(link.path()).ok()?,
-            ))
-        })
-        .collect()
-}
-
 pub fn has_nodes(directory: &Path) -> bool {
     directory.join("nodes.yaml").exists()
 }
@@ -48,7 +31,7 @@ pub fn has_nodes(directory: &Path) -> bool {
 pub fn resolve(value: &str) -> PathBuf {
     let path = Path::new(value);
     let is_cluster_directory = has_nodes(path) || path.join("sandboxes").is_dir();
-    known()
+    known_clusters()
         .remove(value)
         .filter(|_| !is_cluster_directory)
         .unwrap_or(path.into())
@@ -56,7 +39,7 @@ pub fn resolve(value: &str) -> PathBuf {
 
 /// Returns the name of the cluster that commands use outside a cluster directory.
 pub fn default_name() -> Option<String> {
-    let mut clusters = known();
+    let mut clusters = known_clusters();
     clusters.retain(|_, directory| {
         ClusterInventory::read(directory).is_ok_and(|inventory| vagga_settings::deploys_to(&inventory))
     });
@@ -73,7 +56,7 @@ pub fn select(value: Option<&str>) -> Result<PathBuf, String> {
         Some(value) => resolve(value),
         None if local.is_dir() => local.into(),
         None => {
-            let (mut clusters, current) = (known(), std::env::current_dir().unwrap_or_default());
+            let (mut clusters, current) = (known_clusters(), std::env::current_dir().unwrap_or_default());
             let enclosing = current
                 .ancestors()
                 .find(|dir| has_nodes(dir) && dir.join("sandboxes").is_dir());
@@ -87,7 +70,7 @@ pub fn select(value: Option<&str>) -> Result<PathBuf, String> {
     if directory.is_dir() {
         return Ok(directory);
     }
-    let next_step = match Vec::from_iter(known().into_keys()).join(", ").as_str() {
+    let next_step = match Vec::from_iter(known_clusters().into_keys()).join(", ").as_str() {
         "" => "run this command where you ran `verwalter setup`, or pass --cluster DIR".into(),
         names => format!("pass --cluster with a directory or one of these names: {names}"),
     };
@@ -110,7 +93,7 @@ pub fn add(name: &str, directory: &Path) -> Result<(), String> {
             directory.display()
         ));
     };
-    if let Some(other) = known()
+    if let Some(other) = known_clusters()
         .get(name)
         .filter(|other| **other != directory && has_nodes(other))
     {
@@ -135,14 +118,14 @@ pub fn remove(name: &str) -> Result<(), String> {
 }
 
 pub fn directory_of(name: &str) -> Result<PathBuf, String> {
-    known()
+    known_clusters()
         .remove(name)
         .ok_or_else(|| format!("unknown cluster {name:?}; `verwalter clusters` lists the clusters"))
 }
 
 pub fn name_of(directory: &Path) -> Option<String> {
     let directory = directory.canonicalize().ok()?;
-    known()
+    known_clusters()
         .into_iter()
         .find(|(_, other)| *other == directory)
         .map(|(name, _)| name)
@@ -164,7 +147,7 @@ pub fn register(directory: &Path) {
             .iter()
             .any(|node| node.name == other.name && node.address == other.address && node.ips == other.ips)
     };
-    if let Some((name, original)) = known()
+    if let Some((name, original)) = known_clusters()
         .into_iter()
         .find(|(_, other)| nodes_in(other).iter().any(is_shared))
     {

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use super::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
-use super::cluster_dir::ClusterInventory;
 use super::sandbox::{ReservedHostIds, SandboxAllocation};
 use super::{clusters, key_files, print_line, read_optional, vagga_settings};
 use crate::application::process::is_process_name;
@@ -25,6 +24,7 @@ use crate::verwalter::applications::model::sites::{split_route, validate_route};
 use crate::verwalter::applications::model::variables::NETWORK_ROLE;
 use crate::verwalter::distribution::client::DeployOptions;
 use crate::verwalter::distribution::manifest::is_application_name;
+use crate::verwalter::inventory::ClusterInventory;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewApplicationOption {

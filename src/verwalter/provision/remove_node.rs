@@ -4,7 +4,6 @@
 
 use std::path::PathBuf;
 
-use super::cluster_dir::ClusterInventory;
 use super::server::SetupServer;
 use super::ssh::quote;
 use super::wait::{wait_for_leader, wait_until};
@@ -15,6 +14,7 @@ use crate::cli::{
     ShellCompletionKind,
 };
 use crate::secrets::Ed25519PrivateKey;
+use crate::verwalter::inventory::ClusterInventory;
 use crate::verwalter::mesh::{MemberList, MeshStage};
 
 const EXIT_UNFINISHED: i32 = 11;

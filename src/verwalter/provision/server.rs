@@ -6,7 +6,6 @@ use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::cluster_dir::InventoryNode;
 use super::node_programs::{LocalNodeProgram, NodePrograms, VERSION};
 use super::operating_system::{is_supported, SUPPORTED_SYSTEMS};
 use super::prepare::REQUIRED_PROGRAMS;
@@ -16,6 +15,7 @@ use crate::cluster::subnet::is_public;
 use crate::secrets::{openssh, Ed25519PrivateKey};
 use crate::verwalter::ctl::setup::network::is_host_only;
 use crate::verwalter::ctl::setup::ports::PortCheckResult;
+use crate::verwalter::inventory::InventoryNode;
 use crate::verwalter::port_check::{NodePort, NODE_PORTS};
 
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have

@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 
 use self::backups::BackupChange;
 use self::mesh::{ClusterTransport, TransportOptions};
-use super::cluster_dir::{fetch_configuration, ClusterInventory, DEFAULT_DIRECTORY};
+use super::cluster_dir::{fetch_configuration, DEFAULT_DIRECTORY};
 use super::node_programs::NodePrograms;
 use super::server::SetupServer;
 use super::ssh::{is_destination, quote};
@@ -28,6 +28,7 @@ use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::KEY_FILE;
 use crate::secrets::openssh;
 use crate::verwalter::ctl::setup::OPTIONS_FILE;
+use crate::verwalter::inventory::ClusterInventory;
 use crate::verwalter::mesh::MemberList;
 use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use crate::verwalter::transport::ClusterConnection;

@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::cluster_dir::{home, ClusterInventory};
 use super::{read_optional, with_yaml_key, write_file, yaml_list, yaml_string};
 use crate::config::keys::HasConfigSchema;
 use crate::config::YamlDocument;
+use crate::verwalter::inventory::{home, ClusterInventory};
 use crate::verwalter::transport::destination::ssh_destination;
 
 /// vagga's settings files in the home directory, with the highest precedence first.

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::flags::{list_command, required, WorkstationArgs, WorkstationProgram, JSON};
 use super::print_list;
 use crate::cli::{CliSubcommandSpec, PositionalArg};
-use crate::verwalter::provision::cluster_dir::ClusterInventory;
+use crate::verwalter::inventory::{known_clusters, ClusterInventory};
 use crate::verwalter::provision::{clusters, print_line, vagga_settings};
 
 const NAME: PositionalArg = required("NAME", "Name of the cluster on this workstation");
@@ -58,7 +58,7 @@ pub fn main() -> i32 {
 
 fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
     let default = clusters::default_name();
-    let rows = clusters::known().into_iter().map(|(name, directory)| {
+    let rows = known_clusters().into_iter().map(|(name, directory)| {
         let nodes = ClusterInventory::read(&directory).into_iter().flat_map(|inventory| inventory.nodes);
         json!({
             "name": name, "default": default.as_ref() == Some(&name), "directory": directory.to_string_lossy(),

@@ -1,5 +1,6 @@
 //! Logs in to a node as the user `app`, for the commands that do not edit the cluster directory.
 
+use crate::verwalter::inventory::known_clusters;
 use crate::verwalter::provision::apply::OwnedCluster;
 use crate::verwalter::provision::{clusters, vagga_settings};
 use crate::verwalter::transport::destination::ssh_destination;
@@ -8,7 +9,7 @@ use crate::verwalter::transport::{ClusterConnection, SshTransport};
 /// Returns whether this host has a cluster to which [`connect`] can log in.
 pub fn is_configured() -> bool {
     clusters::select(None).is_ok_and(|directory| clusters::has_nodes(&directory))
-        || !clusters::known().is_empty()
+        || !known_clusters().is_empty()
         || has_ssh_destinations()
 }
 

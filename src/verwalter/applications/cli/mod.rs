@@ -39,8 +39,9 @@ use crate::verwalter::ctl::rollout_timeout;
 use crate::verwalter::distribution::accept::DiskSpaceReserve;
 use crate::verwalter::distribution::client::DeployOptions;
 use crate::verwalter::distribution::manifest::is_application_name;
+use crate::verwalter::inventory;
 use crate::verwalter::transport::openssh::SshCredentials;
-use crate::verwalter::transport::{sharing, ClusterConnection};
+use crate::verwalter::transport::sharing;
 
 const DEFAULT_TAIL_LINES: usize = 100;
 
@@ -80,7 +81,7 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
     }
     let target = ApplicationTarget {
         application: application.into(),
-        connection: ClusterConnection::open(&destinations, key.as_ref(), known_hosts)?,
+        connection: inventory::connect(&destinations, key.as_ref(), known_hosts)?,
         known_hosts: known_hosts.map(Into::into),
         key_file: key.into(),
     };

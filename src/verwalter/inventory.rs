@@ -1,0 +1,159 @@
+//! The clusters and nodes that a workstation knows, from the `nodes.yaml` of each cluster directory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::transport::destination::ssh_destination;
+use super::transport::ClusterConnection;
+use crate::config::keys::{keys, HasConfigSchema};
+use crate::secrets::{file, Ed25519PrivateKey};
+
+pub const NODES_FILE: &str = "nodes.yaml";
+const DEFAULT_OWNER_KEY: &str = "~/.config/verwalter/owner";
+
+keys! {
+    /// The content of `nodes.yaml`.
+    pub struct ClusterInventory {
+        /// The owner's private key file.
+        owner_key: String = DEFAULT_OWNER_KEY,
+        /// Whether clients connect through SSH instead of the deployment port.
+        deploy_over_ssh: bool = false,
+        /// The nodes, in the order in which they were added.
+        nodes: Vec<InventoryNode>,
+    }
+}
+
+keys! {
+    /// A node that `verwalter setup` has set up.
+    pub struct InventoryNode {
+        /// The node's host name.
+        name: String,
+        /// The destination for `ssh`.
+        ssh: String,
+        /// The name or address at which the workstation reaches the node.
+        address: String,
+        /// The node's own IP addresses.
+        ips: Vec<String>,
+        /// Free space in `/var/lib` when the node was added.
+        free_gib: u32 = 0,
+    }
+}
+
+impl ClusterInventory {
+    /// Reads the inventory of `directory`. Without the file, it has no nodes.
+    pub fn read(directory: &Path) -> Result<ClusterInventory, String> {
+        let path = directory.join(NODES_FILE);
+        if !path.exists() {
+            return Ok(ClusterInventory {
+                owner_key: DEFAULT_OWNER_KEY.into(),
+                deploy_over_ssh: false,
+                nodes: Vec::new(),
+            });
+        }
+        crate::config::load(&path, &ClusterInventory::KIND).map_err(|problems| problems.first_line())
+    }
+
+    /// Adds `node`, or updates the node of the same name.
+    pub fn record(&mut self, node: InventoryNode) {
+        match self.nodes.iter_mut().find(|known| known.name == node.name) {
+            // Free space changes constantly, and must not cause a change in git on every run.
+            Some(known) => {
+                *known = InventoryNode {
+                    free_gib: known.free_gib,
+                    ..node
+                }
+            }
+            None => self.nodes.push(node),
+        }
+    }
+
+    pub fn addresses(&self) -> Vec<String> {
+        let address = |node: &InventoryNode| {
+            if self.deploy_over_ssh {
+                ssh_destination(&node.ssh)
+            } else {
+                node.address.clone()
+            }
+        };
+        self.nodes.iter().map(address).collect()
+    }
+
+    /// Uses the key file at `path`. It is recorded relative to the home directory, if possible.
+    pub fn set_owner_key(&mut self, path: &str) -> Result<(), String> {
+        let path = std::path::absolute(path).map_err(|e| format!("--key {path:?}: {e}"))?;
+        self.owner_key = match home().ok().and_then(|home| path.strip_prefix(home).ok()) {
+            Some(relative) => format!("~/{}", relative.display()),
+            None => path.display().to_string(),
+        };
+        Ok(())
+    }
+
+    pub fn owner_key_path(&self) -> Result<PathBuf, String> {
+        match self.owner_key.strip_prefix("~/") {
+            Some(relative) => Ok(home()?.join(relative)),
+            None => Ok(PathBuf::from(&self.owner_key)),
+        }
+    }
+
+    pub fn load_owner_key(&self) -> Result<Ed25519PrivateKey, String> {
+        file::load_user_key(&self.owner_key_path()?).map_err(|e| {
+            format!(
+                "cannot use the owner key {}: {e}; to use another private key, pass --key FILE",
+                self.owner_key
+            )
+        })
+    }
+}
+
+pub fn home() -> Result<PathBuf, String> {
+    let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
+    home.map(PathBuf::from)
+        .ok_or_else(|| "the environment variable HOME is not set; set it to your home directory".into())
+}
+
+/// Returns the directory that has a symlink to each known cluster.
+pub fn registry() -> Result<PathBuf, String> {
+    Ok(home()?.join(".config/verwalter/clusters"))
+}
+
+/// Returns the directory of each known cluster, by name.
+pub fn known_clusters() -> BTreeMap<String, PathBuf> {
+    let links = registry().into_iter().flat_map(fs::read_dir).flatten().flatten();
+    links
+        .filter_map(|link| {
+            Some((
+                link.file_name().into_string().ok()?,
+                fs::read_link(link.path()).ok()?,
+            ))
+        })
+        .collect()
+}
+
+/// Connects to the nodes that `--to` names. Plain addresses of a known cluster that uses SSH stand for their SSH
+/// destinations, so that scripts from before the encrypted transport also work with a new cluster.
+pub fn connect(
+    destinations: &[String],
+    key_file: &Path,
+    known_hosts: Option<&Path>,
+) -> Result<ClusterConnection, String> {
+    let matches = Vec::from_iter(known_clusters().into_values().filter_map(|directory| {
+        let mut inventory = ClusterInventory::read(&directory).ok()?;
+        let node_at = |address: &String| {
+            inventory
+                .nodes
+                .iter()
+                .find(|node| node.address == *address)
+                .cloned()
+        };
+        inventory.nodes = destinations.iter().map(node_at).collect::<Option<_>>()?;
+        Some((inventory, directory.join("known_hosts")))
+    }));
+    match matches.as_slice() {
+        [(inventory, pinned_keys)] if inventory.deploy_over_ssh => {
+            let pinned_keys = pinned_keys.exists().then_some(pinned_keys.as_path());
+            ClusterConnection::open(&inventory.addresses(), key_file, known_hosts.or(pinned_keys))
+        }
+        _ => ClusterConnection::open(destinations, key_file, known_hosts),
+    }
+}
