@@ -42,6 +42,15 @@ teardown() {
     contains "$output" 'allow-environ: [WHO]'
 }
 
+@test "a value that loses text to an unset variable gets a warning that does not reveal it" {
+    printf '%s\n' 'P4=pa$sword' 'P10=$2y$10$sword' "QUOTED='pa\$sword'" 'OPTIONAL=${NONE:-}$P4' | tee .env > web.env
+    echo '    env_file: web.env' >> compose.yaml
+    run -0 vagga _import
+    for text in '.env:1: a `$` in P4' 'web.env:2: a `$` in P10' 'single quotes'; do contains "$output" "$text"; done
+    [ "$(grep -c 'unset variable' <<<"$output")" = 4 ]
+    for text in sword 'was kept'; do lacks "$output" "$text"; done
+}
+
 @test "a Compose file reads only the allowed shell variables and host directories" {
     echo '    volumes: ["~/keys/a:/a:ro", "~/keys/../private:/b"]' >> compose.yaml
     vagga _import "$PWD/compose.yaml"

@@ -14,6 +14,8 @@ pub struct DotenvAssignment {
     pub value: Option<String>,
     /// Whether the value contains a `$` that does not start a variable reference.
     pub has_stray_dollar: bool,
+    /// The variables that were replaced with an empty string. Their names may be parts of a password.
+    pub unset: Vec<String>,
     pub references: Vec<VariableReference>,
 }
 
@@ -58,6 +60,10 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
             ),
         };
         let has_stray_dollar = filled.as_ref().is_some_and(|filled| filled.has_stray_dollar);
+        let unset = filled
+            .as_ref()
+            .map(|filled| filled.unset.clone())
+            .unwrap_or_default();
         let (value, references) = filled.map(|filled| (filled.text, filled.references)).unzip();
         scope
             .defaults
@@ -67,6 +73,7 @@ pub fn parse(text: &str, parent: &InterpolationScope<'_>) -> Result<Vec<DotenvAs
             name,
             value,
             has_stray_dollar,
+            unset,
             references: references.unwrap_or_default(),
         });
         for _ in 0..lines {

@@ -140,6 +140,22 @@ impl InterpolationContext {
         self.warnings.borrow_mut().insert(text);
     }
 
+    /// Records a warning for each value in `file` that refers to an unset variable. The warning omits the name of
+    /// that variable, because in `pa$word` it is a part of the password.
+    pub fn warn_about_unset(&self, file: &str, assignments: &[dotenv::DotenvAssignment]) {
+        for dotenv::DotenvAssignment {
+            line, name, unset, ..
+        } in assignments
+        {
+            if unset.iter().any(|name| !self.host.withheld.contains(name)) {
+                self.warn(format!(
+                    "{file}:{line}: a `$` in {name} refers to an unset variable, which was replaced with an \
+                     empty string; to keep the `$` and the text after it, put the value in single quotes"
+                ));
+            }
+        }
+    }
+
     /// Returns `true`, and records a warning, if a deployment must not read `file`.
     pub fn skips_private_file(&self, file: &str) -> bool {
         let is_private = self.host.is_private(file);
@@ -242,8 +258,9 @@ impl InterpolationScope<'_> {
         };
         let assignments =
             dotenv::parse(&text, self).map_err(|(line, reason)| format!("{file}:{line}: {reason}"))?;
+        self.context.warn_about_unset(file, &assignments);
         for assignment in assignments {
-            if assignment.has_stray_dollar {
+            if assignment.has_stray_dollar && assignment.unset.is_empty() {
                 let text = format!(
                     "a single `$` in {} was kept as a literal character; Compose expects `$$` or single \
                      quotes",

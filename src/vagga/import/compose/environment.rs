@@ -94,6 +94,7 @@ pub fn definitions(
         };
         let all = dotenv::parse(&text, &earlier_files)
             .map_err(|(line, reason)| format!("{path}:{line}: {reason}"))?;
+        variables.context.warn_about_unset(&path, &all);
         // A deployment uses only the names in a private `environ-file`, and works if that file is missing.
         let is_private = host.is_private(&path);
         let prefers_reference = is_private || (files.len() == 1 && !host.is_in_memory);
