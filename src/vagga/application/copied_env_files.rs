@@ -204,15 +204,8 @@ fn exclusion(root: &ConfinedRootDir, step: &SetupStep, path: &Path) -> Option<Co
                 .dir
                 .strip_prefix(".")
                 .unwrap_or(&instruction.context.dir);
-            let own_file = instruction
-                .location
-                .split_once(':')
-                .map(|(dockerfile, _)| PathBuf::from(format!("{dockerfile}.dockerignore")));
-            let file = own_file
-                .filter(|file| root.exists(file))
-                .unwrap_or(context.join(".dockerignore"));
             Some(CopyExclusion::Dockerignore {
-                file,
+                file: instruction.context.ignore_file.clone(),
                 context: context.into(),
             })
         }

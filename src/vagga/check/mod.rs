@@ -5,6 +5,7 @@
 //! references between containers and commands. Each problem is reported in the file that defines the affected
 //! container or command.
 
+pub mod database_dirs;
 mod lints;
 mod networks;
 mod paths;
@@ -17,7 +18,7 @@ use super::config::compose::ProjectVariableSource;
 use super::config::load::{self, InvalidConfigFile, LoadedProjectConfig};
 use super::config::lookup::{self, ProjectConfigFiles};
 use super::config::references::{self, ConfigProblemSeverity, ConfigValidationProblem};
-use super::config::{settings_files, DefinitionFilesByName, VaggaSettings};
+use super::config::{dockerfile_expansion, settings_files, DefinitionFilesByName, VaggaSettings};
 use super::failure::VaggaError;
 use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use crate::config::source::FILE_START;
@@ -103,7 +104,16 @@ fn check_files(
     ) {
         report.add_failure(&failure);
     }
-    for note in loaded.compose.notes.iter().chain(&loaded.compose.warnings) {
+    let mut expanded = loaded.config.clone();
+    dockerfile_expansion::expand_all(&mut expanded, &project_files.root);
+    let database_notes = database_dirs::notes(&expanded, &project_files.root);
+    for note in loaded
+        .compose
+        .notes
+        .iter()
+        .chain(&loaded.compose.warnings)
+        .chain(&database_notes)
+    {
         report.text.push_str(&format!("note: {note}\n"));
     }
     let mut findings = references::findings(&loaded.config);

@@ -98,7 +98,7 @@ fn is_outside(project_root: &ConfinedRootDir, path: &Path, no_follow: bool) -> b
 
 /// Returns the volumes of all containers, commands and services. Each map of volumes comes with the
 /// configuration key path of the item that defines it.
-fn volumes(config: &ProjectConfig) -> Vec<(ConfigKeyPath, &BTreeMap<PathBuf, VaggaVolumeConfig>)> {
+pub(super) fn volumes(config: &ProjectConfig) -> Vec<(ConfigKeyPath, &BTreeMap<PathBuf, VaggaVolumeConfig>)> {
     let containers = config.containers.iter();
     let mut all: Vec<_> = containers
         .map(|(name, c)| (ConfigKeyPath::new("containers", name), &c.volumes))

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::output;
 use super::parser::ParsedVaggaArgs;
 use super::table::{flag, VaggaCliOptionSpec};
+use crate::vagga::check::database_dirs;
 use crate::vagga::config::lookup;
 use crate::vagga::failure::VaggaError;
 use crate::vagga::import::{self, GeneratedVaggaConfig, ImportableProjectFile};
@@ -27,14 +28,23 @@ pub fn write_or_print(
         return output::out(&generated.text);
     }
     import::write(dir, &generated.text)?;
-    match super::dispatch::project().map(|project| hide_from_docker(&project)) {
+    let project = super::dispatch::project();
+    match project.as_ref().map(hide_from_docker) {
         Ok(Ok(true)) => output::err(
             "Added .vagga to .dockerignore, so that Docker does not copy vagga's images and volumes.\n",
         ),
         Ok(Err(e)) => log::warn!("cannot update .dockerignore: {e}; add the line `.vagga` to it"),
         _ => {}
     }
-    for note in generated.notes.iter().chain(&generated.warnings) {
+    let database_notes = project
+        .map(|project| database_dirs::notes(&project.config, &project.root))
+        .unwrap_or_default();
+    for note in generated
+        .notes
+        .iter()
+        .chain(&generated.warnings)
+        .chain(&database_notes)
+    {
         output::err(&format!("{note}\n"));
     }
     output::out(&format!(

@@ -29,6 +29,8 @@ pub struct DockerBuildContext {
     pub dir: PathBuf,
     /// The rules from the context's `.dockerignore`.
     pub ignored: DockerignoreFile,
+    /// The file for those rules, relative to the project. It may not exist.
+    pub ignore_file: PathBuf,
     /// The sources of the build secrets, by ID.
     pub secrets: BTreeMap<String, BuildSecretSource>,
     /// Rules that exclude the files in `secrets`, relative to the project.
@@ -87,10 +89,11 @@ impl DockerBuildContext {
         let mut specific_ignore_file = dockerfile.as_os_str().to_owned();
         specific_ignore_file.push(".dockerignore");
         let mut ignored = DockerignoreFile::new("");
-        for path in [PathBuf::from(specific_ignore_file), dir.join(".dockerignore")] {
+        let mut ignore_file = dir.join(".dockerignore");
+        for path in [PathBuf::from(specific_ignore_file), ignore_file.clone()] {
             match read(project, &path) {
                 Ok(text) => {
-                    ignored = DockerignoreFile::new(&text);
+                    (ignored, ignore_file) = (DockerignoreFile::new(&text), path);
                     break;
                 }
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {}
@@ -106,9 +109,20 @@ impl DockerBuildContext {
         Ok(DockerBuildContext {
             dir: display_path.to_path_buf(),
             ignored,
+            ignore_file,
             secrets: secrets.clone(),
             secret_files: DockerignoreFile::without_defaults(&secret_rules.collect::<String>()),
         })
+    }
+
+    /// Returns instructions for excluding `path`, which is relative to the context.
+    pub fn exclusion_hint(&self, path: &Path) -> String {
+        let rule = literal_rule(path);
+        format!(
+            "add the line `{}` to {}",
+            rule.trim_end_matches(['/', '\n']),
+            self.ignore_file.display()
+        )
     }
 }
 

@@ -67,11 +67,37 @@ pub fn hash_source(
             },
         };
         tree.hash(e, &source.selection).map_err(|error| match error {
-VersionHashError::Failed(failure) => VersionHashError::Failed(failure.with_hint("if the image does not need this path, such as the directory of a database, add it to .dockerignore")),
-other => other,
-})?;
+            VersionHashError::Failed(failure) => {
+                VersionHashError::Failed(failure.with_hint(exclusion_hint(finder, &source)))
+            }
+            other => other,
+        })?;
     }
     Ok(())
+}
+
+/// Returns the hint for a source that cannot be hashed.
+fn exclusion_hint(finder: &DockerSourceFinder, source: &ResolvedDockerCopySource) -> String {
+    let fix = match (finder.context, first_unreadable(finder.root, source)) {
+        (Some(context), Some(path)) => context.exclusion_hint(&path),
+        _ => "add it to .dockerignore".into(),
+    };
+    format!("if the image does not need this path, such as the directory of a database, {fix}")
+}
+
+/// Returns the first entry of `source` that cannot be copied, relative to the build context.
+fn first_unreadable(root: &ConfinedRootDir, source: &ResolvedDockerCopySource) -> Option<PathBuf> {
+    let top = &source.resolved_path;
+    let result = walk(root, top, &source.selection, &mut |relative, stat| {
+        let path: PathBuf = top.iter().chain(relative).collect();
+        let opened = match stat.kind() {
+            FileKind::Dir | FileKind::Symlink => Ok(()),
+            FileKind::File => root.open_read(&path).map(drop),
+            _ => Err(std::io::ErrorKind::Unsupported.into()),
+        };
+        opened.map_err(|error| FilteredDirWalkError { path, error })
+    });
+    Some(source.name.join(result.err()?.path.strip_prefix(top).ok()?))
 }
 
 pub fn source_finder<'a>(

@@ -96,7 +96,7 @@ impl BuildStep for DockerfileInstructionStep {
     fn hash(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
         let add_location = |error: VersionHashError| match error {
             VersionHashError::Failed(failure) | VersionHashError::FailedInStep(failure) => {
-                VersionHashError::Failed(failure.with_context(&self.location))
+                VersionHashError::FailedInStep(failure.with_context(&self.location))
             }
             other => other,
         };
