@@ -115,7 +115,7 @@ YAML
 @test "a new application gets what its Compose file declares, and an application of 0.11 stays as it is" {
     compose_project 'EXPOSE 9000' 'HEALTHCHECK CMD test -e /healthy' <<'YAML'
 services:
-  proxy: { build: ., command: httpd -f, ports: ["8080:80"], volumes: ["./site:/site:ro"], extra_hosts: ["old:192.0.2.7"] }
+  proxy: { build: ., command: httpd -f, ports: ["8080:80"], volumes: ["./site:/site:ro"], extra_hosts: ["old:192.0.2.7", "laptop:host-gateway"] }
   seed: { build: ., command: "true", restart: "no" }
   api: { build: ., read_only: true }
   web:
@@ -134,6 +134,7 @@ YAML
     released 'p["api"]["port"]' 9000
     has "$(container_file web)" 127.0.0.1:2019 'cpu-quota: 150' 'nofile: {soft: 2048, hard: 4096}'
     has "$(container_file proxy)" 'tcp: "80"' /healthy 'backend: "web"' 'old: "192.0.2.7"'
+    lacks "$(container_file proxy)" host-gateway
     has "$(container_file api)" /healthy '/tmp: !Scratch'
     lacks "$(container_file api)" writable-root
     lacks "$(container_file web)" /healthy

@@ -24,10 +24,11 @@ commands:
     children:
       client: !Command
         container: busybox
-        network: { ip: 172.23.0.1 }
+        network: { ip: 172.23.0.1, hosts: { api: host-gateway } }
         run: |
           wget -Y off -qO- http://outside.test/
           wget -Y off -qO- http://host.docker.internal:8000/
+          echo "alias: $(wget -Y off -qO- http://api:8000/ | tr a-z A-Z)"
           echo finished
           exec sleep 600
 YAML
@@ -69,6 +70,7 @@ check_connections_through() {
     start_group
     grep 'page from outside' log
     grep 'page from the host' log
+    grep 'alias: PAGE FROM THE HOST' log
     local program
     program=$(on_host pgrep -f "^$SANDBOX/bin/$1")
     on_host kill -KILL "$(on_host ps -o ppid:1= -p "$program")"

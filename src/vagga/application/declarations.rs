@@ -7,6 +7,7 @@ use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use crate::vagga::config::command::RootfsWriteMode;
 use crate::vagga::config::VaggaProject;
+use crate::vagga::network::topology::HOST_GATEWAY;
 
 pub fn apply_limits(process: &mut PlannedReleaseProcess) {
     let Some(declared) = process.declared else { return };
@@ -52,7 +53,7 @@ pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
         process
             .settings
             .extra_hosts
-            .retain(|_, ip| *ip != network.ip && !service_by_ip.contains_key(ip));
+            .retain(|_, ip| ip != HOST_GATEWAY && *ip != network.ip && !service_by_ip.contains_key(ip));
     }
 }
 

@@ -261,7 +261,7 @@ keys! {
         /// Hostname. Defaults to the name of the service.
         hostname: Option<String>,
         /// Additional host names with their IP addresses, such as aliases of this service. All services of the
-        /// group resolve them.
+        /// group resolve them. In a `keep-running` group, the address `host-gateway` stands for the host.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         hosts: BTreeMap<String, String>,
         /// Port forwarding, from host ports to ports of the service.

@@ -57,6 +57,9 @@ impl GatewayUplink {
     }
 }
 
+/// The value in a service's `hosts` that stands for the address of `host.docker.internal`.
+pub const HOST_GATEWAY: &str = "host-gateway";
+
 /// A service that has its own network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkedService {
@@ -65,6 +68,8 @@ pub struct NetworkedService {
     pub hostname: String,
     /// Additional entries for `/etc/hosts`.
     pub hosts: Vec<(String, IpAddr)>,
+    /// Additional names of the host.
+    pub host_aliases: Vec<String>,
     /// Published ports, as pairs of host port and service port.
     pub ports: Vec<(u16, u16)>,
     /// The host ports that listen on all addresses.
@@ -141,6 +146,22 @@ impl ServiceNetworkTopology {
         text
     }
 
+    /// Returns the `/etc/hosts` entries for the host, if the services can reach it at `address`. All services share
+    /// these entries, so an alias never replaces the name of a service.
+    pub fn host_entries(&self, address: Option<Ipv4Addr>) -> String {
+        let service_entries = self.hosts("");
+        let taken = hosts::names(&service_entries);
+        let aliases = self
+            .nodes
+            .iter()
+            .flat_map(|node| &node.host_aliases)
+            .map(String::as_str);
+        std::iter::once("host.docker.internal")
+            .chain(aliases.filter(|alias| !taken.contains(alias)))
+            .filter_map(|name| Some(format!("{}\t{name}\n", address?)))
+            .collect()
+    }
+
     /// Returns the table that `vagga _network` reads, with one `IP DEVICE NAME` line per service.
     pub fn table(&self) -> String {
         let line = |(index, node): (usize, &NetworkedService)| {
@@ -202,7 +223,11 @@ pub fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<Ne
             format!("public port {port} is not published; add it to `ports`"),
         ));
     }
-    let hosts = network.hosts.iter().map(|(host, ip)| match ip.parse() {
+    let (host_aliases, hosts): (Vec<_>, Vec<_>) = network
+        .hosts
+        .iter()
+        .partition(|(host, ip)| *ip == HOST_GATEWAY && is_hostname(host));
+    let hosts = hosts.into_iter().map(|(host, ip)| match ip.parse() {
         Ok(ip) if is_hostname(host) => Ok((host.clone(), ip)),
         _ => Err(service_failure(
             name,
@@ -210,6 +235,7 @@ pub fn validate_service(name: &str, network: &ServiceNetworkConfig) -> Result<Ne
         )),
     });
     Ok(NetworkedService {
+        host_aliases: host_aliases.into_iter().map(|(host, _)| host.clone()).collect(),
         hosts: hosts.collect::<Result<_, _>>()?,
         name: name.to_string(),
         ip: ip.ok_or_else(invalid_ip)?,

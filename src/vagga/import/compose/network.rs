@@ -8,6 +8,7 @@ use super::service::{string_list, ComposeServiceTranslator};
 use super::tree::ComposeYamlNode;
 use crate::vagga::import::ConfigImportWarning;
 use crate::vagga::network::hosts::is_hostname;
+use crate::vagga::network::topology::HOST_GATEWAY;
 use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 impl ComposeServiceTranslator<'_> {
@@ -123,7 +124,11 @@ fn extra_hosts(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) -> 
             .split_once(':')
             .unwrap_or((&name, address.as_deref().unwrap_or_default()))
         {
-            ("host.docker.internal", "host-gateway") => {}
+            ("host.docker.internal", HOST_GATEWAY) => {}
+            // The entries apply to all services, and the others need their own `localhost`.
+            (name, HOST_GATEWAY) if is_hostname(name) && name != "localhost" => {
+                hosts.insert(name.into(), HOST_GATEWAY.into());
+            }
             (name, ip) if is_hostname(name) && ip.parse::<IpAddr>().is_ok() => {
                 hosts.insert(name.into(), ip.into());
             }
@@ -158,6 +163,11 @@ pub fn isolation_warning(config: &ComposeYamlNode) -> Option<ConfigImportWarning
     };
     let text = "networks: all services share one network, which has outbound access and is private to this \
          project";
+    let hint = if has_option("external") {
+        "; to reach a service of another project, publish its port and connect to host.docker.internal:PORT"
+    } else {
+        ""
+    };
     (memberships.len() > 1 || has_option("internal") || has_option("external"))
-        .then(|| ConfigImportWarning::new(&networks.location, text))
+        .then(|| ConfigImportWarning::new(&networks.location, format!("{text}{hint}")))
 }

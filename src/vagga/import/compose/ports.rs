@@ -102,7 +102,10 @@ pub fn translate(
             .host_ip
             .filter(|host| !is_public && !host.is_empty() && !LOOPBACK_HOSTS.contains(&host.as_str()))
         {
-            note(format!("{label:?} is published on 127.0.0.1 instead of {host}"));
+            note(format!(
+                "{label:?} is published on 127.0.0.1 instead of {host}; to reach it from other \
+                 devices, use the address 0.0.0.0"
+            ));
         }
         let (first, last) = port.target;
         let published = port.published.unwrap_or((first, last));

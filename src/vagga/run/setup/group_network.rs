@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use crate::container::plan::FileOwnerOverride;
@@ -65,8 +65,8 @@ pub struct ServiceGroupNetwork {
     gateway: Option<GatewayNamespaces>,
     /// Whether slirp4netns or pasta provides outbound connections instead of the gateway.
     uses_user_mode_network: bool,
-    /// The line for `host.docker.internal` in the hosts file, or an empty string.
-    host_entry: String,
+    /// The address of `host.docker.internal`.
+    host_address: Option<Ipv4Addr>,
     /// The servers to which the group's DNS server forwards queries.
     name_servers: Vec<IpAddr>,
 }
@@ -121,12 +121,9 @@ impl ServiceGroupNetwork {
             log::info!("services cannot reach external hosts; run `vagga _create_netns` once to allow this");
             (None, None)
         };
-        // The entry comes first, because some hosts map this name to their own loopback address.
-        let host_entry = host_address
-            .filter(|_| needs_outbound)
-            .map(|address| format!("{address}\thost.docker.internal\n"));
-        let host_entry = host_entry.unwrap_or_default();
-        let hosts = host_entry.clone() + &hosts::contents();
+        let host_address = host_address.filter(|_| needs_outbound);
+        // These entries come first, because some hosts map the same names to their own loopback address.
+        let hosts = topology.host_entries(host_address) + &hosts::contents();
         let name_servers = dns::name_servers(resolv_conf.as_deref());
         let resolv_conf = if topology.has_dns_server {
             Some(dns::resolv_conf_with_forwarder(DNS_ADDRESS))
@@ -139,7 +136,7 @@ impl ServiceGroupNetwork {
                 resolv_conf,
             },
             uses_user_mode_network: needs_outbound && gateway.is_none(),
-            host_entry,
+            host_address,
             name_servers,
             gateway,
             topology,
@@ -189,7 +186,9 @@ impl ServiceGroupNetwork {
             namespaces.outbound = started.inspect_err(|e| log::error!("{}", e.report())).ok();
         }
         if self.topology.has_dns_server {
-            let hosts = self.topology.hosts(&self.host_entry);
+            let hosts = self
+                .topology
+                .hosts(&self.topology.host_entries(self.host_address));
             namespaces.dns_server = Some(ServiceDnsServer::start(&namespaces, &hosts, &self.name_servers)?);
         }
         Ok(namespaces)
@@ -227,11 +226,12 @@ impl ServiceGroupNetwork {
                 self.roles.push(ServiceNetworkAttachment::Node(position));
             }
         }
+        let host_entries = self.topology.host_entries(self.host_address);
         self.name_resolution.hosts = self
             .topology
-            .hosts(&(self.host_entry.clone() + &hosts::contents()))
+            .hosts(&(host_entries.clone() + &hosts::contents()))
             .into_bytes();
-        let names = self.topology.hosts(&self.host_entry);
+        let names = self.topology.hosts(&host_entries);
         namespaces
             .dns_server
             .iter()
