@@ -34,7 +34,7 @@ commands:
   serve: !Supervise { children: { web: !Command { container: app, run: [httpd] } } }
 YAML
     local pair
-    for pair in up:serve down:_down stop:_stop restart:_restart logs:_logs exec:_exec ps:_ps; do
+    for pair in up:serve down:_down stop:_stop restart:_restart logs:_logs exec:_exec ps:_ps 'watch:up --watch'; do
         run -121 vagga "${pair%:*}"
         contains "$output" "\`vagga ${pair#*:}"
     done

@@ -20,6 +20,7 @@ pub fn for_command(command_name: &str, config: &ProjectConfig) -> Option<String>
         "exec" => "to run a program in a running service, run `vagga _exec SERVICE PROGRAM`",
         "run" => "to run a one-off command of a service, run `vagga _run --service SERVICE PROGRAM`",
         "ps" => "to list the running services, run `vagga _ps`",
+        "watch" => "to apply the `develop.watch` rules, run `vagga up --watch`",
         _ => return None,
     };
     Some(hint.to_string())

@@ -21,6 +21,11 @@ const VOLUMES: VaggaCliOptionSpec = flag(
     &["-v", "--volumes"],
     "Also remove the named volumes of the services",
 );
+const REMOVE_ORPHANS: VaggaCliOptionSpec = flag(
+    &["--remove-orphans"],
+    "Accepted for Compose compatibility: orphan services are always stopped",
+)
+.suggest_first(0);
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_down",
@@ -28,7 +33,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     BuiltinCommandHandler::Project(run),
 )
 .examples(&["vagga _down", "vagga _down --volumes"])
-.flags(&[VOLUMES])
+.flags(&[VOLUMES, REMOVE_ORPHANS])
 .positionals(&[PositionalArg {
     name: "group",
     arity: PositionalArgArity::Optional,

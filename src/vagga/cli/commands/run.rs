@@ -15,6 +15,11 @@ const WRITABLE: VaggaCliOptionSpec = flag(
     "Use a writable copy of the container, which is discarded on exit",
 )
 .suggest_first(2);
+const REMOVE: VaggaCliOptionSpec = flag(
+    &["--rm"],
+    "Accepted for Compose compatibility: the container is always removed",
+)
+.suggest_first(0);
 const SERVICE: VaggaCliOptionSpec = flag(
     &["--service"],
     "Treat CONTAINER as [GROUP/]SERVICE: use that service's settings and start its dependencies. The \
@@ -43,6 +48,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     NO_IMAGE_DOWNLOAD,
     NO_BUILD,
     NO_VERSION_CHECK,
+    REMOVE,
     SERVICE,
     NO_DEPS,
     ENTRYPOINT,
