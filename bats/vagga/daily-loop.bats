@@ -42,17 +42,67 @@ teardown() {
     vagga up -d
     pid=$(pid_of web)
     vagga _exec web sh -c 'chown 70:70 /data; chmod 700 /data'
-    vagga up -d
+    run -0 vagga up -d
+    lacks "$output" start
     [ "$(pid_of web)" = "$pid" ]
-    [ -r pg ] || { run -121 vagga up -d --build; contains "$output" .dockerignore; }
-    vagga _exec web chown 0:0 /data
+    [ -r pg ] || { run -121 vagga up -d --build; contains "$output" 'add the line `/pg` to .dockerignore'; }
+    lacks "$output" '!Instruction'
+    vagga _down --remove-orphans
+    echo /pg >> .dockerignore
+    vagga _run --rm web rm -r /work/pg
+}
+
+@test "_import and _check explain a copied database directory, an external network and a host address" {
+    compose_project 'COPY . /app' <<'YAML'
+web: {build: {context: sub, dockerfile: ../Dockerfile}, ports: ["192.0.2.1:7804:80"]}
+db: {image: postgres, volumes: ["./sub/pg:/var/lib/postgresql/data"]}
+YAML
+    echo 'networks: {default: {external: true}}' >> compose.yaml
+    mkdir sub
+    rm vagga.yaml
+    run -0 vagga _import
+    for text in '`/pg` to sub/.dockerignore' host.docker.internal:PORT 0.0.0.0; do contains "$output" "$text"; done
+    touch Dockerfile.dockerignore
+    contains "$(vagga _check)" '`/pg` to Dockerfile.dockerignore'
+    echo /pg > Dockerfile.dockerignore
+    lacks "$(vagga _check)" 'database directory'
+}
+
+# bats test_tags=ids
+@test "up warns while an anonymous volume hides the files of a rebuilt image" {
+    compose_project 'COPY --chown=7 --chmod=600 package /modules/' 'COPY data /data/' <<'YAML'
+web: {build: ., network_mode: host, volumes: [/modules]}
+db: {build: ., network_mode: host, volumes: [/data]}
+both: {build: ., network_mode: host, volumes: [/modules, /data]}
+YAML
+    echo one > package
+    touch data
+    vagga up -d
+    echo row > data
+    run -0 vagga up -d
+    contains "$output" 'restarted web'
+    lacks "$output" 'old files'
+    echo two > package
+    for _ in rebuilt repeated; do
+        run -0 vagga up -d
+        contains "$output" 'run `vagga up -d -V web`'
+        contains "$output" '-V both` replaces them but also deletes the data in /data'
+        lacks "$output" '-V db'
+    done
+    # Volumes of earlier releases have no record.
+    rm .vagga/.volumes/.up.both.*.seed
+    lacks "$(vagga up -d -V web 2>&1; vagga up -d 2>&1)" 'old files'
+    has_file /modules/package two
+    vagga _down
+    lacks "$(ls -A .vagga/.volumes)" .seed
 }
 
 # bats test_tags=ranges,single
 @test "a running group gains a service, and restarts only for a changed host name" {
-    compose_project <<<'web: {build: ., hostname: one}'
+    compose_project <<<'web: {build: ., hostname: one, extra_hosts: ["api:host-gateway"]}'
     vagga up -d
     pid=$(pid_of web)
+    [ "$(vagga _exec web awk 'NR == 1 { host = $1 } $1 == host { print $2 }' /etc/hosts | xargs)" = 'host.docker.internal api' ]
     sed -i '1a\  dns: {build: ., command: busybox httpd -f -p 53 -h /etc}' compose.yaml
     vagga up -d
     [ "$(pid_of web)" = "$pid" ]

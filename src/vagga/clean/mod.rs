@@ -28,6 +28,7 @@ use std::time::{Duration, SystemTime};
 use super::config::VaggaProject;
 use super::failure::{exit, VaggaError};
 use super::layers::LayerCachePrunePolicy;
+use super::storage::volume_seed::remove_unused_records;
 use super::storage::{foreign_owner, shared_cache, ProjectStorage};
 
 pub use crate::config::duration::parse as parse_age;
@@ -185,6 +186,7 @@ pub fn remove_volumes(project: &VaggaProject, is_selected: &dyn Fn(&str) -> bool
         quiet: false,
     }
     .remove(&storage, selected()?)?;
+    remove_unused_records(&dir);
     if selected()?.is_empty() {
         return Ok(());
     }
@@ -267,6 +269,11 @@ fn clean_project(
         }
     };
     match action {
+        StorageCleanupCategory::Volumes | StorageCleanupCategory::UnusedVolumes if !remover.dry_run => {
+            remover
+                .remove(storage, chosen)
+                .map(|()| remove_unused_records(&volumes))
+        }
         StorageCleanupCategory::Unused => {
             remove_unused(storage, chosen, at_least, remover)?;
             remover.remove(storage, orphaned_home_caches(project, storage)?)

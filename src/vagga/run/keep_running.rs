@@ -15,7 +15,7 @@ use super::supervision::control::{
 };
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::supervision::supervise::require_services;
-use super::{detach, run_with_control_socket, sharing, UserCommandArguments};
+use super::{detach, outdated_volumes, run_with_control_socket, sharing, UserCommandArguments};
 use crate::vagga::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
 use crate::vagga::failure::{exit, VaggaError};
 use crate::vagga::options::VaggaGlobalOptions;
@@ -122,6 +122,8 @@ pub fn run(
             services.join(", ")
         );
     }
+    outdated_volumes::warn(project, &storage, name, &selected)?;
+    let was_running = running.is_some();
     let supervise = || {
         let args = UserCommandArguments {
             only: services.clone(),
@@ -149,18 +151,48 @@ pub fn run(
         }
         .run(watcher);
     }
-    crate::report!("vagga: starting {}", services.join(", "));
+    start_detached(&group, &services, args, was_running)
+}
+
+/// Starts `services` in the background and prints their status. A new supervisor has already begun to start them.
+fn start_detached(
+    group: &RegisteredServiceGroup,
+    services: &[String],
+    args: &UserCommandArguments,
+    was_running: bool,
+) -> Result<u8, VaggaError> {
     let before = group.service_statuses()?;
+    let previous_pid = |name: &str| {
+        before
+            .iter()
+            .find(|status| was_running && status.name == name)?
+            .pid
+    };
+    let stopped = Vec::from_iter(
+        services
+            .iter()
+            .map(String::as_str)
+            .filter(|name| previous_pid(name).is_none()),
+    );
+    if !stopped.is_empty() {
+        crate::report!("vagga: starting {}", stopped.join(", "));
+    }
     let request = ServiceGroupControlRequest::Start {
-        services: services.clone(),
+        services: services.to_vec(),
         until_ready: args.wait,
         no_deps: args.up.no_deps,
     };
-    let mut statuses = check_start(&group, &services, group.call(&request)?)?;
+    let mut statuses = check_start(group, services, group.call(&request)?)?;
     if args.wait && statuses.iter().any(|status| !before.contains(status)) {
-        statuses = check_start(&group, &services, detect_crashes(&group, &statuses)?)?;
+        statuses = check_start(group, services, detect_crashes(group, &statuses)?)?;
     }
     for status in statuses {
+        if previous_pid(&status.name)
+            .zip(status.pid)
+            .is_some_and(|(old, new)| old != new)
+        {
+            crate::report!("vagga: restarted {}", status.name);
+        }
         crate::report!("vagga: {}: {}", status.name, status.state);
     }
     Ok(0)

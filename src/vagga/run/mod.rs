@@ -11,6 +11,7 @@ pub mod attach;
 mod detach;
 pub mod keep_running;
 pub mod one_off;
+mod outdated_volumes;
 pub mod planning;
 mod reconcile;
 pub mod running_groups;

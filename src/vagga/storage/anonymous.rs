@@ -58,13 +58,24 @@ impl<'a> AnonymousVolumeOwner<'a> {
     pub fn owns(&self, volume: &str) -> bool {
         let rest = volume.strip_prefix(&self.prefix());
         let digest = rest.and_then(|rest| Some(rest.split_once('.')?.1));
-        digest.is_some_and(|d| d.len() == DIGEST_CHARS && d.bytes().all(|b| b.is_ascii_hexdigit()))
+        digest.is_some_and(is_digest)
     }
 
     fn prefix(&self) -> String {
         let parts = std::iter::once(self.command).chain(self.service);
         parts.map(|part| readable(part) + ".").collect()
     }
+}
+
+/// Returns whether `volume` has the form of an anonymous volume's name.
+pub fn is_anonymous_name(volume: &str) -> bool {
+    volume
+        .rsplit_once('.')
+        .is_some_and(|(_, digest)| is_digest(digest))
+}
+
+fn is_digest(text: &str) -> bool {
+    text.len() == DIGEST_CHARS && text.bytes().all(|b| b.is_ascii_hexdigit())
 }
 
 fn readable(text: &str) -> String {

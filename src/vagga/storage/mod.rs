@@ -18,8 +18,9 @@ pub mod shared_cache;
 mod startup;
 mod subdir;
 pub mod volume_protection;
+pub mod volume_seed;
 
-pub use anonymous::{base_group_name, AnonymousVolumeOwner};
+pub use anonymous::{base_group_name, is_anonymous_name, AnonymousVolumeOwner};
 pub use health_check::ImageHealthCheck;
 pub use image::{ContainerImage, COMPACTED_PREFIX};
 pub use marker_files::IGNORE_FILES;

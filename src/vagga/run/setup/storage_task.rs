@@ -11,6 +11,8 @@ use crate::sys::fs::{copy_tree, DirTreeCopyOptions, FileKind};
 use crate::sys::path::ConfinedRootDir;
 use crate::sys::random;
 use crate::vagga::failure::{exit, VaggaError};
+use crate::vagga::storage::is_anonymous_name;
+use crate::vagga::storage::volume_seed::VolumeSeedRecord;
 
 use super::storage_path::ConfinedStoragePath;
 
@@ -102,21 +104,34 @@ fn create_volume(
     if let Some((image, path)) = seed {
         seed_from_image(&root, &temporary, &image.open()?, path)?;
     }
-    match renameat2(&root, &temporary, &root, name, RenameFlags::RENAME_NOREPLACE) {
-        Err(Errno::EEXIST) => fill_if_empty(&root, &temporary, name).and(root.remove_all(&temporary)),
+    let is_filled = match renameat2(&root, &temporary, &root, name, RenameFlags::RENAME_NOREPLACE) {
+        Err(Errno::EEXIST) => {
+            let (filled, removed) = (
+                fill_if_empty(&root, &temporary, name),
+                root.remove_all(&temporary),
+            );
+            filled.and_then(|is_filled| removed.map(|()| is_filled))?
+        }
         // The file system does not support `RENAME_NOREPLACE`.
-        Err(Errno::EINVAL) if root.exists(name) => root.remove_all(&temporary),
-        Err(Errno::EINVAL) => root.rename(&temporary, name),
-        result => Ok(result?),
+        Err(Errno::EINVAL) if root.exists(name) => root.remove_all(&temporary).map(|()| false)?,
+        Err(Errno::EINVAL) => root.rename(&temporary, name).map(|()| true)?,
+        result => result.map(|()| true)?,
+    };
+    let name = name.to_string_lossy();
+    if let Some((image, path)) = seed.filter(|_| is_filled && is_anonymous_name(&name)) {
+        if let Err(e) = VolumeSeedRecord::create(&root, &name, (&image.open()?, &image.full_path()), path) {
+            log::info!("cannot record the initial content of the volume {name:?}: {e}");
+        }
     }
+    Ok(())
 }
 
 /// Moves the entries of `seeded` into the volume `name` if that volume is empty. A service whose image has no files
-/// there may have created and mounted it, so the directory itself must stay.
-fn fill_if_empty(root: &ConfinedRootDir, seeded: &PathBuf, name: &PathBuf) -> io::Result<()> {
+/// there may have created and mounted it, so the directory itself must stay. Returns whether it was filled.
+fn fill_if_empty(root: &ConfinedRootDir, seeded: &PathBuf, name: &PathBuf) -> io::Result<bool> {
     let entries = root.read_dir(seeded)?;
     if entries.is_empty() || !root.read_dir(name)?.is_empty() {
-        return Ok(());
+        return Ok(false);
     }
     let stat = root.stat(seeded)?;
     set_owner(root, name, stat.uid, stat.gid)?;
@@ -128,7 +143,7 @@ fn fill_if_empty(root: &ConfinedRootDir, seeded: &PathBuf, name: &PathBuf) -> io
             result => result?,
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Copies the contents, owner and permissions of a directory in `image` to a new volume.
