@@ -54,9 +54,11 @@ teardown() {
     machine_start "$ONE"
     took 40 says 'site.json is corrupt .* delete that file' "$ONE"
     rm "$CLUSTER/$ONE"/lib/verwalter/roles/*
+    # The status names one service at a time, and this node may also have run the proxy.
+    on "$ONE" sh -ec ': > /run/empty; lithos_switch front /run/empty'
     took 90 says 'site/web is running on this node, but is scheduled only on other nodes; to stop it, run `lithos switch site` with an empty' "$ONE"
     took 10 says "Error: $ONE has errors" "$LEADER"
-    on "$ONE" sh -ec ': > /run/empty; lithos_switch site /run/empty; lithos_switch front /run/empty'
+    on "$ONE" lithos_switch site /run/empty
     took 30 well
     complete "${NAMES[@]}"
 }
