@@ -53,7 +53,7 @@ build() { # builds or shows why not
 
 inside() { # inside CONTAINER SCRIPT EXPECTED
     run --separate-stderr vagga _run "$1" sh -c "$2"
-    [ "$output" = "$3" ] || { echo "$1: $2: $output $stderr"; return 1; }
+    [[ $status = 0 && $output = "$3" ]] || { echo "$1: $2: $output $stderr"; return 1; }
 }
 
 # bats test_tags=network,slow,long
@@ -97,7 +97,7 @@ inside() { # inside CONTAINER SCRIPT EXPECTED
     [ -z "$output" ]
     kill $SERVER
     wait $SERVER 2>/dev/null || true
-    inside bundle 'greet; gem list --local | grep later' 'hello from ruby'
+    inside bundle 'greet; ! gem list --local | grep later' 'hello from ruby'
     [ "$(ls -A site)" = $'Gemfile\nGemfile.lock' ]
 
     build php
@@ -159,7 +159,7 @@ YAML
     build rails
     inside rails 'rails new shop --minimal --skip-asset-pipeline --skip-git --skip-bundle > log' ''
     sed -i '/^group :development/,$d' shop/Gemfile
-    inside rails 'cd shop && { bundle install --local && bin/rails generate scaffold item name && bin/rails db:migrate; } > log 2>&1' ''
+    inside rails 'cd shop && { bundle install --local && bin/rails generate scaffold item name && bin/rails db:migrate; } >&2' ''
     inside rails 'cd shop && bin/rails test | tail -n 1' '7 runs, 11 assertions, 0 failures, 0 errors, 0 skips'
 
     build laravel
