@@ -27,6 +27,36 @@ has_no_other_data() { [ -z "$(find "$CLUSTER"/{alpha,beta}/lib/lithos-data -path
     [ "$(instances web | grep -cFx "$web")" -eq "$(wc -l <<<"$web")" ]
 }
 
+has_unreachable_peer() { grep -q '"is_unreachable":true' "$CLUSTER/$1/lib/verwalter/network.json"; }
+has_streams() { [ "$(grep -l tick "$CLUSTER"/stream.* | wc -l)" -eq "$1" ]; }
+
+@test "responses in progress complete while only the daemon of their node is unreachable" {
+    install -m 755 /dev/stdin www/cgi-bin/ticks <<'SH'
+#!/bin/sh
+printf 'Content-Type: text/event-stream\r\n\r\n'
+for _ in $(seq 150); do echo tick; usleep 100000; done
+SH
+    commit 'Add a slow response'
+    release two
+    within 60 has_instances 3 web
+    entry=$(leader)
+    follower=$(node_of web | grep -vx "$entry" | head -n 1)
+    # The connections take turns among the three instances.
+    clients=()
+    for number in {1..6}; do
+        https "$entry" https://shop.example.com/cgi-bin/ticks --no-buffer --max-time 60 >"$CLUSTER/stream.$number" 3>&- &
+        clients+=($!)
+    done
+    within 10 has_streams 6
+    daemon=$(on "$follower" cat /run/systemd/units/verwalter.pid)
+    on "$follower" kill -STOP "$daemon"
+    within 10 has_unreachable_peer "$entry"
+    sleep 0.5
+    on "$follower" kill -CONT "$daemon"
+    for client in "${clients[@]}"; do wait "$client"; done
+    [ "$(cat "$CLUSTER"/stream.* | wc -l)" -eq 900 ]
+}
+
 @test "a drain loses no request" {
     load_start shop.example.com $NODES
     on alpha verwalter drain beta

@@ -9,7 +9,8 @@ use std::time::Duration;
 use super::CheckFailure;
 use crate::sys::netlink::NetlinkSocket;
 use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::templates::ruleset::{ADMITTED_COUNTER, FORWARDED_COUNTER, TABLE_NAME};
+use crate::verwalter::applications::templates::nft_script::TABLE_NAME;
+use crate::verwalter::applications::templates::ruleset::{ADMITTED_COUNTER, FORWARDED_COUNTER};
 use crate::verwalter::applications::templates::FORWARDING_SYSCTL;
 use crate::verwalter::instances::ClusterProblemKind;
 

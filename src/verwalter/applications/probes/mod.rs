@@ -86,6 +86,8 @@ impl RequestPathMonitor {
         if self.next_round_at.is_none_or(|due| now.monotonic >= due) {
             self.next_round_at = Some(now.monotonic + ROUND_INTERVAL);
             self.tunnels.run_round(topology.tunnel_targets());
+            self.tunnels
+                .confirm_suspects(|node| topology.is_unreachable(node));
             self.needs_repair |= self.forwarding.run_round(now.monotonic).is_err();
             self.response_counts = Some(self.responses.run_round(topology, now.monotonic));
             let domains = topology.domains();
@@ -96,15 +98,15 @@ impl RequestPathMonitor {
         }
         self.https.advance(now);
         let report = RequestPathReport {
-            problems: self.lasting_problems(topology.node(), now),
+            problems: self.lasting_problems(topology, now),
             unverified_domains: self.https.unverified_domains(now.wall),
         };
         std::mem::replace(&mut self.report, report) != self.report
     }
 
-    fn lasting_problems(&mut self, node: &str, now: ClockReading) -> Vec<ClusterProblem> {
+    fn lasting_problems(&mut self, topology: &NetworkTopology, now: ClockReading) -> Vec<ClusterProblem> {
         let mut failures = self.https.failures(now.wall);
-        failures.extend(self.tunnels.failure());
+        failures.extend(self.tunnels.failure(|node| topology.is_unreachable(node)));
         failures.extend(self.forwarding.failure());
         failures.extend(self.responses.failures());
         let previous = std::mem::take(&mut self.failing_since);
@@ -122,7 +124,7 @@ impl RequestPathMonitor {
             };
             if !is_duplicate && now.monotonic >= since + delay {
                 problems.push(ClusterProblem {
-                    node: node.into(),
+                    node: topology.node().into(),
                     daemon: failure.subject.clone(),
                     text: failure.text.clone(),
                     kind: failure.kind,

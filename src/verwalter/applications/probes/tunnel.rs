@@ -66,8 +66,24 @@ impl TunnelProbes {
         &self.unreachable_nodes
     }
 
-    pub(super) fn failure(&self) -> Option<CheckFailure> {
-        let nodes = Vec::from_iter(self.unreachable_nodes.iter().cloned());
+    /// Marks the nodes that the leader suspects as unreachable after only one missed round.
+    pub(super) fn confirm_suspects(&mut self, is_suspect: impl Fn(&str) -> bool) {
+        let confirmed = self
+            .probes
+            .iter()
+            .filter(|(node, probe)| probe.missed_rounds > 0 && is_suspect(node));
+        self.unreachable_nodes
+            .extend(confirmed.map(|(node, _)| node.clone()));
+    }
+
+    /// Omits the nodes that the leader suspects, because the status already names them.
+    pub(super) fn failure(&self, is_suspect: impl Fn(&str) -> bool) -> Option<CheckFailure> {
+        let nodes = Vec::from_iter(
+            self.unreachable_nodes
+                .iter()
+                .filter(|node| !is_suspect(node))
+                .cloned(),
+        );
         (!nodes.is_empty()).then(|| CheckFailure {
             kind: ClusterProblemKind::Network,
             subject: "tunnel".into(),
@@ -106,11 +122,25 @@ mod tests {
         let mut round = |outcome: io::ErrorKind| {
             let targets = BTreeMap::from([("beta".to_string(), Ipv4Addr::LOCALHOST)]);
             probes.run_round_with(targets, |_, _| Err(outcome.into()));
-            probes.failure().is_some()
+            probes.failure(|_| false).is_some()
         };
         // Each round evaluates the outcome of the previous one.
         let results = [Lost, Reset, Lost, Lost, Lost, Reset, Reset].map(&mut round);
         assert_eq!(results, [false, false, false, false, true, true, false]);
+    }
+
+    #[test]
+    fn one_missed_round_confirms_the_suspicion_of_the_leader_without_a_second_problem() {
+        use io::ErrorKind::{ConnectionRefused as Reset, HostUnreachable as Lost};
+        let mut probes = TunnelProbes::default();
+        let results = [Reset, Lost, Lost, Reset, Reset].map(|outcome| {
+            let targets = BTreeMap::from([("beta".to_string(), Ipv4Addr::LOCALHOST)]);
+            probes.run_round_with(targets, |_, _| Err(outcome.into()));
+            probes.confirm_suspects(|_| true);
+            assert_eq!(probes.failure(|_| true), None);
+            probes.unreachable_nodes().contains("beta")
+        });
+        assert_eq!(results, [false, false, true, true, false]);
     }
 
     #[test]
@@ -122,7 +152,7 @@ mod tests {
                 80 => Err(io::ErrorKind::ConnectionRefused.into()),
                 _ => Err(io::ErrorKind::TimedOut.into()),
             });
-            assert_eq!(probes.failure(), None);
+            assert_eq!(probes.failure(|_| false), None);
         }
     }
 }

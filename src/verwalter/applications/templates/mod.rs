@@ -7,7 +7,9 @@
 //! | `topology` | validates the variables of `builtin/network`, and saves them for the daemon and the next boot |
 //! | `interfaces` | bridges, routes and WireGuard |
 //! | `mesh` | the address, rules and WireGuard peers of an encrypted cluster |
-//! | `ruleset` | the nftables table, which isolates applications and balances connections |
+//! | `ruleset` | the nftables table, which isolates applications |
+//! | `load_balancer` | the rules that select an instance, and that reset connections to a lost node |
+//! | `nft_script` | formats `nft` commands |
 //! | `caddy` | the Caddyfile |
 //! | `caddy_site` | the directives of one domain: its settings and routes |
 //! | `caddy_proxy` | the proxying of one route: connection reuse and retries |
@@ -29,8 +31,10 @@ mod caddy_site;
 pub mod console_site;
 mod host_checks;
 mod interfaces;
+mod load_balancer;
 mod mesh;
 mod network;
+pub mod nft_script;
 mod port_forwarding;
 mod rollout_assets;
 pub mod ruleset;

@@ -1,28 +1,18 @@
-//! Generates the nftables table that isolates applications and balances their connections.
-//!
-//! A new connection to a service's address passes two levels. The chain `service-ADDRESS` on the client's node
-//! selects a node. The chain `instances-ADDRESS` on that node selects an instance. Connection tracking stores
-//! both choices, so replacing the table does not affect established connections.
+//! Generates the nftables table that isolates applications. The load balancer fills some of its chains.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::interfaces::WIREGUARD_INTERFACE;
-use super::port_forwarding::UdpDestinations;
-use super::rollout_assets;
+use super::load_balancer::{backends, instances_chain, port_chains, service_chain};
+use super::nft_script::{chain, TABLE};
 use super::topology::NetworkTopology;
-use crate::metrics::instance::ServiceInstancePhase;
 use crate::verwalter::applications::model::network_settings::ApplicationSubnet;
 use crate::verwalter::applications::model::published_ports::{PortProtocol, PublishedPort};
-use crate::verwalter::applications::model::variables::{
-    ApplicationNetwork, NetworkService, ServiceInstancesOnNode,
-};
-use crate::verwalter::instances::state::ReportedInstancePhase;
-use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
+use crate::verwalter::applications::model::variables::ApplicationNetwork;
+use crate::verwalter::instances::InstancesByRole;
 use crate::verwalter::mesh::LocalMesh;
 
-pub const TABLE_NAME: &str = "verwalter";
-const TABLE: &str = "inet verwalter";
 /// The counters of new connections within an application, before and after the other firewalls of the host.
 pub const ADMITTED_COUNTER: &str = "admitted";
 pub const FORWARDED_COUNTER: &str = "forwarded";
@@ -75,25 +65,10 @@ struct FirewallChainRules {
     sources: Vec<String>,
     balance: Vec<String>,
     masquerade: Vec<String>,
-    routable: Vec<String>,
     input: Vec<String>,
     forward: Vec<String>,
     count_forwarded: Vec<String>,
     egress: Vec<String>,
-}
-
-fn chain(name: &str, hook: Option<(&str, &str, i32)>, rules: &[String]) -> String {
-    let hook = hook.map_or(String::new(), |(kind, hook, priority)| {
-        format!(" {{ type {kind} hook {hook} priority {priority}; }}")
-    });
-    format!("add chain {TABLE} {name}{hook}\n") + &add_rules(name, rules)
-}
-
-fn add_rules(chain: &str, rules: &[String]) -> String {
-    let lines = rules
-        .iter()
-        .map(|rule| format!("add rule {TABLE} {chain} {rule}\n"));
-    lines.collect::<Vec<_>>().concat()
 }
 
 /// Returns an `nft` script that replaces the table in one transaction.
@@ -138,7 +113,7 @@ pub(super) fn table(
     let balance = ["jump balance".to_string()];
     for (name, hook, rules) in [
         ("balance", None, &rules.balance[..]),
-        ("routable", None, &rules.routable),
+        ("routable", None, &[]),
         ("internal", None, &INTERNAL_RULES.map(String::from)),
         ("to-node", None, &TO_NODE_RULES.map(String::from)),
         ("egress", None, &rules.egress),
@@ -230,29 +205,6 @@ impl FirewallChainRules {
             "ct state new ip saddr {subnet} ip daddr {subnet} counter name {FORWARDED_COUNTER}"
         ));
         self.egress.push(format!("ip daddr {subnet} goto refuse"));
-
-        let mut routable = vec![local];
-        for peer in topology.peers() {
-            routable.push(subnet.of_node(peer.number));
-            if !peer.is_unreachable {
-                continue;
-            }
-            // A node also counts as unreachable while only its daemon is down. Its services therefore keep their
-            // connections as long as no other node can take them.
-            let mut rule = format!("ct direction original ip daddr {}", subnet.of_node(peer.number));
-            for service in network.services.values() {
-                for (_, node) in selected_nodes(topology, service, &BTreeSet::new()) {
-                    if node.address.octets()[2] == peer.number {
-                        rule += &format!(" ip daddr != {}", node.address);
-                    }
-                }
-            }
-            self.routable.push(rule + " goto refuse");
-        }
-        // A service without instances keeps its own address as the destination, and is refused here.
-        let exceptions: Vec<String> = routable.iter().map(|net| format!("ip daddr != {net}")).collect();
-        self.routable
-            .push(format!("ip daddr {subnet} {} goto refuse", exceptions.join(" ")));
     }
 
     /// Adds the rules that follow those of the individual applications.
@@ -318,165 +270,4 @@ impl FirewallChainRules {
             format!("meta l4proto {{ tcp, udp }} th dport {CLUSTER_PORTS} goto refuse"),
         ]);
     }
-}
-
-/// Returns the nodes that receive new connections to `service`.
-fn selected_nodes<'a>(
-    topology: &NetworkTopology,
-    service: &'a NetworkService,
-    avoided_nodes: &BTreeSet<String>,
-) -> Vec<(&'a String, &'a ServiceInstancesOnNode)> {
-    let rank = |(name, node): &(&String, &ServiceInstancesOnNode)| {
-        let is_unreachable =
-            topology.member(name).is_none_or(|member| member.is_unreachable) || avoided_nodes.contains(*name);
-        (is_unreachable && *name != topology.node(), node.weight == 0)
-    };
-    let best = service.nodes.iter().map(|node| rank(&node)).min();
-    service
-        .nodes
-        .iter()
-        .filter(|node| Some(rank(node)) == best)
-        .collect()
-}
-
-/// Returns the weighted actions of the first level. A connection is translated only once on each node, so
-/// `local_chain` selects the instance within the same hook.
-fn node_choices(
-    topology: &NetworkTopology,
-    nodes: &[(&String, &ServiceInstancesOnNode)],
-    local_chain: &str,
-    translate: impl Fn(Ipv4Addr) -> String,
-) -> Vec<(u64, String)> {
-    let choice = |(name, node): &(&String, &ServiceInstancesOnNode)| {
-        let action = if *name == topology.node() {
-            format!("goto {local_chain}")
-        } else {
-            translate(node.address)
-        };
-        (u64::from(node.weight.clamp(1, 1000)), action)
-    };
-    nodes.iter().map(choice).collect()
-}
-
-/// Returns rules that take turns among weighted actions. Each rule counts only the connections that reach it.
-fn round_robin(choices: &[(u64, String)]) -> Vec<String> {
-    let mut remaining: u64 = choices.iter().map(|(weight, _)| weight).sum();
-    let rule = |(weight, action): &(u64, String)| {
-        let total = remaining;
-        remaining -= weight;
-        match remaining {
-            0 => action.clone(),
-            _ => format!("numgen inc mod {total} < {weight} {action}"),
-        }
-    };
-    choices.iter().map(rule).collect()
-}
-
-fn service_chain(service: &NetworkService) -> String {
-    format!("service-{}", service.address)
-}
-
-/// Returns the names of both levels for a published port.
-fn port_chains(port: &PublishedPort) -> [String; 2] {
-    ["port", "instances"].map(|level| format!("{level}-{}-{}", port.protocol, port.port))
-}
-
-fn replace_rules(chain: &str, rules: &[String]) -> String {
-    format!("flush chain {TABLE} {chain}\n") + &add_rules(chain, rules)
-}
-
-fn instances_chain(node: &ServiceInstancesOnNode) -> String {
-    format!("instances-{}", node.address)
-}
-
-/// The rules of both levels.
-pub(super) struct BackendRules {
-    /// An `nft` script that replaces the rules in one transaction.
-    pub script: String,
-    pub udp_destinations: UdpDestinations,
-}
-
-/// The `avoided_nodes` get only the connections that no other node can take.
-pub(super) fn backends(
-    topology: &NetworkTopology,
-    states: &InstancesByRole,
-    avoided_nodes: &BTreeSet<String>,
-) -> BackendRules {
-    // This command makes the script fail without the table, even on a node that has no instances.
-    let mut script = format!("add chain {TABLE} balance\n");
-    let mut udp_destinations = UdpDestinations::new();
-    for (application, _, network) in topology.networks() {
-        for (name, service) in &network.services {
-            let nodes = selected_nodes(topology, service, avoided_nodes);
-            let local = service.nodes.get(topology.node());
-            let states = states.get(application).and_then(|services| services.get(name));
-            let states = states.map_or(&[][..], Vec::as_slice);
-            let mut addresses = local.map_or(Vec::new(), |local| select_backends(&local.instances, states));
-            // Caddy retries a connection that fails, but not a POST request that an exiting instance resets.
-            let stopping = ReportedInstancePhase::Reported(ServiceInstancePhase::Stopping);
-            let is_draining = !states.is_empty() && states.iter().all(|status| status.state == stopping);
-            if is_draining && service.stops_first && network.domains.values().any(|public| public == name) {
-                addresses.clear();
-            }
-            let both_levels = |local_chain: &str, translate: &dyn Fn(Ipv4Addr) -> String| {
-                let instances = Vec::from_iter(addresses.iter().map(|address| (1, translate(*address))));
-                [node_choices(topology, &nodes, local_chain, translate), instances]
-                    .map(|choices| round_robin(&choices))
-            };
-
-            let local_chain = local.map(instances_chain).unwrap_or_default();
-            let [first, second] = both_levels(&local_chain, &|address| format!("dnat ip to {address}"));
-            script += &replace_rules(&service_chain(service), &first);
-            if let Some(local) = local {
-                let by_release = rollout_assets::rules(service, &local.instances, states);
-                script += &replace_rules(&local_chain, &[by_release, second].concat());
-            }
-            for port in network.ports.iter().filter(|port| port.service == *name) {
-                let (chains, protocol, service_port) = (port_chains(port), port.protocol, port.service_port);
-                let translate =
-                    |address| format!("meta l4proto {protocol} dnat ip to {address}:{service_port}");
-                for (chain, rules) in chains.iter().zip(both_levels(&chains[1], &translate)) {
-                    script += &replace_rules(chain, &rules);
-                }
-                if protocol == PortProtocol::Udp {
-                    let all = nodes
-                        .iter()
-                        .map(|(_, node)| node.address)
-                        .chain(addresses.clone());
-                    udp_destinations.insert(format!("--dport {}", port.port), all.collect());
-                    udp_destinations
-                        .extend(local.map(|local| (format!("--dst {}", local.address), addresses.clone())));
-                }
-            }
-        }
-    }
-    BackendRules {
-        script,
-        udp_destinations,
-    }
-}
-
-/// Returns the addresses of the ready instances. If there are none, falls back to the draining instances, then to
-/// the running ones, and then to all `addresses`, which are indexed by instance number.
-pub(super) fn select_backends(addresses: &[Ipv4Addr], states: &[ServiceInstanceStatus]) -> Vec<Ipv4Addr> {
-    use ServiceInstancePhase::{Restarting, Stopping, Waiting};
-    let rank = |number: u32| match states.iter().find(|status| status.number == number) {
-        Some(status) if status.is_ready() => 0,
-        Some(status) => match status.state {
-            ReportedInstancePhase::Reported(Stopping) => 1,
-            ReportedInstancePhase::Reported(Waiting | Restarting) => 3,
-            _ => 2,
-        },
-        None => 3,
-    };
-    let ranked = || {
-        (0..)
-            .zip(addresses)
-            .map(|(number, address)| (rank(number), *address))
-    };
-    let best = ranked().map(|(rank, _)| rank).min();
-    ranked()
-        .filter(|(rank, _)| Some(*rank) == best)
-        .map(|(_, address)| address)
-        .collect()
 }

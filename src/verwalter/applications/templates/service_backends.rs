@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use super::has_all_interfaces;
+use super::load_balancer::{self, BackendRules};
 use super::port_forwarding::UdpFlowResetter;
-use super::ruleset::BackendRules;
 use super::topology::{NetworkTopology, SavedNetworkState};
-use super::{has_all_interfaces, ruleset};
 use crate::cluster::ClockReading;
 use crate::sys::fs::{lock, FileLock};
 use crate::sys::handover;
@@ -30,7 +30,7 @@ const VERIFY_INTERVAL: Duration = Duration::from_secs(15);
 /// the forwarding check finds a missing table sooner.
 const REAPPLY_INTERVAL: Duration = Duration::from_secs(120);
 
-/// Updates the `service-ADDRESS` and `instances-ADDRESS` chains of the table that the network role has loaded.
+/// Updates the load balancer's chains in the table that the network role has loaded.
 pub struct ServiceBackendUpdater {
     storage: PathBuf,
     dry_run: bool,
@@ -174,7 +174,7 @@ impl ServiceBackendUpdater {
         let BackendRules {
             script,
             udp_destinations,
-        } = ruleset::backends(
+        } = load_balancer::backends(
             &saved.topology,
             &self.lithos.poll(|_| true, now),
             &self.avoided_nodes,

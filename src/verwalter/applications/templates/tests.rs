@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use serde_json::{from_value, json, Value};
 
 use super::caddy::{self, CaddyfileOrigin};
+use super::load_balancer;
 use super::ruleset::{self, HostFirewallFacts};
 use super::topology::{NetworkTopology, SavedNetworkState};
 use super::{application, interfaces, BuiltinTemplate};
@@ -193,7 +194,7 @@ fn backends_are_the_ready_instances_with_fallbacks() {
             ..ServiceInstanceStatus::default()
         };
         let statuses: Vec<_> = (0..).zip(states).map(status).collect();
-        let selected = ruleset::select_backends(&addresses, &statuses);
+        let selected = load_balancer::select_backends(&addresses, &statuses);
         let numbers: Vec<u8> = selected.iter().map(|address| address.octets()[3]).collect();
         assert_eq!(numbers, expected, "{states:?}");
     }
@@ -214,7 +215,7 @@ fn nodes_share_connections_by_weight() {
 }
 
 #[test]
-fn an_unreachable_node_keeps_only_the_services_that_no_other_node_has() {
+fn connections_to_an_unreachable_node_are_reset_once_its_tunnel_fails_or_the_service_moves() {
     let mut variables = variables();
     variables["members"]["gamma"]["is_unreachable"] = true.into();
     let script = table("alpha", &variables);
@@ -222,10 +223,19 @@ fn an_unreachable_node_keeps_only_the_services_that_no_other_node_has() {
         rules(&script, "service-10.201.0.2").last(),
         Some(&"dnat ip to 10.201.2.10")
     );
-    assert_eq!(
-        rules(&script, "routable")[0],
-        "ct direction original ip daddr 10.201.3.0/24 ip daddr != 10.201.3.20 goto refuse"
-    );
+    let prefix = "ct direction original ip daddr 10.201.3.0/24 ip daddr != 10.201.3.1";
+    let keeps_both = format!("{prefix} ip daddr != 10.201.3.10 ip daddr != 10.201.3.20 goto refuse");
+    assert_eq!(rules(&script, "routable")[0], keeps_both);
+
+    let keeps_database = format!("{prefix} ip daddr != 10.201.3.20 goto refuse");
+    let topology = topology("alpha", &variables).unwrap();
+    assert!(topology.tunnel_targets().contains_key("gamma"));
+    let script = load_balancer::backends(&topology, &InstancesByRole::new(), &["gamma".into()].into()).script;
+    assert_eq!(rules(&script, "routable")[0], keeps_database);
+
+    let web_nodes = &mut variables["networks"]["shop"]["services"]["web"]["nodes"];
+    web_nodes.as_object_mut().unwrap().remove("gamma");
+    assert_eq!(rules(&table("alpha", &variables), "routable")[0], keeps_database);
 }
 
 #[test]
@@ -233,7 +243,7 @@ fn a_node_with_a_broken_tunnel_gets_only_the_connections_that_no_other_node_can_
     let topology = topology("alpha", &variables()).unwrap();
     let addresses = Vec::from_iter(topology.tunnel_targets().values().map(Ipv4Addr::to_string));
     assert_eq!(addresses, ["10.201.2.1", "10.201.3.1"]);
-    let script = ruleset::backends(&topology, &InstancesByRole::new(), &["gamma".into()].into()).script;
+    let script = load_balancer::backends(&topology, &InstancesByRole::new(), &["gamma".into()].into()).script;
     assert_eq!(
         rules(&script, "service-10.201.0.2"),
         [

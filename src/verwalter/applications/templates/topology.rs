@@ -131,16 +131,12 @@ impl NetworkTopology {
             .collect()
     }
 
-    /// Returns an address inside the tunnel for each other node that has instances. The nodes that the leader
-    /// cannot reach are omitted, because this node's own rules refuse packets to them.
+    /// Returns an address inside the tunnel for each other node that has instances.
     pub fn tunnel_targets(&self) -> BTreeMap<String, Ipv4Addr> {
         let mut targets = BTreeMap::new();
         for (_, subnet, network) in self.networks() {
             for name in network.services.values().flat_map(|service| service.nodes.keys()) {
-                if let Some(member) = self
-                    .member(name)
-                    .filter(|member| !member.is_unreachable && *name != self.node)
-                {
+                if let Some(member) = self.member(name).filter(|_| *name != self.node) {
                     targets
                         .entry(name.clone())
                         .or_insert(subnet.address(member.number, 1));
@@ -148,6 +144,11 @@ impl NetworkTopology {
             }
         }
         targets
+    }
+
+    /// Returns whether the leader has lost contact with the daemon on `node`.
+    pub fn is_unreachable(&self, node: &str) -> bool {
+        self.member(node).is_none_or(|member| member.is_unreachable)
     }
 
     pub fn has_peer_in(&self, network: IpSubnet) -> bool {
