@@ -18,12 +18,12 @@ SH
     cluster_set_up alpha
     [ "$(exposed_ports alpha)" = 'tcp/22 tcp/80' ]
     cluster_set_up beta gamma
-    application_create shop --data gamma
+    # A script from before the encrypted transport names the node without a scheme.
+    application_create shop --data gamma --to alpha
     marker=marker-$(openssl rand -hex 8)
     release "$marker"
     within 60 serves "$marker"
     prints "worker $marker started" shop _logs worker
-    # A script from before the encrypted transport names the node without a scheme.
     prints "$marker" workstation verwalter app logs shop worker --to alpha --key "$CLUSTER/home/.config/verwalter/owner"
 
     background verwalter console --no-browser

@@ -69,14 +69,24 @@ impl ClusterInventory {
     }
 
     pub fn addresses(&self) -> Vec<String> {
-        let address = |node: &InventoryNode| {
-            if self.deploy_over_ssh {
-                ssh_destination(&node.ssh)
-            } else {
-                node.address.clone()
-            }
-        };
-        self.nodes.iter().map(address).collect()
+        self.nodes.iter().map(|node| self.destination(node)).collect()
+    }
+
+    /// Returns the destinations of the nodes at these plain addresses, or `None` if any address is unknown.
+    pub fn destinations_of(&self, addresses: &[String]) -> Option<Vec<String>> {
+        let node_at = |address: &String| self.nodes.iter().find(|node| node.address == *address);
+        addresses
+            .iter()
+            .map(|address| Some(self.destination(node_at(address)?)))
+            .collect()
+    }
+
+    fn destination(&self, node: &InventoryNode) -> String {
+        if self.deploy_over_ssh {
+            ssh_destination(&node.ssh)
+        } else {
+            node.address.clone()
+        }
     }
 
     /// Uses the key file at `path`. It is recorded relative to the home directory, if possible.
@@ -130,6 +140,11 @@ pub fn known_clusters() -> BTreeMap<String, PathBuf> {
         .collect()
 }
 
+/// Returns the `known_hosts` file of a cluster directory, if it has one.
+pub fn pinned_host_keys(directory: &Path) -> Option<PathBuf> {
+    Some(directory.join("known_hosts")).filter(|path| path.exists())
+}
+
 /// Connects to the nodes that `--to` names. Plain addresses of a known cluster that uses SSH stand for their SSH
 /// destinations, so that scripts from before the encrypted transport also work with a new cluster.
 pub fn connect(
@@ -138,21 +153,15 @@ pub fn connect(
     known_hosts: Option<&Path>,
 ) -> Result<ClusterConnection, String> {
     let matches = Vec::from_iter(known_clusters().into_values().filter_map(|directory| {
-        let mut inventory = ClusterInventory::read(&directory).ok()?;
-        let node_at = |address: &String| {
-            inventory
-                .nodes
-                .iter()
-                .find(|node| node.address == *address)
-                .cloned()
-        };
-        inventory.nodes = destinations.iter().map(node_at).collect::<Option<_>>()?;
-        Some((inventory, directory.join("known_hosts")))
+        let inventory = ClusterInventory::read(&directory).ok()?;
+        Some((
+            inventory.destinations_of(destinations)?,
+            pinned_host_keys(&directory),
+        ))
     }));
     match matches.as_slice() {
-        [(inventory, pinned_keys)] if inventory.deploy_over_ssh => {
-            let pinned_keys = pinned_keys.exists().then_some(pinned_keys.as_path());
-            ClusterConnection::open(&inventory.addresses(), key_file, known_hosts.or(pinned_keys))
+        [(translated, pinned_keys)] if translated != destinations => {
+            ClusterConnection::open(translated, key_file, known_hosts.or(pinned_keys.as_deref()))
         }
         _ => ClusterConnection::open(destinations, key_file, known_hosts),
     }

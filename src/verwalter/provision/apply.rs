@@ -24,7 +24,7 @@ use crate::verwalter::distribution::listing;
 use crate::verwalter::distribution::manifest::CONFIGURATION;
 use crate::verwalter::distribution::messages::DeployPreflightResponse;
 use crate::verwalter::distribution::revisions::ConfigListings;
-use crate::verwalter::inventory::{known_clusters, ClusterInventory};
+use crate::verwalter::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
 use crate::verwalter::transport::ClusterConnection;
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -70,7 +70,7 @@ impl OwnedCluster {
     }
 
     pub fn known_hosts(&self) -> Option<PathBuf> {
-        Some(self.directory.join("known_hosts")).filter(|path| path.exists())
+        pinned_host_keys(&self.directory)
     }
 
     /// Returns the connection that all steps of the command share.

@@ -105,7 +105,8 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
         cluster.inventory.set_owner_key(path)?;
     }
     if parsed.has(NewApplicationOption::To) {
-        cluster.destinations = parsed.values(NewApplicationOption::To);
+        let addresses = parsed.values(NewApplicationOption::To);
+        cluster.destinations = cluster.inventory.destinations_of(&addresses).unwrap_or(addresses);
     }
     let (directory, inventory) = (&cluster.directory, &cluster.inventory);
     parse_directory(&directory.join(SANDBOXES_DIR))?;

@@ -28,7 +28,7 @@ use crate::cluster::subnet::{is_public, IpSubnet};
 use crate::cluster::KEY_FILE;
 use crate::secrets::openssh;
 use crate::verwalter::ctl::setup::OPTIONS_FILE;
-use crate::verwalter::inventory::ClusterInventory;
+use crate::verwalter::inventory::{pinned_host_keys, ClusterInventory};
 use crate::verwalter::mesh::MemberList;
 use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use crate::verwalter::transport::ClusterConnection;
@@ -571,7 +571,7 @@ impl ClusterSetup {
 }
 
 fn check_client(inventory: &ClusterInventory, directory: &Path) -> Result<(), String> {
-    let known_hosts = Some(directory.join("known_hosts")).filter(|path| path.exists());
+    let known_hosts = pinned_host_keys(directory);
     let connection = ClusterConnection::open(
         &inventory.addresses(),
         &inventory.owner_key_path()?,
