@@ -92,6 +92,15 @@ workstation_drop_root() {
 
 workstation() { "$CLUSTER/workstation/run" "$@"; }
 
+# workstation_build CONTAINER: builds in the host's network, because only that network reaches the package mirrors.
+workstation_build() {
+    local name settings=()
+    for name in SSL_CERT_FILE SSL_CERT_DIR http_proxy https_proxy no_proxy PIP_INDEX_URL; do
+        [ -z "${!name:-}" ] || settings+=("$name=${!name}")
+    done
+    "$CLUSTER/workstation/enter" env -u CURL_CA_BUNDLE "${settings[@]}" vagga _build "$1"
+}
+
 # self_signed_certificate NAME [OPENSSL_OPTION…]
 self_signed_certificate() {
     mkdir -p "$CLUSTER/ca"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Runs the deployment tutorial and the operations guides that continue it, with the Django shop of examples/.
+# Runs the deployment tutorial and the operations guides that continue it, with the Django shop of examples/, as an ordinary user.
 # bats file_tags=root,young,network,long
 load shop
 export SITE_BACKUPS=1
@@ -16,8 +16,8 @@ teardown() {
     mkdir -p "$home/orchestration/examples"
     cp -r "$VAGGA_BATS/../examples/shop" "$home/orchestration/examples/"
     cd "$home/orchestration/examples/shop"
-    # Only the host's network reaches the package mirrors.
-    for container in shop postgres redis; do HOME=$home vagga _build "$container"; done
+    workstation_drop_root
+    for container in shop postgres redis; do workstation_build "$container"; done
 
     # Each command gets a new shell. The reader is in the home directory until the project exists.
     echo 'cd ~/shop 2>/dev/null || cd' >"$CLUSTER/bash-env"

@@ -22,9 +22,6 @@ teardown() {
     cluster_destroy
 }
 
-# Only the host's network reaches the package mirrors.
-build() { "$CLUSTER/workstation/enter" env ${http_proxy:+"http_proxy=$http_proxy"} vagga _build "$1"; }
-
 # browse PATH [CURL_OPTION…]
 browse() { https alpha "https://shop.example.com/$1" --max-time 120 --cookie "$CLUSTER/cookies" --cookie-jar "$CLUSTER/cookies" "${@:2}"; }
 
@@ -35,7 +32,7 @@ has_upload() {
 
 @test "WordPress keeps its login and an upload across a release, a restart and a power failure" {
     workstation sh -c 'git init -q && vagga _import && git add . && git commit -qm "Add the blog"'
-    for container in db wordpress; do build "$container"; done
+    for container in db wordpress; do workstation_build "$container"; done
 
     run ! shop _deploy
     hints=$(grep -oE 'vagga --on shop _secret [A-Z_ ]+' <<<"$output")
