@@ -173,6 +173,17 @@ hold_in_last_pass() { wrap_rsync "$1" "case \$* in *--delete*) exit; esac; $HOLD
 }
 
 # bats test_tags=long
+@test "an outage that ends together with the check of a repository is not reported as damage" {
+    install -m 755 /dev/stdin "$CLUSTER/$node/local/bin/restic" <<'SH'
+#!/bin/sh
+case " $* " in *' --read-data '*) rm "$0"; exec unshare --net /usr/bin/restic "$@" ;; esac
+exec /usr/bin/restic "$@"
+SH
+    shop _backup --check
+    [ ! -e "$CLUSTER/$node/local/bin/restic" ]
+}
+
+# bats test_tags=long
 @test "a damaged or full repository raises an alert, and the other copy serves a restore" {
     write_row intact
     shop _backup

@@ -68,6 +68,24 @@ impl BackupRun {
         }
     }
 
+    /// Returns the error of `restic check`, if any. Fails if the repository is unreachable, which is no evidence of
+    /// damage. The next upload reports a lasting outage.
+    fn run_check(
+        &self,
+        repository: &ResticRepository,
+        scope: &str,
+        check: ProgressCheck,
+    ) -> Result<Option<String>, String> {
+        let error = self.run_restic(repository, &["check", "--quiet", scope], check)?;
+        if error.is_some() {
+            let name = &repository.destination;
+            repository
+                .query(&["--no-lock", "cat", "config"])
+                .map_err(|reason| format!("cannot check the repository on {name}: {reason}"))?;
+        }
+        Ok(error)
+    }
+
     fn check_repository(
         &mut self,
         repository: &ResticRepository,
@@ -99,13 +117,10 @@ impl BackupRun {
         {
             return Ok(());
         }
-        let error = self.run_restic(repository, &["check", "--quiet", &scope], check)?;
-        if let Some(reason) = error
-            .as_ref()
-            .and_then(|_| repository.query(&["--no-lock", "cat", "config"]).err())
-        {
-            // A lost connection is no evidence of damage. The next upload reports it if it lasts.
-            return Err(format!("cannot check the repository on {name}: {reason}"));
+        let mut error = self.run_check(repository, &scope, check)?;
+        if error.is_some() {
+            // The connection may have been lost only during the first attempt. Damage also fails the second one.
+            error = self.run_check(repository, &scope, check)?;
         }
         let application = &self.directory.application;
         let state = self.state.destinations.entry(name.clone()).or_default();
