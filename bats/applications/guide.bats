@@ -18,9 +18,12 @@ teardown() {
     cd "$home/orchestration/examples/shop"
     workstation_drop_root
     for container in shop postgres redis; do workstation_build "$container"; done
+    mkdir "$home/shop"
+    chown --reference "$home" "$home/shop"
+    mv .vagga "$home/shop/"
 
     # Each command gets a new shell. The reader is in the home directory until the project exists.
-    echo 'cd ~/shop 2>/dev/null || cd' >"$CLUSTER/bash-env"
+    echo 'if [ -e ~/shop/vagga.yaml ]; then cd ~/shop; else cd; fi' >"$CLUSTER/bash-env"
     run workstation env BASH_ENV="$CLUSTER/bash-env" TEST_TIMEOUT_SCALE="${TEST_TIMEOUT_SCALE:-1}" \
         "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/getting-started/deploy.md \
         "$VAGGA_DOCS"/operations/{rolling-updates,secrets,logs,jobs,scaling,backups,deploy-keys,staging}.md
