@@ -72,7 +72,7 @@ impl GossipStateMachine {
         self.next_tick = now.monotonic + TICK_INTERVAL;
         self.ticks += 1;
         self.pong_budget = MAX_PONGS_PER_TICK;
-        if self.ticks % EXPIRY_INTERVAL_TICKS == 0 {
+        if self.ticks.is_multiple_of(EXPIRY_INTERVAL_TICKS) {
             self.peers.remove_expired(now.monotonic);
         }
         let mut unverified_probes: BTreeMap<IpAddr, usize> = BTreeMap::new();

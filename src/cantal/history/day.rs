@@ -147,7 +147,7 @@ impl DownsampledDayHistory {
         }
         let oldest = self.bucket + 1 - self.times.len() as u64;
         self.series.retain(|_, series| series.last_bucket >= oldest);
-        if self.bucket % 64 == 0 {
+        if self.bucket.is_multiple_of(64) {
             for series in self.series.values_mut() {
                 let count = series.samples.first().map_or(0, CompressedMetricSamples::count);
                 series.drop_oldest((oldest + count).saturating_sub(series.last_bucket + 1));

@@ -189,7 +189,7 @@ impl MetricHistory {
         // Check the limit on the number of series only on every fourth scan. If all series still receive
         // samples, eviction cannot remove any, and trying it on every scan would waste time.
         if self.memory_bytes() > self.limits.max_bytes
-            || (self.scan_number % 4 == 0 && !self.has_spare_capacity())
+            || (self.scan_number.is_multiple_of(4) && !self.has_spare_capacity())
         {
             self.evict();
         }

@@ -356,7 +356,7 @@ fn saved_history_loads_completely_or_not_at_all() {
     let file = dir.0.join("history");
     let record = |history: &mut MetricHistory, pass: u64| {
         history.record(&[("metric", "count")], MetricValue::Counter(pass * 10));
-        if pass % 2 == 0 {
+        if pass.is_multiple_of(2) {
             history.record(&[("metric", "load")], MetricValue::Float(pass as f64 / 7.0));
         }
     };

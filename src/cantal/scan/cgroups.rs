@@ -313,7 +313,7 @@ impl CgroupCollector {
             // The cgroup's last process may have been OOM-killed, and only one of the skipped files reports
             // that.
             let mut read_all = group.last_seen_scan != scan_number
-                || (scan_number + index as u64) % SLOW_READ_INTERVAL_SCANS == 0;
+                || (scan_number + index as u64).is_multiple_of(SLOW_READ_INTERVAL_SCANS);
             for file in &mut group.files {
                 let is_new = file.metrics.iter().all(|(.., value)| value.is_none());
                 let is_stat = file.path.ends_with("memory.stat");

@@ -276,7 +276,7 @@ fn files_that_change_during_reads_yield_consistent_values() {
         }
         // Pause occasionally, so that the reader has time to read the files.
         std::thread::sleep(Duration::from_micros(number % 8 * 100));
-        if number % 3 == 0 {
+        if number.is_multiple_of(3) {
             std::fs::remove_file(with_suffix(&prefix, ".values")).unwrap();
         }
     };

@@ -84,7 +84,8 @@ impl ProcFileReader {
             let text = file.read_all(buffer);
             // Close an unreadable file, so that the next search for missing files opens it again. The kernel
             // module that provides the file may have been reloaded.
-            text.map(|text| visit(source, text)).is_ok() || scan_number % DISCOVERY_INTERVAL_SCANS != 0
+            text.map(|text| visit(source, text)).is_ok()
+                || !scan_number.is_multiple_of(DISCOVERY_INTERVAL_SCANS)
         });
         let error = fuse_files.last_error.as_ref().filter(|_| !was_failing)?;
         let names: Vec<&str> = fuse_files.sources.iter().map(|(name, _)| *name).collect();

@@ -131,7 +131,7 @@ impl ProcessMetricCollector {
         // Check every tracked process, even those missing from `pids`, because listing `/proc` is not atomic.
         let (mut exited, missed) = (BTreeMap::new(), &mut self.exited_usage);
         self.tracked.retain(|pid, tracked| {
-            let is_due = (scan_number + u64::from(*pid)) % SLEEPING_INTERVAL_SCANS == 0;
+            let is_due = (scan_number + u64::from(*pid)).is_multiple_of(SLEEPING_INTERVAL_SCANS);
             let has_slept = tracked.has_slept(buffer);
             tracked.has_run |= !has_slept;
             tracked.update_exec_state(proc, has_slept, has_spare_fds, buffer);
@@ -159,7 +159,7 @@ impl ProcessMetricCollector {
         self.track_new(proc, pids);
         for (pid, tracked) in &mut self.tracked {
             tracked.scan_count += 1;
-            let details_due = (scan_number + u64::from(*pid)) % DETAIL_INTERVAL_SCANS == 0;
+            let details_due = (scan_number + u64::from(*pid)).is_multiple_of(DETAIL_INTERVAL_SCANS);
             tracked.refresh_details &= !tracked.is_unchanged;
             tracked.refresh_details |= tracked.scan_count <= NEW_PROCESS_SCANS || details_due;
             tracked.subtract_children_io();

@@ -55,7 +55,7 @@ impl FreezeMonitor<'_> {
     fn check(&mut self) -> io::Result<()> {
         self.steps += 1;
         match self.is_frozen {
-            Some(is_frozen) if self.steps % STEPS_PER_FREEZE_CHECK == 0 && !is_frozen() => {
+            Some(is_frozen) if self.steps.is_multiple_of(STEPS_PER_FREEZE_CHECK) && !is_frozen() => {
                 Err(io::Error::other("the freeze ended early; try again"))
             }
             _ => Ok(()),

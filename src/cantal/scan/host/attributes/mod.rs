@@ -106,8 +106,8 @@ impl SysfsCollector {
             if pending_since.is_some_and(|since| scan_number > since + READ_INTERVAL_SCANS) {
                 device.clear_values();
             }
-            let is_due =
-                next == 0 || (scan_number >= next && (scan_number + index as u64) % READ_INTERVAL_SCANS == 0);
+            let is_due = next == 0
+                || (scan_number >= next && (scan_number + index as u64).is_multiple_of(READ_INTERVAL_SCANS));
             if pending_since.is_some() || !is_due {
                 continue;
             }

@@ -222,7 +222,7 @@ fn simulate(seed: u64, fault: Option<Fault>) -> Verdict {
         cluster: SimulatedCluster::new(fault),
         random: SeededRng::new(seed),
         database_format: 1,
-        has_uploads: seed % 4 == 0,
+        has_uploads: seed.is_multiple_of(4),
     };
     let verdict = (0..EVENTS_PER_SCENARIO)
         .try_for_each(|_| scenario.random_event())
