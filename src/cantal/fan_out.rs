@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use minicbor::data::Type;
 use serde_json::{json, Value as Json};
 
 use crate::cluster::{api_client, ClusterSecretKey};
@@ -295,7 +296,18 @@ const CBOR_VALUES_PREFIX: &[u8] = b"\xa1\x66values";
 fn extract_cbor_values(result: &NodeQueryResult) -> Option<&[u8]> {
     let bytes = result.as_ref().ok()?.strip_prefix(CBOR_VALUES_PREFIX)?;
     let mut decoder = minicbor::Decoder::new(bytes);
-    (decoder.skip().is_ok() && decoder.position() == bytes.len()).then_some(bytes)
+    // `skip` accepts misplaced break markers, so it only gets scalars. Agents send no indefinite lengths or tags.
+    let mut remaining_items: u64 = 1;
+    while remaining_items > 0 {
+        let nested_items = match decoder.datatype().ok()? {
+            Type::Array => decoder.array().ok()??,
+            Type::Map => decoder.map().ok()??.checked_mul(2)?,
+            Type::ArrayIndef | Type::MapIndef | Type::Break | Type::Tag => return None,
+            _ => decoder.skip().map(|()| 0).ok()?,
+        };
+        remaining_items = (remaining_items - 1).checked_add(nested_items)?;
+    }
+    (decoder.position() == bytes.len()).then_some(bytes)
 }
 
 /// Merges the CBOR results of all nodes into one map, keyed by machine ID, without re-encoding them.
@@ -327,6 +339,7 @@ mod tests {
                 entry("a", Ok(b"\xa1\x66values\xa1\x61q\x81\x19\x03\xe6".to_vec())),
                 entry("b", Err("it is silent".into())),
                 entry("c", Ok(b"\xa1\x66values\xa0".to_vec())),
+                entry("stray break", Ok(b"\xa1\x66values\x81\xff".to_vec())),
             ]
         };
         assert_eq!(merge_cbor(&all()), b"\xa2\x61a\xa1\x61q\x81\x19\x03\xe6\x61c\xa0");
