@@ -48,11 +48,10 @@ SH
         clients+=($!)
     done
     within 10 has_streams 6
-    daemon=$(on "$follower" cat /run/systemd/units/verwalter.pid)
-    on "$follower" kill -STOP "$daemon"
+    signal_unit "$follower" STOP verwalter
     within 10 has_unreachable_peer "$entry"
     sleep 0.5
-    on "$follower" kill -CONT "$daemon"
+    signal_unit "$follower" CONT verwalter
     for client in "${clients[@]}"; do wait "$client"; done
     [ "$(cat "$CLUSTER"/stream.* | wc -l)" -eq 900 ]
 }
