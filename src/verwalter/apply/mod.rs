@@ -278,6 +278,13 @@ impl ScheduleApplier {
         self.queue.force_all(now);
     }
 
+    /// Retries the failed roles without waiting for their backoff, and resets their failure counts.
+    pub fn retry_failed(&mut self, now: MonotonicTime) {
+        for role in Vec::from_iter(self.failed().map(String::from)) {
+            self.queue.force_role(&role, now);
+        }
+    }
+
     /// Renders `role` again from the current schedule. Fails if the role is not scheduled on this node.
     pub fn render(&mut self, role: &str, now: MonotonicTime) -> Result<(), String> {
         self.variables(role)?;

@@ -253,6 +253,11 @@ impl ActiveScheduleManager {
         self.apply.force_render_all(now);
     }
 
+    /// Retries the failed roles without waiting for their backoff.
+    pub fn retry_failed(&mut self, now: MonotonicTime) {
+        self.apply.retry_failed(now);
+    }
+
     /// Renders one role according to the schedule. Fails if this node has no such role.
     pub fn render(&mut self, role: &str, now: MonotonicTime) -> Result<(), String> {
         self.apply.render(role, now)

@@ -190,7 +190,7 @@ impl ImageDistributionSupervisor {
         &mut self,
         (network, active_schedule, instances, scheduling): (
             &ClusterProtocolDriver,
-            &ActiveScheduleManager,
+            &mut ActiveScheduleManager,
             &InstanceHealthTracker,
             &SchedulerDriver,
         ),
@@ -242,6 +242,9 @@ impl ImageDistributionSupervisor {
                 scheduler.stats().succeeded,
                 now,
             ));
+            // The new files may repair a role without changing its template or variables, for example by adding
+            // its sandbox. Earlier failures must not count against them.
+            active_schedule.retry_failed(now);
         }
         if let Some(installed) = &mut self.configuration {
             has_changed |= installed.observe_scheduler(scheduler.stats().succeeded, scheduler.is_running());

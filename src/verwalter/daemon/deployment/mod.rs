@@ -55,7 +55,7 @@ impl VerwalterDaemon {
     pub fn update_distribution(&mut self, is_readable: bool, now: ClockReading) {
         let components = (
             &self.network,
-            &self.active_schedule,
+            &mut self.active_schedule,
             &self.instances,
             &self.scheduling,
         );
