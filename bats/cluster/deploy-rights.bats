@@ -27,6 +27,9 @@ empty() {
     printf 'key: %s\napplications: [shop]\n' "$(cat ci.pub)" > etc/keys/ci.yaml
 }
 
+# signal_daemon NODE SIGNAL. A stopped daemon cannot report changed files to its distribution process, which keeps running.
+signal_daemon() { on "$1" sh -c 'kill "-$0" "$(pgrep -ox verwalter)"' "$2"; }
+
 # All files of a machine are those of etc.
 alike() {
     local dir
@@ -212,6 +215,60 @@ alike() {
     [ "${lines[-1]}" = 'applied on 1 of 1 nodes' ]
     [ ! -e "$CLUSTER/alpha/srv/runs" ]
     run ! says alpha 'Role shop'
+}
+
+# bats test_tags=system
+@test "a configuration that changes only a sandbox repairs a failed role at once" {
+    empty alpha
+    carriers_start alpha
+    configure
+    run -0 spread image --version v1
+    took 60 runs "v1 $(image_of "$output")" alpha
+    echo 'grep -q allow-users /etc/lithos/sandboxes/shop.yaml && touch /srv/repaired' >> etc/templates/shop/v1/run.trm
+    run -11 configure
+    [[ $output == *'alpha: role shop fails: '* ]]
+
+    echo 'allow-users: [1]' >> etc/sandboxes/shop.yaml
+    run -0 configure
+    [ "${lines[-1]}" = 'applied on 1 of 1 nodes' ]
+    [ -e "$CLUSTER/alpha/srv/repaired" ]
+}
+
+# bats test_tags=system
+@test "an edit of accept.yaml applies to the next release that arrives from another node" {
+    empty alpha beta
+    carriers_start alpha beta
+    configure
+    took 60 alike beta
+    signal_daemon beta STOP
+    accept beta "$DIRECTORIES" 'free: 1000T'
+    echo 'allow-users: [1]' >> etc/sandboxes/shop.yaml
+    run configure --wait 3s
+    took 20 grep 'not enough disk space' "$CLUSTER/beta/log/verwalter.log"
+    run ! alike beta
+
+    accept beta "$DIRECTORIES"
+    echo 'allow-groups: [1]' >> etc/sandboxes/shop.yaml
+    configure --wait 0
+    took 20 alike beta
+}
+
+# bats test_tags=system
+@test "join copies an edit of accept.yaml that the daemon has not noticed yet" {
+    servers_empty "$VAGGA_SOURCE" alpha beta
+    servers_boot alpha beta
+    on alpha verwalter init --owner /dev/stdin < ops.pub
+    cp -p "$CLUSTER"/{alpha,beta}/etc/orchestration.key
+    signal_daemon alpha STOP
+    use_whole_disk alpha
+    on beta verwalter join alpha 3>&- &
+    local join=$!
+    # join requests the file from the distribution process, and then waits for the daemon.
+    is_waiting() { on beta ss -Htn dport = :8379 | grep ESTAB; }
+    took 20 is_waiting
+    signal_daemon alpha CONT
+    wait "$join"
+    cmp "$CLUSTER"/{alpha,beta}/etc/verwalter/accept.yaml
 }
 
 # bats test_tags=system

@@ -170,6 +170,9 @@ fn apply_response(
             .receive_announcement(serde_json::from_slice(body).map_err(|e| e.to_string())?),
         ImageTransferPeerRequest::Manifest(_, name) => {
             let release = SignedReleaseManifest::parse(&String::from_utf8_lossy(body))?;
+            // The daemon notices an edit of `accept.yaml` only after some seconds. The node that received the
+            // upload has already used its current rules.
+            process.reload_rules_and_keys();
             let is_forged = process
                 .rules
                 .find_signer(&release.manifest.key)

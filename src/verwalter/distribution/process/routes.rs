@@ -168,6 +168,8 @@ fn handle_peer_request(
             release.map(|release| release.text.clone().into_bytes())
         }
         (HttpMethod::Get, ["v1", "welcome"]) => {
+            // The new node keeps its copy, so the copy must include an edit that was made a moment ago.
+            process.reload_rules_and_keys();
             let welcome = ClusterJoinSettings {
                 node: process.settings.hostname.clone(),
                 cluster: process.settings.cluster.clone(),
