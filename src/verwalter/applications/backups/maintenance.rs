@@ -174,7 +174,10 @@ impl BackupRun {
             &Vec::from_iter(arguments.into_iter().chain(limit.as_deref())),
             check,
         )?;
-        let error = error.map(|reason| format!("cannot prune the repository on {name}: {reason}"));
+        let application = &self.directory.application;
+        let error = error.map(|reason| {
+            format!("cannot prune the repository on {name}; run `vagga --on {application} _backup --check` to try again. restic reports: {reason}")
+        });
         match (self.state.destinations.get_mut(name), error) {
             (Some(state), error) => state.prune_error = error,
             (None, Some(error)) => crate::report!("warning: {error}"),

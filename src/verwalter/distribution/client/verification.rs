@@ -128,11 +128,14 @@ impl DeployedConfigVerifier {
             if may_wait && !self.is_leader_old(status) {
                 return None;
             }
-            let old_leader =
-                "this needs release 0.11.0 on the leader and on the node that receives the upload";
+            let likely_reason = if old_nodes(status).next().is_some() {
+                "this needs release 0.11.0 on the leader and on the node that receives the upload"
+            } else {
+                "the leader has not reported its result; check `verwalter status`"
+            };
             return Some(unverified(
                 status,
-                status.no_leader_reason.as_deref().unwrap_or(old_leader),
+                status.no_leader_reason.as_deref().unwrap_or(likely_reason),
             ));
         };
         let may_wait = waited < APPLY_TIMEOUT && !is_timed_out;
@@ -340,6 +343,19 @@ mod tests {
             &status_with(|beta| beta.warnings.push("x".into())),
             Duration::ZERO,
             "warning: beta: x\nin force",
+            0,
+        );
+    }
+
+    #[test]
+    fn a_leader_that_sends_no_report_is_not_called_old() {
+        let mut status = status_with(|_| {});
+        status.nodes.remove("alpha");
+        assert_eq!(verdict(&status, Duration::ZERO), None);
+        assert_verdict(
+            &status,
+            LEADER_TIMEOUT,
+            "not verified: the leader has not reported",
             0,
         );
     }
