@@ -1,4 +1,6 @@
-//! Measures the CPU cost of an idle election, with three nodes that exchange real UDP packets over loopback.
+//! Counts the work of an idle election, with three nodes that exchange real UDP packets over loopback.
+//!
+//! The CPU time depends mostly on the host's cost of a wake-up. `benches/failover` measures it.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -14,10 +16,12 @@ use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId, SeededRng};
 use crate::sys::time::{MonotonicTime, UnixTime};
 use crate::verwalter::schedule::ScheduleIdentityStamp;
 
-/// Returns the CPU time of the current thread in nanoseconds. See proc_pid_schedstat(5).
-fn thread_cpu_time_ns() -> u64 {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
-    text.split(' ').next().unwrap().parse().unwrap()
+#[derive(Debug, Default)]
+struct IdleCost {
+    wakeups: usize,
+    sent_packets: usize,
+    sent_bytes: usize,
+    disk_writes: usize,
 }
 
 struct LoopbackElectionNode {
@@ -28,7 +32,7 @@ struct LoopbackElectionNode {
 }
 
 impl LoopbackElectionNode {
-    fn send(&self, message: ElectionMessage, to: &[MachineId]) {
+    fn send(&self, message: ElectionMessage, to: &[MachineId], cost: &mut IdleCost) {
         let stamp = ScheduleIdentityStamp {
             position: None,
             timestamp: UnixTime::from_millis(1),
@@ -47,13 +51,13 @@ impl LoopbackElectionNode {
             facts: Default::default(),
         });
         for address in to.iter().filter_map(|id| self.others.get(id)) {
-            self.socket.send_to(&bytes, address).unwrap();
+            cost.sent_bytes += self.socket.send_to(&bytes, address).unwrap();
+            cost.sent_packets += 1;
         }
     }
 
-    /// Runs the election for `duration`. Returns the final status and the CPU usage during the final `measured`
-    /// period, in nanoseconds per second.
-    fn run(&self, duration: Duration, measured: Duration) -> (ElectionStatus, u64) {
+    /// Runs the election for `duration`. Returns the final status and the cost of the final `measured` period.
+    fn run(&self, duration: Duration, measured: Duration) -> (ElectionStatus, IdleCost) {
         let clock = MonotonicTime::now;
         let end = clock() + duration;
         let settings = ElectionSettings {
@@ -71,12 +75,13 @@ impl LoopbackElectionNode {
         let mut filter = ElectionPacketFilter::new(self.codec.clone());
         let ids: Vec<_> = self.others.keys().copied().collect();
         let mut buffer = [0; MAX_PACKET_BYTES + 1];
-        let (mut actions, mut before) = (Vec::new(), None);
+        let (mut actions, mut cost) = (Vec::new(), IdleCost::default());
         election.step(ElectionEvent::Peers(&ids), clock(), &mut actions);
         while clock() < end {
-            if before.is_none() && clock() >= end - measured {
-                before = Some(thread_cpu_time_ns());
+            if clock() < end - measured {
+                cost = IdleCost::default();
             }
+            cost.wakeups += 1;
             let wait = election
                 .deadline()
                 .duration_since(clock())
@@ -93,23 +98,20 @@ impl LoopbackElectionNode {
             election.step(ElectionEvent::Timer, clock(), &mut actions);
             for action in actions.drain(..) {
                 match action {
-                    ElectionAction::Persist(_) => {}
-                    ElectionAction::Send(to, message) => self.send(message, &[to]),
-                    ElectionAction::Broadcast(message) => self.send(message, &ids),
+                    ElectionAction::Persist(_) => cost.disk_writes += 1,
+                    ElectionAction::Send(to, message) => self.send(message, &[to], &mut cost),
+                    ElectionAction::Broadcast(message) => self.send(message, &ids, &mut cost),
                 }
             }
         }
-        (
-            election.status(),
-            (thread_cpu_time_ns() - before.unwrap()) / measured.as_secs(),
-        )
+        (election.status(), cost)
     }
 }
 
-/// This test is ignored by default. Run it with `cargo test --release idle -- --ignored --nocapture`.
+/// This test is ignored by default. Run it with `cargo test --lib idle_nodes -- --ignored --nocapture`.
 #[test]
 #[ignore = "takes 20 s"]
-fn three_idle_nodes_use_less_than_half_a_millisecond_of_cpu_per_second() {
+fn idle_nodes_wake_up_only_for_heartbeats() {
     let sockets: Vec<_> = (0..3).map(|_| UdpSocket::bind("127.0.0.1:0").unwrap()).collect();
     let addresses: Vec<_> = sockets.iter().map(|s| s.local_addr().unwrap()).collect();
     let nodes = sockets
@@ -134,7 +136,18 @@ fn three_idle_nodes_use_less_than_half_a_millisecond_of_cpu_per_second() {
     let leaders = results.iter().filter(|(status, _)| status.is_leader).count();
     assert_eq!(leaders, 1);
     assert!(results.iter().all(|(status, _)| status.is_stable));
-    let each: Vec<_> = results.iter().map(|(_, ns)| ns / 1000).collect();
-    println!("µs of processor time a second, by machine: {each:?}");
-    assert!(each.iter().sum::<u64>() < 500, "{each:?}");
+    // Fifteen seconds contain 37.5 heartbeats, and one more can overlap each end of the period.
+    let heartbeats = 39;
+    for (status, cost) in results {
+        println!("{cost:?}");
+        // The leader wakes up for its timer and for two replies. A follower wakes up only to reply.
+        let (wakeups, packets) = if status.is_leader { (3, 2) } else { (1, 1) };
+        assert!(cost.wakeups <= wakeups * heartbeats, "{cost:?}");
+        assert!(
+            (1..=packets * heartbeats).contains(&cost.sent_packets),
+            "{cost:?}"
+        );
+        assert!(cost.sent_bytes <= 200 * cost.sent_packets, "{cost:?}");
+        assert_eq!(cost.disk_writes, 0);
+    }
 }
