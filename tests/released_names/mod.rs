@@ -64,7 +64,8 @@ impl ExposedNameSet {
         ExposedNameSet {
             kind: kind.into(),
             label: label.into(),
-            names: names.into_iter().collect(),
+            // Spaces separate the names in a list, so a name such as `rolled back` must be escaped.
+            names: names.into_iter().map(|name| name.replace(' ', "%20")).collect(),
         }
     }
 
@@ -216,6 +217,22 @@ fn every_released_name_still_exists() {
             missing.join("\n")
         );
     }
+}
+
+#[test]
+fn previous_release_is_recorded() {
+    let changelog = include_str!("../../CHANGELOG.md");
+    let mut versions = changelog.lines().filter_map(|line| line.strip_prefix("## "));
+    assert_eq!(
+        versions.next(),
+        Some(env!("CARGO_PKG_VERSION")),
+        "CHANGELOG.md must start with a section for the version in Cargo.toml"
+    );
+    let previous = versions.next().unwrap();
+    assert!(
+        fs::metadata(directory().join(format!("{previous}.txt"))).is_ok_and(|list| list.len() > 0),
+        "the names of {previous} are not recorded; run this test with RECORD_RELEASE={previous} on that release"
+    );
 }
 
 #[test]
