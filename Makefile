@@ -1,7 +1,7 @@
 # make · make demo · make demo-lithos · make demo-cluster · make demo-scheduler
 # make bench · make docs · make doc · make install · make uninstall
 # make deb · make dist
-# make test · make check · make test-system · make test-long
+# make debug · make test · make check · make test-system · make test-long
 #
 # The binaries are linked statically, so that one file runs on any Linux of the architecture and inside any
 # container root. They stay at a fixed address: a program that moves itself writes to a hundred pages before it begins,
@@ -34,8 +34,10 @@ endif
 PROFILE := release
 OUT     := $(TARGET)/$(HOST)/$(PROFILE)
 STATIC  := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static$(if $(CROSS_CPU), -C linker=$(CROSS_CC))"$(if $(CROSS_CPU), TARGET_CC=$(CROSS_CC))
-OPTIONS := --profile $(PROFILE) --locked --target $(HOST) --no-default-features
-CARGO   := $(STATIC) cargo build $(OPTIONS)
+CARGO   := $(STATIC) cargo build --profile $(PROFILE) --locked --target $(HOST) --package orchestration --no-default-features
+# The unit tests and the programs of `make test` share this unoptimized, incremental build.
+DEBUG_OUT   := $(TARGET)/$(HOST)/debug
+DEBUG_BUILD := $(STATIC) cargo build --locked --target $(HOST) --workspace --features "test-tools wasm"
 TOOLS   := vagga lithos cantal verwalter
 # Other names of verwalter.
 LINKS   := ctl render plan simulate
@@ -48,7 +50,7 @@ DESTDIR ?=
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1)
 
 .PHONY: deb-files dist dist-files install-docs install-files install-systemd install-sysv install-openrc
-.PHONY: lint all build $(TOOLS) links prepare newest demo demo-lithos demo-cluster demo-scheduler bench doc docs install uninstall deb clean
+.PHONY: lint all build debug test-executables $(TOOLS) links prepare newest demo demo-lithos demo-cluster demo-scheduler bench doc docs install uninstall deb clean
 .PHONY: test check test-system test-long test-rust test-bats test-vm test-arm
 
 all: build
@@ -60,7 +62,7 @@ cross-tools:
 build $(TOOLS): $(if $(CROSS_CPU),cross-tools)
 
 # One build for all tools compiles once what they share. With them comes the small program that only tests use, so that
-# `make test` need not build again.
+# `make test-system` need not build again.
 ALL     := $(TOOLS) test-tools
 # `make WASM=yes`: with schedulers in WebAssembly.
 WASM    ?=
@@ -78,6 +80,14 @@ $(TOOLS):
 	$(CARGO) --features "$(if $(ALONE),$@,$(ALL)) $(MORE)"
 	@$(MAKE) --no-print-directory links
 
+debug:
+	$(DEBUG_BUILD)
+	@$(MAKE) --no-print-directory links OUT=$(DEBUG_OUT)
+
+# Builds the Rust tests, and prints Cargo's messages, in which .ci/test finds the executables.
+test-executables:
+	@$(DEBUG_BUILD) --tests --message-format json-render-diagnostics
+
 # The other names of the programs that are there.
 links:
 	@[ ! -x $(OUT)/lithos ] || $(EMULATOR) $(OUT)/lithos --link >/dev/null
@@ -92,7 +102,8 @@ prepare:
 RUN_TESTS = VAGGA_BIN=$(abspath $(OUT)) CARGO_TARGET_DIR=$(abspath $(TARGET)) .ci/test
 
 test: NEEDS = test
-test: prepare build
+test test-bats: OUT := $(DEBUG_OUT)
+test: prepare
 	@$(RUN_TESTS) quick
 
 check lint: NEEDS = check
@@ -111,7 +122,7 @@ lint: prepare
 test-rust:
 	@$(RUN_TESTS) unit
 
-test-bats: build
+test-bats: debug
 	@VAGGA_BIN=$(abspath $(OUT)) bats/run --tier quick
 
 # Tests cgroup v2 and lithos_tree as PID 1 in emulated virtual machines. The emulator and the kernel are Debian packages, which are
@@ -127,7 +138,7 @@ test-arm: prepare
 
 # With the newest versions that Cargo.toml permits, which whoever installs without --locked gets.
 newest:
-	@rm -rf $(TARGET)/newest && mkdir -p $(TARGET)/newest && cp -r Cargo.toml src assets $(TARGET)/newest
+	@rm -rf $(TARGET)/newest && mkdir -p $(TARGET)/newest && cp -r Cargo.toml src tests assets packaging $(TARGET)/newest
 	cd $(TARGET)/newest && cargo check --target-dir .
 
 # They build what they need and show one line of progress; Ctrl-C ends them without an error.
@@ -149,10 +160,10 @@ docs:
 	mdbook build --dest-dir $(abspath $(TARGET))/book
 	@echo "Open $(abspath $(TARGET))/book/index.html"
 
-# The API documentation of the library, for contributors.
+# The API documentation of the crates, for contributors.
 doc: export RUSTDOCFLAGS = -D warnings
 doc:
-	cargo doc --locked --no-deps --lib
+	cargo doc --locked --no-deps --workspace --features "test-tools wasm" --document-private-items
 
 # The scripts and default files that adapt a host to an installation.
 HOST_DATA = $(DESTDIR)$(PREFIX)/share/orchestration

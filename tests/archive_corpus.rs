@@ -1,21 +1,17 @@
 //! Replays the corpora of the archive fuzz targets. No input may cause a panic or a write outside the target
 //! directory.
 
-#![cfg(feature = "vagga")]
-
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use orchestration::sys::path::ConfinedRootDir;
-use orchestration::vagga::archive::{
-    decompress, unpack_tar, unpack_zip, ArchiveEntryWriter, ArchiveUnpackOptions,
-};
-use orchestration::vagga::build::alpine::apk::ApkPackageFile;
-use orchestration::vagga::build::alpine::index;
-use orchestration::vagga::build::alpine::keys::ApkKeyring;
-use orchestration::vagga::build::debian::deb::DebPackageFile;
+use sys::path::ConfinedRootDir;
+use vagga::apk_index;
+use vagga::archive::{decompress, unpack_tar, unpack_zip, ArchiveEntryWriter, ArchiveUnpackOptions};
+use vagga::ApkKeyring;
+use vagga::ApkPackageFile;
+use vagga::DebPackageFile;
 
 /// Maximum number of decompressed bytes to read. Matches the fuzz targets.
 const MAX_UNPACKED_BYTES: u64 = 4 << 20;
@@ -100,7 +96,11 @@ fn replays_apk_corpus() {
         }
         let bytes = fs::read(path).unwrap();
         let keys = ApkKeyring::bundled("x86_64");
-        assert!(index::read(&bytes, Some(&keys)).is_err(), "{}", path.display());
-        let _ = index::read(&bytes, None);
+        assert!(
+            apk_index::read(&bytes, Some(&keys)).is_err(),
+            "{}",
+            path.display()
+        );
+        let _ = apk_index::read(&bytes, None);
     });
 }

@@ -1,7 +1,5 @@
 //! Replays the corpora of the HTTP fuzz targets, along with random mutations of them.
 
-#![cfg(feature = "cluster")]
-
 use std::path::Path;
 
 use proptest::prelude::*;

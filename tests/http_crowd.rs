@@ -1,21 +1,19 @@
 //! HTTP load tests: a thousand concurrent clients, descriptor exhaustion, and the number of system calls per
 //! request.
 
-#![cfg(feature = "cluster")]
-
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::resource::{getrlimit, setrlimit, Resource};
-use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, SockaddrStorage};
-use orchestration::http::{
+use cluster::http::{
     HttpClient, HttpLimits, HttpMethod, HttpResponse, HttpServer, HttpServerEvent, OutgoingHttpRequest,
 };
-use orchestration::sys::poller::{EpollEventBuffer, EpollPoller};
-use orchestration::sys::time::MonotonicTime;
+use nix::sys::resource::{getrlimit, setrlimit, Resource};
+use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, SockaddrStorage};
+use sys::poller::{EpollEventBuffer, EpollPoller};
+use sys::time::MonotonicTime;
 
 struct HttpTestHarness {
     poller: EpollPoller,
@@ -178,7 +176,7 @@ fn request_costs_three_syscalls_on_each_side() {
     let text = std::fs::read_to_string(&trace);
     let _ = std::fs::remove_file(&trace);
     let (Ok(run), Ok(text)) = (run, text) else {
-        return crate::skip::skip("strace is not installed");
+        return sys::testing::skip("strace is not installed");
     };
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout));
     let mut parts = text.split("getppid()");

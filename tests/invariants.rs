@@ -44,9 +44,9 @@ fn assert_only_exempt_files_match(allowlist: ExemptFiles, hint: &str, is_violati
 /// Source files that may write to the terminal directly. All other code must use `cli::output`, which
 /// prevents untrusted text from controlling the terminal.
 const DIRECT_OUTPUT_ALLOWLIST: ExemptFiles = &[
-    ("cli/output.rs", "the guard itself"),
+    ("common/cli/output.rs", "the guard itself"),
     (
-        "daemon/journal.rs",
+        "common/daemon/journal.rs",
         "a reader that has stopped does not hold up a daemon; its lines have no control characters",
     ),
     (
@@ -61,7 +61,7 @@ const DIRECT_OUTPUT_ALLOWLIST: ExemptFiles = &[
         "lithos/service/exec_streams.rs",
         "relays the terminal or the binary output of a program that the operator runs",
     ),
-    ("test_tools/refuse_syscalls.rs", "a program of the tests"),
+    ("sys/seccomp/refuse_syscalls.rs", "a program of the tests"),
     ("vagga/build/guest.rs", "the descriptor is the output of a step"),
     (
         "vagga/run/supervision/relay.rs",
@@ -200,10 +200,16 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "vagga/to_lithos/mod.rs",
         "a folder that is renamed when it is whole",
     ),
-    ("verwalter/apply/records.rs", "a mark without content"),
-    ("verwalter/applications/templates/network.rs", "the kernel's own"),
-    ("verwalter/render/run.rs", "in the folder for temporary files"),
-    ("verwalter/scheduler/worker/confinement.rs", "the kernel's own"),
+    ("verwalter/node/apply/records.rs", "a mark without content"),
+    ("verwalter/node/builtin_templates/network.rs", "the kernel's own"),
+    (
+        "verwalter/node/render/run.rs",
+        "in the folder for temporary files",
+    ),
+    (
+        "verwalter/node/scheduler/worker/confinement.rs",
+        "the kernel's own",
+    ),
 ];
 
 #[test]
@@ -215,13 +221,21 @@ fn files_are_replaced_atomically() {
     });
 }
 
+/// The test helpers are always compiled, because `cfg(test)` does not reach another crate.
+#[test]
+fn programs_do_not_use_test_helpers() {
+    assert_only_exempt_files_match(&[], "use test helpers and sample keys only in tests", |line| {
+        line.contains("testing::") || line.contains("secrets::samples")
+    });
+}
+
 /// The web UIs of cantal and verwalter display untrusted strings, so their scripts must not interpret strings
 /// as HTML or code.
 #[test]
 fn web_ui_scripts_avoid_html_injection_sinks() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut script_count = 0;
-    for dir in ["http/page", "cantal/page", "verwalter/daemon/page"] {
+    for dir in ["cluster/http/page", "cantal/page", "verwalter/node/daemon/web_ui"] {
         for entry in std::fs::read_dir(root.join(dir)).unwrap() {
             let path = entry.unwrap().path();
             if path.extension().is_none_or(|extension| extension != "js") {

@@ -1,10 +1,10 @@
-//! Tests that span several modules, or that check the source text and the manual.
+//! Tests that span several crates, or that check the source text and the manual.
 //!
-//! They are compiled into the library's test executable. As separate Cargo targets, they would need a second
-//! compilation of the whole library.
+//! They form one executable, because each further one would link all tools again.
 
 mod archive_corpus;
 mod config;
+mod contributor_guides;
 mod http_corpus;
 mod http_crowd;
 mod invariants;

@@ -1,20 +1,13 @@
 //! Checks that the generated tables in the manual's reference pages match the source.
 //!
 //! Each table follows a comment: `<!-- keys: … -->`, `<!-- commands: … -->` or `<!-- options: PROGRAM -->`.
-//! `UPDATE_DOCS=1 cargo test --lib reference_pages` regenerates the tables.
-
-#![cfg(all(
-    feature = "vagga",
-    feature = "lithos",
-    feature = "cantal",
-    feature = "verwalter"
-))]
+//! `UPDATE_DOCS=1 cargo test --test integration reference_pages` regenerates the tables.
 
 use std::fs;
 use std::path::Path;
 
-use orchestration::config::reference::{key_rows, tag_rows, TABLE_HEADER};
-use orchestration::config::{ConfigKeySchema, ConfigValueSchema, YamlTagSchema};
+use common::config::reference::{key_rows, tag_rows, TABLE_HEADER};
+use common::config::{ConfigKeySchema, ConfigValueSchema, YamlTagSchema};
 
 const KEYS_MARKER: &str = "<!-- keys: ";
 
@@ -33,19 +26,19 @@ struct ReferencePage {
 }
 
 fn pages() -> impl Iterator<Item = &'static ReferencePage> {
-    vagga::PAGES.iter().chain(lithos::PAGES)
+    vagga_pages::PAGES.iter().chain(lithos_pages::PAGES)
 }
 
-mod vagga {
+mod vagga_pages {
     use super::{KeyTable, ReferencePage};
-    use orchestration::config::keys::{split, HasConfigSchema};
-    use orchestration::vagga::application::deploy_file::ApplicationDeployConfig;
-    use orchestration::vagga::config::command::{CapsuleCommandConfig, CommonCommandOptions};
-    use orchestration::vagga::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
-    use orchestration::vagga::config::{
+    use common::config::keys::{split, HasConfigSchema};
+    use vagga::config::command::{CapsuleCommandConfig, CommonCommandOptions};
+    use vagga::config::settings::{KEY_GROUPS, USER_ONLY_KEYS};
+    use vagga::config::{
         ContainerCommandConfig, ProjectConfig, ServiceGroupConfig, SetupStep, VaggaContainerConfig,
         VaggaVolumeConfig,
     };
+    use vagga::ApplicationDeployConfig;
 
     pub const PAGES: &[ReferencePage] = &[
         ReferencePage {
@@ -91,16 +84,16 @@ mod vagga {
     }
 }
 
-mod lithos {
+mod lithos_pages {
     use super::{KeyTable, ReferencePage};
-    use orchestration::config::keys::HasConfigSchema;
-    use orchestration::config::reference::dashed;
-    use orchestration::lithos::config::rlimits::RlimitConfig;
-    use orchestration::lithos::config::{
+    use common::config::keys::HasConfigSchema;
+    use common::config::reference::dashed;
+    use common::lithos_config::sites::SiteConfig;
+    use lithos::config::rlimits::RlimitConfig;
+    use lithos::config::{
         ConfiguredProcess, IdMappingConfig, IoRateLimits, LithosContainerConfig, LithosMasterConfig,
         LithosVolumeConfig, SandboxConfig, TcpPortConfig, TemplateVariableType,
     };
-    use orchestration::lithos_config::sites::SiteConfig;
 
     pub const PAGES: &[ReferencePage] = &[ReferencePage {
         name: "lithos-files.md",
@@ -193,7 +186,7 @@ fn check_page(name: &str, marker: &str, tables: &dyn Fn(&str) -> String) {
         .find(|(actual_line, expected_line)| actual_line != expected_line);
     assert!(
         current == expected,
-        "{name} differs from the code, regenerate it with `UPDATE_DOCS=1 cargo test --lib reference_pages`: {differs:?}",
+        "{name} differs from the code, regenerate it with `UPDATE_DOCS=1 cargo test --test integration reference_pages`: {differs:?}",
     );
 }
 
@@ -210,8 +203,8 @@ fn key_tables_match_the_code() {
 #[test]
 fn every_option_is_in_the_reference() {
     for (page, programs) in [
-        ("cantal-cli.md", orchestration::cantal::reference()),
-        ("verwalter-cli.md", orchestration::verwalter::reference()),
+        ("cantal-cli.md", cantal::reference()),
+        ("verwalter-cli.md", verwalter_commands::reference()),
     ] {
         let shown = std::cell::Cell::new(0);
         check_page(page, "<!-- options: ", &|program| {
@@ -228,11 +221,11 @@ fn every_builtin_command_is_in_the_reference() {
     let shown = std::cell::RefCell::new(Vec::new());
     check_page("vagga-cli.md", "<!-- commands: ", &|names| {
         shown.borrow_mut().extend(names.split(' ').map(String::from));
-        let rows = orchestration::vagga::cli::manual::reference(names);
+        let rows = vagga::reference(names);
         let head = "| command, option | meaning |\n|---|---|\n";
         format!("{head}{rows}")
     });
-    for command in orchestration::vagga::cli::commands::ALL {
+    for command in vagga::BUILTIN_COMMANDS {
         assert!(
             shown.borrow().iter().any(|name| name == command.name),
             "{}",

@@ -1,11 +1,9 @@
 //! Replays the template fuzz corpus. Each template is also tested truncated at every position. Parsing and
 //! rendering must return either output or errors with a source location.
 
-#![cfg(feature = "verwalter")]
-
 use std::path::Path;
 
-use orchestration::verwalter::template::{TrimmerTemplate, TrimmerVariables};
+use verwalter_node::{TrimmerTemplate, TrimmerVariables};
 
 /// Parses and renders a template, and returns the output or the error message.
 fn render(name: &str, text: &str, variables: &TrimmerVariables) -> Result<String, String> {

@@ -7,9 +7,9 @@
 use std::io::{self, Read};
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::vagga::build::alpine::apk::ApkPackageFile;
-use orchestration::vagga::build::alpine::index;
-use orchestration::vagga::build::alpine::keys::ApkKeyring;
+use orchestration::vagga::ApkPackageFile;
+use orchestration::vagga::apk_index;
+use orchestration::vagga::ApkKeyring;
 
 /// Maximum number of decompressed bytes to read, because a small input can expand to a huge size.
 const LIMIT: u64 = 4 << 20;
@@ -23,6 +23,6 @@ fuzz_target!(|bytes: &[u8]| {
         }
     }
     std::fs::remove_file(&path).unwrap();
-    let _ = index::read(bytes, Some(&ApkKeyring::bundled("x86_64")));
-    let _ = index::read(bytes, None);
+    let _ = apk_index::read(bytes, Some(&ApkKeyring::bundled("x86_64")));
+    let _ = apk_index::read(bytes, None);
 });

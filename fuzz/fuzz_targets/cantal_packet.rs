@@ -6,6 +6,6 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::cantal::gossip::GossipPacket;
+use orchestration::cantal::GossipPacket;
 
 fuzz_target!(|bytes: &[u8]| GossipPacket::check(bytes));

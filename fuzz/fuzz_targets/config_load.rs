@@ -5,7 +5,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::config::YamlDocument;
+use orchestration::common::config::YamlDocument;
 use orchestration::vagga::config::schema::CONFIG;
 use orchestration::vagga::config::settings::USER_SETTINGS;
 

@@ -3,11 +3,11 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::image::index::ImageIndex;
-use orchestration::image::layout::ImageBlockLayout;
+use orchestration::common::image::index::ImageIndex;
+use orchestration::common::image::layout::ImageBlockLayout;
 use orchestration::sys::time::MonotonicTime;
-use orchestration::verwalter::distribution::exchange::{ImageTransferStateMachine, MissingImagePartsLookup};
-use orchestration::verwalter::distribution::{
+use orchestration::verwalter_decisions::image_exchange::{ImageTransferStateMachine, MissingImagePartsLookup};
+use orchestration::verwalter_model::distribution::{
     block_ranges, manifest::SignedReleaseManifest, messages::NodeReleaseAnnouncement,
 };
 

@@ -6,7 +6,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::verwalter::election::ElectionPacketCodec;
+use orchestration::verwalter_decisions::election::ElectionPacketCodec;
 
 fuzz_target!(|bytes: &[u8]| {
     let codec = ElectionPacketCodec::default();

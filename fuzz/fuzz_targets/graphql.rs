@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
+use orchestration::cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
 use serde_json::{json, Value};
 
 static SCHEMA: LazyLock<GraphqlSchema> =

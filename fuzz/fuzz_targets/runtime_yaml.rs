@@ -6,7 +6,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::verwalter::runtime::yaml;
+use orchestration::verwalter_node::runtime_yaml as yaml;
 
 fuzz_target!(|text: &str| {
     if let Err(problem) = yaml::read(text) {

@@ -6,7 +6,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::verwalter::schedule::ClusterSchedule;
+use orchestration::verwalter_model::schedule::ClusterSchedule;
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(schedule) = ClusterSchedule::read(bytes) {

@@ -6,7 +6,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orchestration::verwalter::template::{TrimmerTemplate, TrimmerVariables};
+use orchestration::verwalter_node::{TrimmerTemplate, TrimmerVariables};
 
 const VARIABLES: &str = include_str!("../corpus/template.json");
 

@@ -1,4 +1,4 @@
 //! The `refuse-syscalls` test helper, a thin wrapper around the library.
 fn main() {
-    std::process::exit(orchestration::programs::refuse_syscalls());
+    std::process::exit(orchestration::sys::seccomp::refuse_syscalls::main());
 }

@@ -3,11 +3,12 @@
 
 use std::borrow::Cow;
 
-use super::page::serve_web_ui;
-use super::scan::ProcessSnapshot;
-use super::state::MonitoringAgentState;
-use crate::cluster::{auth, read_access, ClockReading};
-use crate::http::{HttpRequest, HttpResponse};
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::{auth, read_access, ClockReading};
+
+use crate::page::serve_web_ui;
+use crate::scan::ProcessSnapshot;
+use crate::state::MonitoringAgentState;
 
 /// Enforces `--require-login`. Must be called for every request. Pages and scripts are exempt, because they
 /// contain no data and show the login form.

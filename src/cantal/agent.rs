@@ -7,34 +7,35 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use super::access::{check_read_access, ProcessListAccessLevel};
-use super::alerts::AlertManager;
-use super::api::AgentApiReply;
-use super::carbon::CarbonExporter;
-use super::events::{MonitoringEvent, MonitoringEventLog};
-use super::fan_out::QueryFanOut;
-use super::flags::CantalAgentOptions;
-use super::gossip::{GossipNodeIdentity, GossipStateMachine, MAX_PACKET_BYTES};
-use super::graphql::{CantalGraphqlResolver, SCHEMA};
-use super::history::{self, MetricHistory};
-use super::host::{advertised_addresses, host_name, raise_fd_limit};
-use super::rate_limited_log::LogRateLimiter;
-use super::scan::MetricScanner;
-use super::state::MonitoringAgentState;
-use super::storage::MonitoringAgentStorage;
-use crate::cli::units;
-use crate::cluster::{
+use cluster::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
+use cluster::http::{self, HttpLimits, HttpServer};
+use cluster::{
     read_access, AuthChallengeIssuer, ClockReading, ClusterKeyring, MachineId, WallAndMonotonicClock,
     MACHINE_ID, MAC_LEN, PORT_CHECK_PAYLOAD,
 };
-use crate::daemon::journal::DaemonLogger;
-use crate::daemon::service_manager;
-use crate::daemon::signals::SignalPipe;
-use crate::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
-use crate::http::{self, HttpLimits, HttpServer};
-use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use crate::sys::time::MonotonicTime;
-use crate::sys::{hostnames, memory, monotonic, random};
+use common::cli::units;
+use common::daemon::journal::DaemonLogger;
+use common::daemon::service_manager;
+use common::daemon::signals::SignalPipe;
+use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use sys::time::MonotonicTime;
+use sys::{hostnames, memory, monotonic, random};
+
+use crate::access::{check_read_access, ProcessListAccessLevel};
+use crate::alerts::AlertManager;
+use crate::api::AgentApiReply;
+use crate::carbon::CarbonExporter;
+use crate::events::{MonitoringEvent, MonitoringEventLog};
+use crate::fan_out::QueryFanOut;
+use crate::flags::CantalAgentOptions;
+use crate::gossip::{GossipNodeIdentity, GossipStateMachine, MAX_PACKET_BYTES};
+use crate::graphql::{CantalGraphqlResolver, SCHEMA};
+use crate::history::{self, MetricHistory};
+use crate::host::{advertised_addresses, host_name, raise_fd_limit};
+use crate::rate_limited_log::LogRateLimiter;
+use crate::scan::MetricScanner;
+use crate::state::MonitoringAgentState;
+use crate::storage::MonitoringAgentStorage;
 
 /// Poller token of the gossip UDP socket.
 const GOSSIP_TOKEN: u64 = 1;

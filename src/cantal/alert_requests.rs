@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
+use cluster::{auth, ClockReading};
+use common::config::duration;
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::json;
+use sys::random;
+use sys::time::UnixTime;
 
-use super::alerts::built_in::NODE_UNREACHABLE;
-use super::alerts::silences::{AlertSilence, MAX_SILENCE_DURATION};
-use super::alerts::MonitoringAlert;
-use super::api::AgentApiReply;
-use super::fan_out::FanOutResponseFormat;
-use super::routes::AlertWriteEndpoint;
-use super::state::MonitoringAgentState;
-use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind};
-use crate::cluster::{auth, ClockReading};
-use crate::config::duration;
-use crate::http::{HttpRequest, HttpResponse};
-use crate::sys::random;
-use crate::sys::time::UnixTime;
+use crate::alerts::built_in::NODE_UNREACHABLE;
+use crate::alerts::silences::{AlertSilence, MAX_SILENCE_DURATION};
+use crate::alerts::MonitoringAlert;
+use crate::api::AgentApiReply;
+use crate::fan_out::FanOutResponseFormat;
+use crate::routes::AlertWriteEndpoint;
+use crate::state::MonitoringAgentState;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -4,27 +4,27 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use cluster::http::{protect, HttpRequest, HttpResponse};
+use cluster::{ClockReading, MachineId};
 use serde_derive::Serialize;
 use serde_json::{json, Value as Json};
+use sys::time::{millis, UnixTime};
 
-use super::access::ProcessListAccessLevel;
-use super::cbor;
-use super::fan_out::{FanOutResponseFormat, FanOutTargetNode};
-use super::gossip::{GossipPeerJson, GossipStateMachine};
-use super::graphql::{CantalGraphqlResolver, SCHEMA};
-use super::page::serve_web_ui;
-use super::prometheus::{self, ExpositionFormat};
-use super::query::{
+use crate::access::ProcessListAccessLevel;
+use crate::cbor;
+use crate::fan_out::{FanOutResponseFormat, FanOutTargetNode};
+use crate::gossip::{GossipPeerJson, GossipStateMachine};
+use crate::graphql::{CantalGraphqlResolver, SCHEMA};
+use crate::page::serve_web_ui;
+use crate::prometheus::{self, ExpositionFormat};
+use crate::query::{
     latest_value, list_metrics, LatestSeriesValue, LatestStateMetricValue, MetricQueryBudget,
     ParsedMetricQuery,
 };
-use super::routes::{CantalEndpoint, ROUTES};
-use super::scan::{ExitedProcessCpuUsage, ProcessSnapshot};
-use super::state::MonitoringAgentState;
-use super::storage::HistorySaveStats;
-use crate::cluster::{ClockReading, MachineId};
-use crate::http::{protect, HttpRequest, HttpResponse};
-use crate::sys::time::{millis, UnixTime};
+use crate::routes::{CantalEndpoint, ROUTES};
+use crate::scan::{ExitedProcessCpuUsage, ProcessSnapshot};
+use crate::state::MonitoringAgentState;
+use crate::storage::HistorySaveStats;
 
 /// Maximum number of metric queries (entries of the `rules` object) in one request.
 const MAX_RULES: usize = 100;
@@ -372,16 +372,17 @@ mod tests {
     use std::path::Path;
     use std::time::Duration;
 
+    use cluster::http::HttpMethod;
+    use sys::poller::EpollPoller;
+    use sys::testing::TestTempDir;
+    use sys::time::MonotonicTime;
+
     use super::*;
-    use crate::cantal::carbon::CarbonExporter;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::cantal::history::MetricHistory;
-    use crate::cantal::scan::MetricScanner;
-    use crate::cantal::storage::MonitoringAgentStorage;
-    use crate::http::HttpMethod;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::poller::EpollPoller;
-    use crate::sys::time::MonotonicTime;
+    use crate::carbon::CarbonExporter;
+    use crate::history::tests::LIMITS;
+    use crate::history::MetricHistory;
+    use crate::scan::MetricScanner;
+    use crate::storage::MonitoringAgentStorage;
 
     const NOW: ClockReading = ClockReading {
         wall: UnixTime::from_millis(1_900_000_000_000),
@@ -395,7 +396,7 @@ mod tests {
             started: MonotonicTime::from_millis(1000),
             gossip: None,
             keys: Default::default(),
-            challenges: crate::cluster::AuthChallengeIssuer::new().unwrap(),
+            challenges: cluster::AuthChallengeIssuer::new().unwrap(),
             carbon: CarbonExporter::new(None, "alpha", &EpollPoller::new().unwrap(), 100),
             scan: MetricScanner::new(Path::new("/"), 1000).unwrap(),
             history: MetricHistory::new(LIMITS),

@@ -14,11 +14,11 @@ use std::convert::Infallible;
 
 use minicbor::encode::Error;
 use minicbor::Encoder;
+use sys::time::UnixTime;
 
-use super::query::{
+use crate::query::{
     LatestSeriesValue, LatestStateMetricValue, MetricQueryResult, MetricSampleValue, QueryResultSeries,
 };
-use crate::sys::time::UnixTime;
 
 type CborVecEncoder<'a> = Encoder<&'a mut Vec<u8>>;
 type CborEncodeResult = Result<(), Error<Infallible>>;
@@ -170,7 +170,7 @@ fn encode_state(e: &mut CborVecEncoder<'_>, tip: &LatestStateMetricValue) -> Cbo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cantal::history::TimeSeriesKey;
+    use crate::history::TimeSeriesKey;
 
     #[test]
     fn encoding_matches_cantal_0_6() {

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
-use super::gossip::PeerStatusChange;
-use crate::sys::time::UnixTime;
+use crate::gossip::PeerStatusChange;
 
 const MAX_EVENTS: usize = 1000;
 

@@ -7,15 +7,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use minicbor::data::Type;
-use serde_json::{json, Value as Json};
-
-use crate::cluster::{api_client, ClusterSecretKey};
-use crate::http::{
+use cluster::http::{
     HttpClient, HttpConnectionId, HttpMethod, HttpRequest, HttpRequestId, HttpResponse, OutgoingHttpRequest,
 };
-use crate::sys::poller::{EpollEventBuffer, EpollPoller};
-use crate::sys::time::MonotonicTime;
+use cluster::{api_client, ClusterSecretKey};
+use minicbor::data::Type;
+use serde_json::{json, Value as Json};
+use sys::poller::{EpollEventBuffer, EpollPoller};
+use sys::time::MonotonicTime;
 
 /// Default and maximum time to wait for the response of a node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -4,12 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::gossip::MAX_NAME_BYTES;
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
-use crate::cluster::subnet::{parse_mesh_option, IpSubnet};
-use crate::cluster::MachineId;
-use crate::config::duration;
-use crate::http::page::parse_path_prefix;
+use cluster::http::page::parse_path_prefix;
+use cluster::subnet::{parse_mesh_option, IpSubnet};
+use cluster::MachineId;
+use common::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
+use common::config::duration;
+
+use crate::gossip::MAX_NAME_BYTES;
 
 /// The command-line flags of `cantal-agent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

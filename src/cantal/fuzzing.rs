@@ -5,19 +5,19 @@
 
 use std::time::Duration;
 
+use cluster::ClockReading;
+use common::config::YamlDocument;
+use common::metrics::meta;
+use common::metrics::values::{decode, MetricValue};
 use minicbor::Decoder;
 use serde_json::Value as Json;
+use sys::time::{MonotonicTime, UnixTime};
 
-use super::alerts::config;
-use super::cbor;
-use super::fan_out;
-use super::history::{MetricHistory, MetricHistoryLimits};
-use super::query::{MetricQueryBudget, ParsedMetricQuery};
-use crate::cluster::ClockReading;
-use crate::config::YamlDocument;
-use crate::metrics::meta;
-use crate::metrics::values::{decode, MetricValue};
-use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::alerts::config;
+use crate::cbor;
+use crate::fan_out;
+use crate::history::{MetricHistory, MetricHistoryLimits};
+use crate::query::{MetricQueryBudget, ParsedMetricQuery};
 
 const NOW: ClockReading = ClockReading {
     wall: UnixTime::from_millis(1_900_000_000_000),
@@ -94,7 +94,7 @@ pub fn snapshot(bytes: &[u8]) {
     }
     history.series().for_each(|view| drop(view.samples(1000)));
     let keys: Vec<_> = history.day().keys().collect();
-    let aggregate = super::history::GaugeBucketStatistic::Mean;
+    let aggregate = crate::history::GaugeBucketStatistic::Mean;
     keys.iter()
         .for_each(|key| drop(history.day().samples(key, aggregate, 1000)));
 }
@@ -113,14 +113,15 @@ fn is_single_cbor_item(bytes: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use cluster::SeededRng;
+
     use super::*;
-    use crate::cluster::SeededRng;
 
     /// Runs `target` on the fuzz corpus `name` and on random mutations of it. Set `ROUNDS=1000000` for a
     /// longer run.
     fn replay_corpus(name: &str, target: fn(&[u8])) {
         let rounds = std::env::var("ROUNDS").map_or(300, |text| text.parse().unwrap());
-        let dir = format!("{}/fuzz/corpus/{name}", env!("CARGO_MANIFEST_DIR"));
+        let dir = sys::testing::repository_root().join("fuzz/corpus").join(name);
         let entries = std::fs::read_dir(&dir).unwrap();
         let corpus: Vec<Vec<u8>> = entries
             .map(|entry| std::fs::read(entry.unwrap().path()).unwrap())

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::sys::interfaces;
+use sys::interfaces;
 
 /// Desired limit on open file descriptors. It allows the agent to keep three files open for each monitored
 /// process on a large host.

@@ -32,10 +32,9 @@ mod carbon;
 mod cbor;
 mod events;
 mod fan_out;
-pub mod flags;
-#[cfg(any(test, feature = "test-tools"))]
+mod flags;
 pub mod fuzzing;
-pub mod gossip;
+mod gossip;
 mod graphql;
 mod history;
 mod host;
@@ -48,14 +47,16 @@ mod routes;
 mod scan;
 mod state;
 mod storage;
-pub mod terminal;
+mod terminal;
+
+pub use gossip::GossipPacket;
 
 use std::path::Path;
 
+use common::cli::subcommand::{requests_documentation, MulticallSubcommand};
+
 use agent::MonitoringAgent;
 use flags::{CantalAgentOptions, TOOL};
-
-use crate::cli::subcommand::{requests_documentation, MulticallSubcommand};
 
 const AGENT_SUBCOMMAND: MulticallSubcommand = MulticallSubcommand {
     name: "agent",
@@ -101,7 +102,7 @@ fn run_agent() -> i32 {
         match agent {
             Ok(mut agent) => agent.run().map(|()| 0),
             Err(e) => {
-                crate::cli::output::print_stderr(&format!("cantal-agent: {e}\n"));
+                common::cli::output::print_stderr(&format!("cantal-agent: {e}\n"));
                 Ok(2)
             }
         }
@@ -110,9 +111,8 @@ fn run_agent() -> i32 {
 
 /// Returns the name of each cantal program with the tables of its options, for the command-line reference
 /// documentation.
-#[cfg(any(test, feature = "internals"))]
 pub fn reference() -> Vec<(&'static str, String)> {
-    use crate::cli::reference::tables;
+    use common::cli::reference::tables;
     vec![
         ("cantal-agent", tables(&TOOL)),
         ("cantal", tables(&terminal::TOOL)),

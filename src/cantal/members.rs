@@ -1,11 +1,11 @@
 //! Handlers and authorization for the HTTP requests that add nodes to the cluster or remove them.
 
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::{auth, ClockReading};
 use serde_derive::Deserialize;
 use serde_json::json;
 
-use super::state::MonitoringAgentState;
-use crate::cluster::{auth, ClockReading};
-use crate::http::{HttpRequest, HttpResponse};
+use crate::state::MonitoringAgentState;
 
 const NOT_IN_CLUSTER_MESSAGE: &str = "this agent is not in a cluster; start it with --cluster-name";
 

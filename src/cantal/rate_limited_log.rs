@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::sys::time::MonotonicTime;
+use sys::time::MonotonicTime;
 
 /// Minimum time between two log messages with the same subject.
 const MIN_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,9 +1,10 @@
 //! The routing table of the HTTP API. It is used to dispatch requests, and to generate the HTML page that
 //! documents the API and the OpenAPI document.
 
-use super::fan_out::{FanOutResponseFormat, MERGE_SILENCES_PATH};
-use crate::cluster::status_errors;
-use crate::http::{HttpRoute, HttpRouteTable};
+use cluster::http::{HttpRoute, HttpRouteTable};
+use cluster::status_errors;
+
+use crate::fan_out::{FanOutResponseFormat, MERGE_SILENCES_PATH};
 
 /// An endpoint of the cantal agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

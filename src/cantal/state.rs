@@ -4,19 +4,20 @@ use std::cmp::Reverse;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::alerts::built_in::ScanResultsForAlerts;
-use super::alerts::AlertManager;
-use super::carbon::CarbonExporter;
-use super::events::{MonitoringEvent, MonitoringEventLog};
-use super::gossip::GossipStateMachine;
-use super::history::MetricHistory;
-use super::scan::MetricScanner;
-use super::storage::MonitoringAgentStorage;
-use crate::cluster::{AuthChallengeIssuer, ClockReading, ClusterKeyring};
-use crate::daemon::usage::CpuMemoryIoMonitor;
-use crate::metrics::values::MetricValue;
-use crate::sys::random;
-use crate::sys::time::MonotonicTime;
+use cluster::{AuthChallengeIssuer, ClockReading, ClusterKeyring};
+use common::daemon::usage::CpuMemoryIoMonitor;
+use common::metrics::values::MetricValue;
+use sys::random;
+use sys::time::MonotonicTime;
+
+use crate::alerts::built_in::ScanResultsForAlerts;
+use crate::alerts::AlertManager;
+use crate::carbon::CarbonExporter;
+use crate::events::{MonitoringEvent, MonitoringEventLog};
+use crate::gossip::GossipStateMachine;
+use crate::history::MetricHistory;
+use crate::scan::MetricScanner;
+use crate::storage::MonitoringAgentStorage;
 
 /// The state of the cantal agent: metrics, history, alerts and cluster membership.
 pub struct MonitoringAgentState {

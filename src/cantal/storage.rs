@@ -9,15 +9,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cluster::ClockReading;
+use common::daemon::worker::{write_json_line, ForkedWorkerProcess};
 use serde_derive::Serialize;
+use sys::fs::replace;
+use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use sys::time::{millis, MonotonicTime, UnixTime};
 
-use super::gossip::SavedGossipPeers;
-use super::history::MetricHistory;
-use crate::cluster::ClockReading;
-use crate::daemon::worker::{write_json_line, ForkedWorkerProcess};
-use crate::sys::fs::replace;
-use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use crate::sys::time::{millis, MonotonicTime, UnixTime};
+use crate::gossip::SavedGossipPeers;
+use crate::history::MetricHistory;
 
 /// Time between two saves of the history.
 const SAVE_INTERVAL: Duration = Duration::from_secs(300);
@@ -334,11 +334,12 @@ impl MonitoringAgentStorage {
 mod tests {
     use std::net::SocketAddr;
 
+    use common::metrics::values::MetricValue;
+    use sys::monotonic;
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::MetricValue;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::monotonic;
+    use crate::history::tests::LIMITS;
 
     #[test]
     fn child_process_saves_without_blocking_event_loop() {

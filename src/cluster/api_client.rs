@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use flate2::read::GzDecoder;
 use serde_json::Value;
+use sys::poller::{EpollEventBuffer, EpollPoller};
+use sys::time::UnixTime;
 
-use super::auth::{self, SignedRequestParts};
-use super::{read_access, ClusterSecretKey};
+use crate::auth::{self, SignedRequestParts};
 use crate::http::{
     HttpClient, HttpMethod, HttpRequestId, HttpTunnel, OutgoingHttpRequest, ReceivedHttpResponse,
 };
-use crate::sys::poller::{EpollEventBuffer, EpollPoller};
-use crate::sys::time::UnixTime;
+use crate::{read_access, ClusterSecretKey};
 
 /// Lifetime of a request signature that contains an expiry time instead of a server challenge. The lifetime
 /// is long enough to allow for clock skew.
@@ -387,6 +387,6 @@ mod tests {
         assert!(!heads[0].contains("Authorization"));
         let token = heads[1].split_once("Authorization: Cluster ").unwrap().1;
         let (expiry, mac) = token.split_once("\r\n").unwrap().0.split_once('.').unwrap();
-        assert!(expiry.parse::<u64>().is_ok() && mac.len() == 2 * super::super::MAC_LEN);
+        assert!(expiry.parse::<u64>().is_ok() && mac.len() == 2 * crate::MAC_LEN);
     }
 }

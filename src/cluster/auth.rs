@@ -15,10 +15,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use rustc_serialize::hex::ToHex;
+use sys::time::UnixTime;
 
-use super::{AuthChallengeIssuer, ClockReading, ClusterSecretKey, MAC_LEN};
 use crate::http::{HttpRequest, HttpResponse};
-use crate::sys::time::UnixTime;
+pub use crate::{AuthChallengeIssuer, ClockReading, ClusterSecretKey, MAC_LEN};
 
 /// The domain separation string that is included in the MAC of HTTP requests and web UI logins. UDP packets
 /// and requests for a schedule use different strings, so a MAC for one use is not valid for another.
@@ -237,8 +237,9 @@ pub(super) fn decode_mac(text: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use sys::time::MonotonicTime;
+
     use super::*;
-    use crate::sys::time::MonotonicTime;
 
     const REQUEST_PARTS: SignedRequestParts<'_> = SignedRequestParts {
         method: "POST",

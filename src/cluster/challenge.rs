@@ -9,10 +9,10 @@ use std::io;
 use std::time::Duration;
 
 use rustc_serialize::hex::ToHex;
+use sys::random;
+use sys::time::MonotonicTime;
 
-use super::ClockReading;
-use crate::sys::random;
-use crate::sys::time::MonotonicTime;
+use crate::ClockReading;
 
 const CHALLENGE_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum number of used authentication challenges to remember for replay detection. Only clients that have
@@ -86,8 +86,9 @@ impl AuthChallengeIssuer {
 
 #[cfg(test)]
 mod tests {
+    use sys::time::UnixTime;
+
     use super::*;
-    use crate::sys::time::UnixTime;
 
     #[test]
     fn challenge_is_single_use_expires_and_is_bound_to_its_process() {

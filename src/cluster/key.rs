@@ -121,9 +121,11 @@ impl std::fmt::Debug for ClusterSecretKey {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::PermissionsExt;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn verification_requires_same_key_purpose_and_content() {

@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use rustc_serialize::hex::ToHex;
+use sys::fs::replace;
+use sys::random;
 
-use super::{ClusterSecretKey, KEY_FILE};
-use crate::sys::fs::replace;
-use crate::sys::random;
+use crate::{ClusterSecretKey, KEY_FILE};
 
 /// File name suffixes of the keys that are used only for verification.
 const ROTATION_SUFFIXES: [&str; 2] = [".new", ".old"];
@@ -67,7 +67,6 @@ impl ClusterKeyring {
     }
 
     /// Creates a keyring that is not backed by files. The first key is the signing key.
-    #[cfg(any(test, feature = "internals"))]
     pub fn from_keys(keys: Vec<ClusterSecretKey>) -> ClusterKeyring {
         ClusterKeyring {
             keys,
@@ -158,9 +157,11 @@ fn rotation_paths(file: &Path) -> [PathBuf; 2] {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::PermissionsExt;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn nodes_accept_each_others_packets_during_key_rotation() {

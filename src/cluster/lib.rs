@@ -6,6 +6,8 @@ pub mod api_client;
 pub mod auth;
 mod challenge;
 mod clock;
+pub mod graphql;
+pub mod http;
 mod key;
 mod keyring;
 mod machine_id;

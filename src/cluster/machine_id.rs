@@ -82,8 +82,9 @@ impl<'de> serde::Deserialize<'de> for MachineId {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn parses_32_hex_digits_with_optional_newline() {

@@ -6,8 +6,8 @@
 
 use rustc_serialize::hex::ToHex;
 
-use super::{auth, AuthChallengeIssuer, ClockReading, ClusterKeyring, ClusterSecretKey};
 use crate::http::{HttpRequest, HttpResponse};
+use crate::{auth, AuthChallengeIssuer, ClockReading, ClusterKeyring, ClusterSecretKey};
 
 const READ_TOKEN_MAC_PURPOSE: &str = "cluster-read";
 /// The header in which daemons send the read token. It leaves `Authorization` free for a signature. Other
@@ -76,9 +76,9 @@ pub fn authenticate(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::auth::SignedRequestParts;
-    use crate::cluster::WallAndMonotonicClock;
+    use crate::auth::SignedRequestParts;
     use crate::http::{headers, HttpMethod};
+    use crate::WallAndMonotonicClock;
 
     fn request(header: (&str, &str)) -> HttpRequest {
         HttpRequest {

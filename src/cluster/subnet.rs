@@ -44,7 +44,6 @@ impl IpSubnet {
     }
 
     /// Returns the addresses that the nodes of a mesh in this network can have.
-    #[cfg(feature = "verwalter")]
     pub fn mesh_addresses(self) -> impl Iterator<Item = Ipv4Addr> {
         (1..=254).filter_map(move |host| match self.address {
             IpAddr::V4(network) => Some((network.to_bits() | host).into()),
@@ -52,7 +51,6 @@ impl IpSubnet {
         })
     }
 
-    #[cfg(feature = "verwalter")]
     pub fn overlaps(&self, other: &IpSubnet) -> bool {
         self.contains(other.address) || other.contains(self.address)
     }

@@ -12,10 +12,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::once::{format_io_error, read_if_exists, write_boot_id};
-use crate::sys::fs::replace;
-use crate::sys::proc::boot_id;
-use crate::sys::time::MonotonicTime;
+use sys::fs::replace;
+use sys::proc::boot_id;
+use sys::time::MonotonicTime;
+
+use crate::once::{format_io_error, read_if_exists, write_boot_id};
 
 const FIRST_START_FILE: &str = "first-start";
 

@@ -10,28 +10,30 @@
 //! | snapshots of volumes | [`snapshot`] copies the files, and [`freeze`] pauses the containers |
 //! | the other programs | the module with the same name |
 
-pub mod boot_delay;
-pub mod check;
-pub mod clean;
-pub mod cmd;
+mod boot_delay;
+mod check;
+mod clean;
+mod cmd;
 pub mod config;
-pub mod crypt;
-pub mod freeze;
-pub mod history;
-pub mod image;
-pub mod init;
-pub mod instance;
-pub mod knot;
-pub mod log;
-pub mod mkdev;
-pub mod multicall;
-pub mod network;
-pub mod once;
-pub mod options;
-pub mod policy;
-pub mod ps;
-pub mod running;
-pub mod service;
-pub mod snapshot;
-pub mod switch;
-pub mod tree;
+mod crypt;
+mod freeze;
+mod history;
+mod image;
+mod init;
+mod instance;
+mod knot;
+mod log;
+mod mkdev;
+mod multicall;
+mod network;
+mod once;
+mod options;
+mod policy;
+mod ps;
+mod running;
+mod service;
+mod snapshot;
+mod switch;
+mod tree;
+
+pub use multicall::main;

@@ -7,90 +7,90 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::cli::output::{print, stdout_error};
-use crate::cli::subcommand::MulticallSubcommand;
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
-use crate::daemon::executable;
+use common::cli::output::{print, stdout_error};
+use common::cli::subcommand::MulticallSubcommand;
+use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+use common::daemon::executable;
 
 /// The subcommands of `lithos`. The subcommand `NAME` runs the program `lithos_NAME`.
 const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "ps",
         about: "List the running containers",
-        tool: || super::ps::flags::TOOL.untyped(),
-        main: super::ps::main,
+        tool: || crate::ps::flags::TOOL.untyped(),
+        main: crate::ps::main,
     },
     MulticallSubcommand {
         name: "logs",
         about: "Print or follow the output of a service",
-        tool: || super::service::flags::LOGS.untyped(),
-        main: super::service::logs::main,
+        tool: || crate::service::flags::LOGS.untyped(),
+        main: crate::service::logs::main,
     },
     MulticallSubcommand {
         name: "restart",
         about: "Restart a service and wait until it is ready",
-        tool: || super::service::flags::RESTART.untyped(),
-        main: super::service::restart::main,
+        tool: || crate::service::flags::RESTART.untyped(),
+        main: crate::service::restart::main,
     },
     MulticallSubcommand {
         name: "exec",
         about: "Run a program in a running container",
-        tool: || super::service::flags::EXEC.untyped(),
-        main: super::service::exec::main,
+        tool: || crate::service::flags::EXEC.untyped(),
+        main: crate::service::exec::main,
     },
     MulticallSubcommand {
         name: "check",
         about: "Validate the configuration and images",
-        tool: || super::check::flags::TOOL.untyped(),
-        main: super::check::main,
+        tool: || crate::check::flags::TOOL.untyped(),
+        main: crate::check::main,
     },
     MulticallSubcommand {
         name: "switch",
         about: "Replace a sandbox's processes file and apply it",
-        tool: || super::switch::flags::TOOL.untyped(),
-        main: super::switch::main,
+        tool: || crate::switch::flags::TOOL.untyped(),
+        main: crate::switch::main,
     },
     MulticallSubcommand {
         name: "cmd",
         about: "Run a one-off command in a sandbox",
-        tool: || super::cmd::flags::TOOL.untyped(),
-        main: super::cmd::main,
+        tool: || crate::cmd::flags::TOOL.untyped(),
+        main: crate::cmd::main,
     },
     MulticallSubcommand {
         name: "snapshot",
         about: "Take a consistent snapshot of a sandbox's volumes",
-        tool: || super::snapshot::flags::TOOL.untyped(),
-        main: super::snapshot::main,
+        tool: || crate::snapshot::flags::TOOL.untyped(),
+        main: crate::snapshot::main,
     },
     MulticallSubcommand {
         name: "clean",
         about: "List or delete unused images",
-        tool: || super::clean::flags::TOOL.untyped(),
-        main: super::clean::main,
+        tool: || crate::clean::flags::TOOL.untyped(),
+        main: crate::clean::main,
     },
     MulticallSubcommand {
         name: "crypt",
         about: "Encrypt or decrypt secrets",
-        tool: || super::crypt::flags::TOOL.untyped(),
-        main: super::crypt::main,
+        tool: || crate::crypt::flags::TOOL.untyped(),
+        main: crate::crypt::main,
     },
     MulticallSubcommand {
         name: "mkdev",
         about: "Create the device nodes that containers see in /dev",
-        tool: || super::mkdev::flags::TOOL.untyped(),
-        main: super::mkdev::main,
+        tool: || crate::mkdev::flags::TOOL.untyped(),
+        main: crate::mkdev::main,
     },
     MulticallSubcommand {
         name: "tree",
         about: "Run the supervisor daemon",
-        tool: || super::tree::options::TOOL.untyped(),
-        main: super::tree::main,
+        tool: || crate::tree::options::TOOL.untyped(),
+        main: crate::tree::main,
     },
     MulticallSubcommand {
         name: "knot",
         about: "Run a single container (normally started by the supervisor)",
-        tool: || super::knot::options::TOOL.untyped(),
-        main: super::knot::main,
+        tool: || crate::knot::options::TOOL.untyped(),
+        main: crate::knot::main,
     },
 ];
 
@@ -176,9 +176,11 @@ fn link(executable: &Path, names: &[&str]) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::MetadataExt;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn creates_and_replaces_hard_links() {

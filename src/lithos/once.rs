@@ -14,9 +14,10 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use super::config::ProcessesFileConfig;
-use crate::sys::fs::replace;
-use crate::sys::proc::boot_id;
+use sys::fs::replace;
+use sys::proc::boot_id;
+
+use crate::config::ProcessesFileConfig;
 
 /// The two state files that keep a sandbox's singleton daemons from starting after a reboot. One lists these
 /// daemons, which may run on only one node. The other holds the boot ID of the last `lithos_switch` run.
@@ -102,9 +103,10 @@ pub(super) fn format_io_error(verb: &str, path: &Path, format_io_error: &io::Err
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::lithos::config::parse;
-    use crate::sys::fs::tests::TestTempDir;
+    use crate::config::parse;
 
     #[test]
     fn listed_entries_are_held_from_a_boot_until_the_next_switch() {

@@ -3,8 +3,8 @@
 //! Each tool passes its own value of the key type `K`, which identifies the option in that tool's parsed
 //! arguments.
 
-use crate::cli::PositionalArgArity;
-use crate::cli::{CliOption, PositionalArg, ShellCompletionKind};
+use common::cli::PositionalArgArity;
+use common::cli::{CliOption, PositionalArg, ShellCompletionKind};
 
 const MASTER_FILE_HELP: &str = "Master configuration file (default: /etc/lithos/master.yaml)";
 

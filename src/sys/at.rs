@@ -16,7 +16,7 @@ use nix::sys::stat::{Mode, SFlag, UtimensatFlags};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags};
 
-use super::fs::{FileKind, FileStatMetadata, FileTimestamp};
+use crate::fs::{FileKind, FileStatMetadata, FileTimestamp};
 
 /// System call number of `fchmodat2` (Linux 6.6), which is the same on every architecture.
 const SYS_FCHMODAT2: libc::c_long = 452;

@@ -8,7 +8,7 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 use nix::sys::stat::{fstat, major, minor, stat, FileStat, SFlag};
 
-use super::path::ConfinedRootDir;
+use crate::path::ConfinedRootDir;
 
 /// The major and minor number of a block device.
 pub type BlockDeviceNumber = (u32, u32);
@@ -82,7 +82,7 @@ fn whole_disk((major, minor): BlockDeviceNumber, block_dir: &Path) -> io::Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
+    use crate::testing::TestTempDir;
 
     #[test]
     fn maps_partition_to_its_disk() {

@@ -231,8 +231,9 @@ fn parse_utc_offset(zone: &str) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn formats_and_parses_known_dates() {

@@ -4,7 +4,7 @@ use std::io;
 
 use caps::{CapSet, Capability};
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Version 3 of the capset(2) interface, which uses two 32-bit words per capability set.
 const LINUX_CAPABILITY_VERSION_3: u32 = 0x2008_0522;
@@ -176,7 +176,7 @@ pub fn forbid_mounting() -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{
+    use crate::process::{
         exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
     };
 

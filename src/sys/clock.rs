@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::calendar::UtcDateTime;
+use crate::calendar::UtcDateTime;
 
 /// Formats `at` as a local time such as `14:03:12`, or as `--:--:--` if the time is out of range.
 pub fn time_of_day(at: SystemTime) -> String {
@@ -41,8 +41,9 @@ pub fn local(at: SystemTime) -> Option<UtcDateTime> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     #[test]
     fn seconds_are_independent_of_time_zone() {

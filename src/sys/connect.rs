@@ -56,10 +56,11 @@ pub fn is_connected(stream: &TcpStream) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::poll::{wait_with_conditions, FdPollCondition};
     use std::os::fd::AsFd;
     use std::time::{Duration, Instant};
+
+    use super::*;
+    use crate::poll::{wait_with_conditions, FdPollCondition};
 
     #[test]
     fn treats_self_connection_as_refused() {

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::ptr;
 use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Signals raised by CPU faults and by abort(3).
 const FATAL_SIGNALS: [i32; 5] = [

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use nix::sys::stat::{fchmod, Mode};
 use nix::sys::statfs;
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Closes all descriptors numbered `first` or higher, except those in `keep`.
 ///
@@ -25,7 +25,7 @@ pub fn close_all_but(first: i32, keep: &[BorrowedFd<'_>]) -> io::Result<()> {
         close_between(from, fd)?;
         from = fd + 1;
     }
-    super::process::close_from(from)
+    crate::process::close_from(from)
 }
 
 /// Duplicates `fd` as a close-on-exec descriptor numbered `min_number` or higher.
@@ -61,7 +61,7 @@ pub fn remap_for_exec(mappings: &[(BorrowedFd<'_>, i32)]) -> io::Result<()> {
         .collect::<io::Result<_>>()?;
     let mut keep = Vec::new();
     for (copy, (_, number)) in copies.iter().zip(mappings) {
-        super::process::dup_to(copy.as_fd(), *number)?;
+        crate::process::dup_to(copy.as_fd(), *number)?;
         // SAFETY: `dup_to` just opened this descriptor, and it stays open until this function returns.
         keep.push(unsafe { BorrowedFd::borrow_raw(*number) });
     }
@@ -112,7 +112,7 @@ fn close_between(from: i32, to: i32) -> io::Result<()> {
     if from >= to {
         return Ok(());
     }
-    if super::process::close_range(from, to - 1).is_err() {
+    if crate::process::close_range(from, to - 1).is_err() {
         for fd in from..to {
             // SAFETY: the caller no longer uses these descriptors. `EBADF` for an unused number is harmless.
             unsafe { libc::close(fd) };
@@ -140,14 +140,14 @@ pub fn set_dumpable() -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{
+    use crate::process::{
         exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
     };
 
     #[test]
     fn remap_can_swap_descriptors() {
         let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
-            let (read, write) = crate::sys::process::pipe().unwrap();
+            let (read, write) = crate::process::pipe().unwrap();
             let (r, w) = (read.as_raw_fd(), write.as_raw_fd());
             let extra = std::fs::File::open("/dev/null").unwrap();
             let result = remap_for_exec(&[(write.as_fd(), r), (read.as_fd(), w)]);
@@ -172,10 +172,10 @@ mod tests {
     #[test]
     fn share_pipe_changes_mode_of_pipes_only() {
         let mode = |fd: BorrowedFd<'_>| nix::sys::stat::fstat(fd).unwrap().st_mode & 0o777;
-        let (_read, write) = crate::sys::process::pipe().unwrap();
+        let (_read, write) = crate::process::pipe().unwrap();
         share_pipe(write.as_fd()).unwrap();
         assert_eq!(mode(write.as_fd()), 0o666);
-        let dir = crate::sys::fs::tests::TestTempDir::new();
+        let dir = crate::testing::TestTempDir::new();
         let file = std::fs::File::create(dir.0.join("f")).unwrap();
         let before = mode(file.as_fd());
         share_pipe(file.as_fd()).unwrap();

@@ -6,7 +6,7 @@ use std::mem;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Maximum number of descriptors in one message. The kernel's own limit is 253.
 const MAX_FDS_PER_MESSAGE: usize = 16;
@@ -159,14 +159,15 @@ fn take_descriptors(message: &libc::msghdr) -> Vec<OwnedFd> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs::File;
     use std::io::{Read, Write};
+
+    use super::*;
 
     #[test]
     fn passed_descriptors_are_usable() {
         let (a, b) = FdPassingSocket::pair().unwrap();
-        let (read, write) = crate::sys::process::pipe().unwrap();
+        let (read, write) = crate::process::pipe().unwrap();
         a.send(b"two", &[read.as_fd(), write.as_fd()]).unwrap();
         a.send(b"none", &[]).unwrap();
         drop((read, write));

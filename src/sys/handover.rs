@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Sets whether `fd` stays open across exec.
 pub fn inheritable(fd: BorrowedFd<'_>, inheritable: bool) -> io::Result<()> {
@@ -51,8 +51,9 @@ pub fn read_memfd(fd: OwnedFd, max_bytes: u64) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::fd::{AsFd, IntoRawFd};
+
+    use super::*;
 
     #[test]
     fn claims_memfd_by_number_and_reads_it() {

@@ -7,7 +7,7 @@ use std::ptr;
 use nix::sched::{sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// The `which` argument of ioprio_set(2) that selects a single process.
 const IOPRIO_WHO_PROCESS: libc::c_int = 1;
@@ -103,7 +103,7 @@ fn set_limit(resource: RlimitResource, limit: &libc::rlimit) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+    use crate::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
     /// Returns whether this process has the scheduling settings that `reset_scheduling` applies.
     fn has_default_scheduling() -> bool {

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Events for an entry being created or moved in, and for the watched directory being deleted or moved.
 const NEW_ENTRY_EVENTS: u32 =
@@ -107,10 +107,11 @@ impl AsFd for InotifyWatcher {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::poll;
     use std::fs;
     use std::time::Instant;
+
+    use super::*;
+    use crate::poll;
 
     #[test]
     fn reports_new_entries_once() {
@@ -133,7 +134,7 @@ mod tests {
 
     #[test]
     fn reports_changes_for_watch_added_via_duplicate_fd() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = crate::testing::TestTempDir::new();
         let mut watch = InotifyWatcher::new().unwrap();
         let copy = watch.as_fd().try_clone_to_owned().unwrap();
         InotifyWatcher::from(copy).add(&t.0).unwrap();

@@ -103,8 +103,9 @@ pub fn elf_loader(head: &[u8]) -> Option<Option<&[u8]>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn finds_script_interpreter() {

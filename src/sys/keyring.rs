@@ -13,5 +13,5 @@ pub fn join_new_session_keyring() -> io::Result<()> {
     let null_name: *const libc::c_char = std::ptr::null();
     // SAFETY: a null name requests an anonymous keyring, and all other arguments are integers.
     let serial = unsafe { libc::syscall(libc::SYS_keyctl, JOIN_SESSION_KEYRING, null_name, 0, 0, 0) };
-    super::process::check_errno(if serial == -1 { -1 } else { 0 })
+    crate::process::check_errno(if serial == -1 { -1 } else { 0 })
 }

@@ -1,8 +1,9 @@
-//! Wrappers around Linux kernel interfaces, with one submodule per facility. This module contains all raw
-//! system calls and `unsafe` code of the crate.
+//! Wrappers around Linux kernel interfaces, with one submodule per facility. This crate contains all raw
+//! system calls and `unsafe` code of the workspace.
 //!
 //! The wrappers are thin. They take and return safe types, report errors as `std::io::Error`, and never log,
 //! print or panic.
+#![allow(unsafe_code)]
 
 pub mod at;
 pub mod block;
@@ -45,6 +46,7 @@ pub mod random;
 pub mod seccomp;
 pub mod startup;
 pub mod stream;
+pub mod testing;
 pub mod time;
 pub mod timex;
 pub mod tty;

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::socket::{bind, getsockname, getsockopt, sockopt, SockaddrStorage};
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Socket options for a listening TCP socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub fn tcp(address: SocketAddr, options: &TcpListenOptions) -> io::Result<OwnedF
 /// This function calls listen(2) again, because another process that shared the socket may have called
 /// shutdown(2) on it.
 pub fn take_inherited(number: i32, address: SocketAddr, options: &TcpListenOptions) -> Option<OwnedFd> {
-    let fd = super::descriptors::take_inherited(number)?;
+    let fd = crate::descriptors::take_inherited(number)?;
     // SAFETY: the call takes only integer arguments. It fails harmlessly if the descriptor is not a socket.
     unsafe { libc::listen(number, options.backlog) };
     if listening_address(fd.as_fd()) == Some(address) {
@@ -135,8 +135,9 @@ pub(super) fn set_option(fd: BorrowedFd<'_>, level: i32, option: i32, value: lib
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::{TcpListener, TcpStream};
+
+    use super::*;
 
     #[test]
     fn listener_accepts_connections_and_shares_port() {

@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
-use super::at;
-use super::proc::{parse_number, ProcPidStatFields, ProcfsReader};
+use crate::at;
+use crate::proc::{parse_number, ProcPidStatFields, ProcfsReader};
 
 /// Values of the state column in `/proc/net/tcp`.
 const TCP_LISTEN: &[u8] = b"0A";
@@ -246,10 +246,11 @@ fn may_own_sockets(proc: &mut ProcfsReader, pid: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::TcpListener;
     use std::path::Path;
     use std::process::Command;
+
+    use super::*;
 
     fn owner_of(address: &str, candidate_pids: &[u32]) -> ListenerOwnerCheckResult {
         let mut proc = ProcfsReader::open(Path::new("/proc")).unwrap();

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 
-use super::at::fstat;
-use super::process::check_errno;
+use crate::at::fstat;
+use crate::process::check_errno;
 
 // Constants from `linux/loop.h`, which are the same on all architectures.
 const LOOP_GET_STATUS64: u32 = 0x4C05;
@@ -163,9 +163,10 @@ fn find_existing(file: &File) -> io::Result<Option<LoopDevice>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::io::Read;
+
+    use super::*;
+    use crate::testing::TestTempDir;
 
     #[test]
     fn struct_sizes_match_kernel() {
@@ -180,7 +181,7 @@ mod tests {
         fs::write(&path, [b'x'; 4096]).unwrap();
         let file = File::open(&path).unwrap();
         let Ok(first) = LoopDevice::attach(&file) else {
-            return crate::skip::skip("needs root and loop devices");
+            return crate::testing::skip("needs root and loop devices");
         };
         let second = LoopDevice::attach(&file).unwrap();
         assert_eq!(first.path(), second.path());

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Brings `lo` up in the current network namespace. The kernel assigns 127.0.0.1 and ::1 automatically.
 ///
@@ -27,7 +27,7 @@ pub fn up() -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::{
+    use crate::process::{
         exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
     };
 

@@ -30,7 +30,6 @@ pub fn release_unused() -> io::Result<()> {
 ///
 /// This helps programs that constantly allocate and free large buffers. Otherwise the kernel would reclaim
 /// the pages on every free and zero them on every allocation.
-#[cfg(feature = "verwalter")]
 pub fn retain_freed(bytes: i32) {
     #[cfg(target_env = "gnu")]
     // SAFETY: the calls take only integers. An out-of-range value is rejected without effect.

@@ -82,8 +82,9 @@ impl Drop for MappedAtomicWords {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::{Read, Seek};
+
+    use super::*;
 
     fn file(content: &[u8]) -> File {
         use std::io::Write;

@@ -67,17 +67,16 @@ mod tests {
     /// Simulates a suspend with a time namespace, which advances `CLOCK_BOOTTIME` but not `CLOCK_MONOTONIC`.
     #[test]
     fn suspend_time_counts_only_when_enabled() {
-        use crate::sys::process::{
-            exit_now, fork, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags,
-        };
         use nix::sched::{setns, unshare, CloneFlags};
+
+        use crate::process::{exit_now, fork, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
         let simulate_suspend = || {
             let time = CloneFlags::from_bits_retain(libc::CLONE_NEWTIME);
             unshare(time | CloneFlags::CLONE_NEWUSER).ok()?;
             std::fs::write("/proc/self/timens_offsets", "boottime 36000 0").ok()?;
             setns(std::fs::File::open("/proc/self/ns/time_for_children").ok()?, time).ok()
         };
-        let (read, write) = crate::sys::process::pipe().unwrap();
+        let (read, write) = crate::process::pipe().unwrap();
         let ForkParentOrChild::Parent(child) = fork(NamespaceFlags::empty()).unwrap() else {
             let before = (super::millis(), super::boot_time_millis());
             if simulate_suspend().is_some() {
@@ -94,7 +93,7 @@ mod tests {
         let length = nix::unistd::read(&read, &mut hours).unwrap();
         wait(Some(child.pid), ChildWaitOptions::default()).unwrap();
         match length {
-            0 => crate::skip::skip("needs root and time namespaces"),
+            0 => crate::testing::skip("needs root and time namespaces"),
             _ => assert_eq!(hours, [0, 10]),
         }
     }

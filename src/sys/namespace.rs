@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use super::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus, NamespaceFlags};
+use crate::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus, NamespaceFlags};
 
 /// Maximum amount of error output that is read from `newuidmap` and `newgidmap`.
 const MAX_HELPER_OUTPUT_BYTES: u64 = 4096;
@@ -53,7 +53,7 @@ impl UserNamespaceIdMap {
     /// Returns whether the map is within the kernel's limits of 340 lines and less than one page of text
     /// (user_namespaces(7)).
     pub fn fits_kernel_limits(&self) -> bool {
-        self.0.len() <= 340 && self.to_string().len() < super::memory::page_size()
+        self.0.len() <= 340 && self.to_string().len() < crate::memory::page_size()
     }
 
     /// Splits this map's ranges at the range boundaries of `parent`, the map of the parent namespace. The
@@ -268,8 +268,9 @@ fn finish_helper(program: &Path, child: &ChildProcess, messages: &str) -> io::Re
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn formats_and_parses_kernel_map_format() {

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
 use nix::sys::socket::{recv, send, socket, AddressFamily, MsgFlags, SockFlag, SockType};
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// An `AF_PACKET` socket in one network namespace. It receives nothing until `bind` is called.
 #[derive(Debug)]

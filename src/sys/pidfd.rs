@@ -36,7 +36,7 @@ pub fn send_signal(pidfd: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
             0,
         )
     };
-    super::process::check_errno(r as i32)
+    crate::process::check_errno(r as i32)
 }
 
 fn syscall_result_to_fd(fd: libc::c_long) -> io::Result<OwnedFd> {
@@ -49,11 +49,12 @@ fn syscall_result_to_fd(fd: libc::c_long) -> io::Result<OwnedFd> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::poll;
-    use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
     use std::io::Read;
     use std::os::fd::AsFd;
+
+    use super::*;
+    use crate::poll;
+    use crate::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
     #[test]
     fn duplicates_remote_fd_and_detects_process_exit() {

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::ptr;
 use std::time::Instant;
 
-use super::process::{change_mask, check_errno, set_default_action};
+use crate::process::{change_mask, check_errno, set_default_action};
 
 /// Receives a set of signals through a signalfd. The signals stay blocked after this value is dropped, so no
 /// signal is lost if the process ends one event loop and starts another. Children created with
@@ -242,10 +242,11 @@ fn poll(polls: &mut [libc::pollfd], deadline: Option<Instant>) -> io::Result<boo
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::process::{self, pipe, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
     use std::io::Write;
     use std::time::Duration;
+
+    use super::*;
+    use crate::process::{self, pipe, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
     #[test]
     fn wait_reports_which_descriptor_is_ready() {

@@ -7,8 +7,8 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::rc::Rc;
 
-use super::process::check_errno;
-use crate::sys::time::MonotonicTime;
+use crate::process::check_errno;
+use crate::time::MonotonicTime;
 
 /// Maximum number of events returned by one `wait` call. Further events are returned by the next call.
 const MAX_EVENTS_PER_WAIT: usize = 256;
@@ -90,7 +90,6 @@ impl EpollEventBuffer {
     }
 
     /// Returns `true` if the last `wait` timed out without any event.
-    #[cfg(any(test, feature = "internals"))]
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -193,11 +192,12 @@ impl EpollPoller {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::process::pipe;
     use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
     use std::time::Duration;
+
+    use super::*;
+    use crate::process::pipe;
 
     #[test]
     fn reports_only_ready_descriptors_and_is_level_triggered() {

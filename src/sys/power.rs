@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// A choice between powering off and rebooting the host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::os::fd::{AsRawFd, FromRawFd};
 
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::process::check_errno;
+use crate::process::check_errno;
 
 /// Sets `TCP_NODELAY` so that small responses are sent immediately. Connections accepted afterwards inherit
 /// the option.
@@ -20,7 +20,6 @@ pub fn set_nodelay(listener: &TcpListener) -> io::Result<()> {
 ///
 /// Packets are marked with DSCP AF11, so that QoS-aware queues let other traffic go first. The amount of
 /// unsent data in the kernel is limited, so that the program can see which transfers are still in progress.
-#[cfg(feature = "verwalter")]
 pub fn configure_bulk_transfer(listener: &TcpListener) -> io::Result<()> {
     const AF11: i32 = 0x28;
     const MAX_UNSENT_BYTES: i32 = 64 << 10;
@@ -33,7 +32,7 @@ pub fn configure_bulk_transfer(listener: &TcpListener) -> io::Result<()> {
         class,
         (libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES),
     ] {
-        super::listen::set_option(std::os::fd::AsFd::as_fd(listener), level, name, value)?;
+        crate::listen::set_option(std::os::fd::AsFd::as_fd(listener), level, name, value)?;
     }
     Ok(())
 }
@@ -72,8 +71,9 @@ pub fn send_file(stream: &TcpStream, file: &File, offset: u64, count: u64) -> io
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::{Read, Write};
+
+    use super::*;
 
     #[test]
     fn accepts_without_blocking_and_sends_files() {
@@ -89,7 +89,7 @@ mod tests {
             io::ErrorKind::WouldBlock
         );
 
-        let dir = crate::sys::fs::tests::TestTempDir::new();
+        let dir = crate::testing::TestTempDir::new();
         let path = dir.0.join("file");
         std::fs::write(&path, "0123456789").unwrap();
         let file = File::open(path).unwrap();

@@ -1,13 +1,19 @@
-//! Shared test helpers: temporary directories and process isolation.
+//! Helpers for the tests of all crates: temporary directories, process isolation and skips.
 
-use std::path::PathBuf;
+use std::fs::OpenOptions;
+use std::io::{stderr, Write};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A temporary directory that is removed at the end of the test.
-pub(crate) struct TestTempDir(pub PathBuf);
+pub struct TestTempDir(pub PathBuf);
 
 impl TestTempDir {
-    pub(crate) fn new() -> TestTempDir {
+    #[expect(
+        clippy::new_without_default,
+        reason = "a default value should not create a directory"
+    )]
+    pub fn new() -> TestTempDir {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let n = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!("orchestration-test-{}-{n}", std::process::id());
@@ -19,7 +25,7 @@ impl TestTempDir {
 
 impl Drop for TestTempDir {
     fn drop(&mut self) {
-        let _ = super::remove_tree(&self.0);
+        let _ = crate::fs::remove_tree(&self.0);
     }
 }
 
@@ -28,7 +34,7 @@ impl Drop for TestTempDir {
 ///
 /// Use this for tests that permanently change the process, such as its namespaces, resource limits, seccomp
 /// filters or IDs.
-pub(crate) fn isolated(module: &str, name: &str, body: impl FnOnce()) {
+pub fn isolated(module: &str, name: &str, body: impl FnOnce()) {
     const ISOLATED_TEST_ENV: &str = "ORCHESTRATION_ISOLATED_TEST";
     let (_, module) = module.split_once("::").unwrap();
     let test = format!("{module}::{name}");
@@ -46,4 +52,28 @@ pub(crate) fn isolated(module: &str, name: &str, body: impl FnOnce()) {
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && text.contains("1 passed"), "{text}");
+}
+
+/// Marks the current test as skipped. The caller must then return from the test, as in `return skip("needs
+/// root")`.
+///
+/// Rust's test harness counts the test as passed. `.ci/test` reads the file `$TEST_SKIPS`, and counts the test as
+/// skipped instead.
+pub fn skip(reason: &str) {
+    let thread = std::thread::current();
+    let test = thread.name().expect("skip() must run on the test's own thread");
+    let written = match std::env::var_os("TEST_SKIPS") {
+        Some(path) => OpenOptions::new()
+            .append(true)
+            .open(path)
+            .and_then(|mut file| file.write_all(format!("{test}\t{reason}\n").as_bytes())),
+        // Write to standard error directly, because the test harness would hide the output of `eprintln!`.
+        None => writeln!(stderr(), "SKIPPED {test}: {reason}"),
+    };
+    written.expect("cannot record the skipped test");
+}
+
+/// Returns the checkout, which has the fixtures, the fuzz corpus and the manual.
+pub fn repository_root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap()
 }

@@ -94,7 +94,7 @@ impl MonotonicTime {
     pub const MAX: MonotonicTime = MonotonicTime(u64::MAX);
 
     pub fn now() -> MonotonicTime {
-        MonotonicTime(super::monotonic::millis())
+        MonotonicTime(crate::monotonic::millis())
     }
 }
 

@@ -6,7 +6,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
 use nix::sys::termios::{tcgetattr, tcsetattr, LocalFlags, OutputFlags, SetArg};
 
-use super::process::{change_mask, check_errno, set_mask};
+use crate::process::{change_mask, check_errno, set_mask};
 
 /// Returns `true` if `fd` refers to a terminal.
 pub fn is_terminal(fd: BorrowedFd<'_>) -> bool {
@@ -126,11 +126,11 @@ pub fn set_size(fd: BorrowedFd<'_>, (columns, rows): (u16, u16)) -> io::Result<(
 /// Returns immediately if the process group is orphaned, because the kernel then ignores the stop (see
 /// setpgid(2)).
 pub fn suspend(signal: i32, whole_group: bool) -> io::Result<()> {
-    super::process::set_default_action(signal)?;
+    crate::process::set_default_action(signal)?;
     if whole_group {
-        super::process::kill_own_group(signal)?
+        crate::process::kill_own_group(signal)?
     } else {
-        super::process::kill(std::process::id() as i32, signal)?
+        crate::process::kill(std::process::id() as i32, signal)?
     }
     let old = change_mask(libc::SIG_UNBLOCK, 1 << (signal - 1))?;
     set_mask(old).map(drop)
@@ -144,12 +144,13 @@ pub fn current_process_group() -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::fd::AsFd;
+
+    use super::*;
 
     #[test]
     fn pipe_is_not_a_terminal() {
-        let (read, _write) = crate::sys::process::pipe().unwrap();
+        let (read, _write) = crate::process::pipe().unwrap();
         assert!(!is_terminal(read.as_fd()));
         assert_eq!(width(read.as_fd()), None);
         assert_eq!(

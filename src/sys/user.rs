@@ -145,8 +145,9 @@ fn parse_digits(text: &str) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn parses_passwd_and_group_files() {

@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::user::{parse_group, parse_passwd, EtcGroupEntry, PasswdEntry};
+use sys::path::ConfinedRootDir;
+use sys::user::{parse_group, parse_passwd, EtcGroupEntry, PasswdEntry};
 
 /// Maximum number of bytes read from `/etc/passwd` or `/etc/group`.
 const MAX_FILE_BYTES: u64 = 1 << 20;

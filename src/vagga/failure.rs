@@ -4,8 +4,8 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use crate::config::problem::sanitize_for_terminal;
-use crate::sys::error_hint::{split_os_error, with_os_error_hint};
+use common::config::problem::sanitize_for_terminal;
+use sys::error_hint::{split_os_error, with_os_error_hint};
 
 /// Exit codes of vagga's own errors. The exit status of the user's program is passed through unchanged.
 pub mod exit {

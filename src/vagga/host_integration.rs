@@ -17,13 +17,14 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::config::VaggaSettings;
-use super::fetch;
-use super::program::EnvironmentVariableMap;
-use super::proxies;
-use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{BindMountSource, MountOperation};
+use common::container::dev::GENERATED_FILES_DIR;
+use common::container::plan::FileOwnerOverride;
+use common::container::{BindMountSource, MountOperation};
+
+use crate::config::VaggaSettings;
+use crate::fetch;
+use crate::program::EnvironmentVariableMap;
+use crate::proxies;
 
 /// Path of the host's CA bundle inside a container. It is under `/dev`, so it never ends up in an image.
 pub const CA_BUNDLE_PATH: &str = "/dev/.ca-certificates.crt";
@@ -205,7 +206,7 @@ mod tests {
 
     #[test]
     fn ssh_agent_is_mounted_only_if_passed_on() {
-        let dir = crate::sys::fs::tests::TestTempDir::new();
+        let dir = sys::testing::TestTempDir::new();
         let path = dir.0.join("agent");
         let _socket = std::os::unix::net::UnixListener::bind(&path).unwrap();
         let passed = |value: &Path| EnvironmentVariableMap::from([(SSH_AGENT_VARIABLE.into(), value.into())]);

@@ -7,50 +7,57 @@
 //! | Files on disk | [`storage`] |
 //! | Error messages | [`failure`] |
 
-pub mod account;
-pub mod application;
+mod account;
+mod application;
 pub mod archive;
-pub mod build;
-pub mod check;
-pub mod clean;
-pub mod cli;
+mod build;
+mod check;
+mod clean;
+mod cli;
 pub mod config;
-pub mod dockerfile;
-pub mod docopt;
-pub mod doctor;
-pub mod expansion;
+mod dockerfile;
+mod docopt;
+mod doctor;
+mod expansion;
 pub mod failure;
-pub mod fetch;
-pub mod host_integration;
+mod fetch;
+mod host_integration;
 mod host_program;
-pub mod ids;
-pub mod image;
-pub mod import;
-pub mod layers;
-pub mod log;
-pub mod masking;
-pub mod network;
-pub mod oci;
-pub mod options;
-pub mod platform;
-pub mod program;
-pub mod proxies;
-pub mod repository;
-pub mod run;
-pub mod sandbox;
-pub mod secret_reference;
-pub mod selection;
-pub mod signature;
-pub mod storage;
-pub mod symlinks;
-pub mod to_lithos;
-pub mod version;
+mod ids;
+mod image;
+mod import;
+mod layers;
+mod log;
+mod masking;
+mod network;
+mod oci;
+mod options;
+mod platform;
+mod program;
+mod proxies;
+mod repository;
+mod run;
+mod sandbox;
+mod secret_reference;
+mod selection;
+mod signature;
+mod storage;
+mod symlinks;
+mod to_lithos;
+mod version;
 mod yaml;
+
+// The fuzz targets and the reference pages need these items. Their modules stay private, so that the compiler
+// finds unused code.
+pub use self::application::deploy_file::ApplicationDeployConfig;
+pub use self::build::alpine::{apk::ApkPackageFile, index as apk_index, keys::ApkKeyring};
+pub use self::build::debian::deb::DebPackageFile;
+pub use self::cli::{commands::ALL as BUILTIN_COMMANDS, manual::reference};
 
 /// Entry point of the `vagga` executable; returns the process exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::startup::init_process() {
-        crate::report!(
+    if let Err(e) = sys::startup::init_process() {
+        common::report!(
             "vagga: cannot open /dev/null: {e}; check that /dev is mounted and that /dev/null \
             is a device with mode 666"
         );

@@ -3,15 +3,15 @@
 use std::io;
 use std::os::fd::AsFd;
 
+use common::cli::output::print_stderr_colored;
+use common::config::problem::sanitize_for_terminal;
 use log::{Level, LevelFilter, Log, Metadata, Record};
+use sys::error_hint::with_os_error_hint;
+use sys::tty;
 
-use crate::cli::output::print_stderr_colored;
-use crate::config::problem::sanitize_for_terminal;
-use crate::sys::error_hint::with_os_error_hint;
-use crate::sys::tty;
-
-/// The crate's prefix in log targets. Users may omit it in `RUST_LOG`.
-const CRATE_PREFIX: &str = "orchestration::";
+/// The name of the package. In `RUST_LOG`, it selects all of `OWN_CRATES`, and may precede a module path.
+const PACKAGE: &str = "orchestration";
+const OWN_CRATES: [&str; 3] = ["vagga", "common", "sys"];
 
 /// A log filter parsed from `RUST_LOG`, which is a comma-separated list of `LEVEL`, `TARGET` or
 /// `TARGET=LEVEL`.
@@ -49,9 +49,14 @@ impl LogFilter {
     }
 
     fn level_for(&self, target: &str) -> LevelFilter {
-        let short = target.strip_prefix(CRATE_PREFIX).unwrap_or(target);
+        let is_own = OWN_CRATES.contains(&target.split("::").next().unwrap_or_default());
+        let qualified = if is_own {
+            &format!("{PACKAGE}::{target}")
+        } else {
+            target
+        };
         let within = |prefix: &str| {
-            [target, short].iter().any(|t| {
+            [target, qualified].iter().any(|t| {
                 t.strip_prefix(prefix)
                     .is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
             })
@@ -154,30 +159,26 @@ mod tests {
     fn warnings_are_the_default() {
         for text in ["", "nonsense=x", ",,", "warn", "WARN"] {
             let f = LogFilter::parse(text);
-            assert_eq!(
-                f.level_for("orchestration::vagga::build"),
-                LevelFilter::Warn,
-                "{text}"
-            );
+            assert_eq!(f.level_for("vagga::build"), LevelFilter::Warn, "{text}");
         }
     }
 
     #[test]
     fn targets_may_leave_out_the_crate() {
+        let package = LogFilter::parse("orchestration=debug");
+        assert_eq!(package.level_for("common::container"), LevelFilter::Debug);
+        assert_eq!(package.level_for("ureq::run"), LevelFilter::Warn);
         let f = LogFilter::parse("error,vagga::build=debug,orchestration::vagga::run=off,vagga=info");
         for (target, level) in [
-            ("orchestration::vagga::build::step", LevelFilter::Debug),
-            ("orchestration::vagga::run", LevelFilter::Off),
-            ("orchestration::vagga::builder", LevelFilter::Info),
+            ("vagga::build::step", LevelFilter::Debug),
+            ("vagga::run", LevelFilter::Off),
+            ("vagga::builder", LevelFilter::Info),
             ("rustls::client", LevelFilter::Error),
         ] {
             assert_eq!(f.level_for(target), level, "{target}");
         }
         assert_eq!(f.max_level(), LevelFilter::Debug);
-        assert_eq!(
-            LogFilter::parse("vagga").level_for("orchestration::vagga"),
-            LevelFilter::Trace
-        );
+        assert_eq!(LogFilter::parse("vagga").level_for("vagga"), LevelFilter::Trace);
     }
 
     #[test]

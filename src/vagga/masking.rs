@@ -10,10 +10,11 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use super::config::VaggaProject;
-use super::storage::{shared_cache, IGNORE_FILES};
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{BindMountSource, MountOperation};
+use common::container::plan::FileOwnerOverride;
+use common::container::{BindMountSource, MountOperation};
+
+use crate::config::VaggaProject;
+use crate::storage::{shared_cache, IGNORE_FILES};
 
 /// Cache directories whose contents vagga trusts in later builds.
 const TRUSTED_CACHES: [&str; 5] = ["debian", "downloads", "git", "git-config", "oci"];
@@ -137,7 +138,7 @@ pub fn is_trusted_cache(cache: &Path) -> bool {
     let first = first.map(OsStr::to_string_lossy).unwrap_or_default();
     TRUSTED_CACHES.contains(&first.as_ref())
         || first.starts_with(TRUSTED_APT_LISTS_PREFIX)
-        || first.starts_with(super::platform::CROSS_DIR_PREFIX)
+        || first.starts_with(crate::platform::CROSS_DIR_PREFIX)
 }
 
 /// Returns `true` if `text`, such as a command line, contains `.vagga`.

@@ -5,7 +5,7 @@
 
 use std::sync::OnceLock;
 
-use crate::image::architecture::HOST_ARCHITECTURE;
+use common::image::architecture::HOST_ARCHITECTURE;
 
 /// The start of the name of each directory that holds the images or caches of another architecture.
 pub const CROSS_DIR_PREFIX: &str = ".cross-";

@@ -7,9 +7,10 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::sys::process;
-use crate::vagga::config::CommandScriptOrArgv;
-use crate::vagga::failure::{exit, VaggaError};
+use sys::process;
+
+use crate::config::CommandScriptOrArgv;
+use crate::failure::{exit, VaggaError};
 
 /// Environment variables, keyed by name.
 pub type EnvironmentVariableMap = BTreeMap<OsString, OsString>;
@@ -278,7 +279,7 @@ mod tests {
 
     #[test]
     fn detects_crlf_in_shebang_line() {
-        let t = crate::vagga::storage::tests::StorageTestDir::new("program");
+        let t = crate::storage::tests::StorageTestDir::new("program");
         for (text, expected) in [
             ("#!/bin/sh\r\nx", true),
             ("#!/bin/sh\nx\r\n", false),

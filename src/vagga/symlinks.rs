@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::config::VaggaProject;
-use super::failure::VaggaError;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
+use crate::config::VaggaProject;
+use crate::failure::VaggaError;
 
 /// The directories in which to create command symlinks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,8 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
-use orchestration::vagga::config::{load_project, ProjectConfig};
 use serde_json::Value;
+use vagga::config::{load_project, ProjectConfig};
 
 /// Returns the corpus directory, or marks the test as skipped and returns `None`.
 fn corpus_dir() -> Option<PathBuf> {
@@ -20,7 +20,7 @@ fn corpus_dir() -> Option<PathBuf> {
     if dir.join("oracle.json").is_file() {
         return Some(dir);
     }
-    crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
+    sys::testing::skip("needs the corpus in $SHARED_DIR/corpus");
     None
 }
 

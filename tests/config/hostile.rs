@@ -5,9 +5,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use orchestration::config::YamlDocument;
-use orchestration::vagga::config::schema::CONFIG;
+use common::config::YamlDocument;
 use proptest::prelude::*;
+use vagga::config::schema::CONFIG;
 
 /// Parses and validates `bytes` as a configuration, and returns any errors as a string.
 fn validate(bytes: &[u8]) -> Result<(), String> {

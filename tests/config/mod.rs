@@ -1,7 +1,5 @@
 //! Integration tests for configuration loading.
 
-#![cfg(feature = "vagga")]
-
 mod corpus;
 mod hostile;
 mod project;

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::Once;
 
-use orchestration::vagga::config::load_project;
-use orchestration::vagga::config::VaggaProject;
-use orchestration::vagga::failure::VaggaError;
+use vagga::config::load_project;
+use vagga::config::VaggaProject;
+use vagga::failure::VaggaError;
 
 thread_local! {
     static LOGGED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };

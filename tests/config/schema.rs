@@ -10,11 +10,11 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use orchestration::config::json_schema::json_schema;
-use orchestration::config::{load_text, YamlDocument};
-use orchestration::vagga::config::schema::CONFIG;
-use orchestration::vagga::config::ProjectConfig;
+use common::config::json_schema::json_schema;
+use common::config::{load_text, YamlDocument};
 use serde_json::{json, Value};
+use vagga::config::schema::CONFIG;
+use vagga::config::ProjectConfig;
 
 const VALIDATOR_SCRIPT: &str = r#"
 import json, sys
@@ -38,7 +38,7 @@ fn validate_with_jsonschema(views: &[(String, Value)]) -> Option<Vec<(String, Va
         import.status().is_ok_and(|status| status.success())
     };
     let Some(python) = ["python3", "/usr/bin/python3"].into_iter().find(has_jsonschema) else {
-        crate::skip::skip("python3-jsonschema is not installed");
+        sys::testing::skip("python3-jsonschema is not installed");
         return None;
     };
     let views: serde_json::Map<String, Value> = views.iter().cloned().collect();

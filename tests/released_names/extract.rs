@@ -11,9 +11,8 @@ use super::{serde_types, sources, ExposedNameSet};
 
 /// The source directories whose string literals belong to the interfaces of other software. Those literals
 /// are not recorded as names that this project must keep stable.
-const FOREIGN_INTERFACES: [&str; 9] = [
+const FOREIGN_INTERFACES: [&str; 8] = [
     "sys",
-    "test_tools",
     "vagga/archive",
     "vagga/build",
     "vagga/doctor",

@@ -8,7 +8,7 @@
 //! Edit a `VERSION.txt` list in only two cases: the name was never visible outside its own process, or a type
 //! was split or merged without changing its serialized form. The commit message must say which case applies.
 //!
-//! `RECORD_RELEASE=1.2.0 cargo test --lib released_names` records a new release.
+//! `RECORD_RELEASE=1.2.0 cargo test --test integration released_names` records a new release.
 
 mod extract;
 mod serde_types;

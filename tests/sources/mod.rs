@@ -1,4 +1,4 @@
-//! Reads the crate's source as text, for tests that enforce rules across the code base. Test-only code is
+//! Reads the workspace's source as text, for tests that enforce rules across the code base. Test-only code is
 //! excluded.
 
 use std::fs;
@@ -24,7 +24,7 @@ fn collect(dir: &Path, all: &mut Vec<PathBuf>) {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
         match path.is_dir() {
-            _ if name.ends_with("tests") => {}
+            _ if name.ends_with("tests") || name == "testing" => {}
             true => collect(&path, all),
             false if path.extension().is_some_and(|e| e == "rs") => all.push(path),
             false => {}

@@ -5,4 +5,4 @@
 export PATH=/bin:/usr/bin
 mkdir /tmp/nothing
 export ORCHESTRATION_FIRST_PROCESS=1
-exec unit-tests --exact layers::lithos::init::tests::the_first_process_of_a_machine --nocapture --test-threads=1
+exec lithos-tests --exact init::tests::the_first_process_of_a_machine --nocapture --test-threads=1

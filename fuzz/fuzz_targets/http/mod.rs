@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use orchestration::http::{
+use orchestration::cluster::http::{
     HttpConnectionIoInterest, HttpLimits, HttpResponse, HttpResponseParser, HttpServerConnection,
     HttpServerEvent, ReceivedHttpResponse, WebSocketMessage,
 };

@@ -4,17 +4,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
+use cluster::ClockReading;
+use common::cli::units::{self, size};
+use common::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
+use common::metrics::schedule;
+use sys::time::MonotonicTime;
+
 use super::config::AlertSeverity::{self, Critical, Warning};
 use super::notifier::AlertReceiverStatus;
 use super::{AlertEvaluationResult, MonitoringAlert, EXITED_PROGRAM_RETENTION};
-use crate::cantal::history::{MetricHistory, StateMetricSample, TimeSeriesKey};
-use crate::cantal::scan::FilesystemSpaceSample;
-use crate::cli::units::{self, size};
-use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind};
-use crate::cluster::ClockReading;
-use crate::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
-use crate::metrics::schedule;
-use crate::sys::time::MonotonicTime;
+use crate::history::{MetricHistory, StateMetricSample, TimeSeriesKey};
+use crate::scan::FilesystemSpaceSample;
 
 const CRASH_LOOP: &str = "crash-loop";
 const NOT_READY: &str = "not-ready";

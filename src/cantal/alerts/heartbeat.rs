@@ -5,9 +5,9 @@ use std::process::Child;
 use std::time::Duration;
 
 use serde_json::json;
+use sys::time::MonotonicTime;
 
 use super::webhook;
-use crate::sys::time::MonotonicTime;
 
 const URL_FILE_NAME: &str = "heartbeat";
 const INTERVAL: Duration = Duration::from_secs(60);

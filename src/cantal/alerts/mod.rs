@@ -30,15 +30,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cluster::status_errors::ReportedStatusError;
+use cluster::webhook::WEBHOOK_FILE_NAME;
+use cluster::ClockReading;
 use serde_derive::Serialize;
+use sys::time::MonotonicTime;
 
-use super::events::MonitoringEvent;
-use super::gossip::PeerStatusChange;
-use super::history::{MetricHistory, TimeSeriesKey};
-use crate::cluster::status_errors::ReportedStatusError;
-use crate::cluster::webhook::WEBHOOK_FILE_NAME;
-use crate::cluster::ClockReading;
-use crate::sys::time::MonotonicTime;
+use crate::events::MonitoringEvent;
+use crate::gossip::PeerStatusChange;
+use crate::history::{MetricHistory, TimeSeriesKey};
 use built_in::{BuiltInAlertChecks, ScanResultsForAlerts};
 use config::{AlertSeverity, AlertsConfig};
 use heartbeat::HeartbeatSender;

@@ -12,9 +12,9 @@ use std::time::Duration;
 use nix::sys::signal::{killpg, Signal};
 use nix::unistd::Pid;
 use serde_derive::Serialize;
+use sys::time::{MonotonicTime, UnixTime};
 
 use super::{webhook, AlertId, MonitoringAlert};
-use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// Maximum number of delivery processes that run concurrently.
 const MAX_RUNNING_COMMANDS: usize = 20;
@@ -287,10 +287,11 @@ impl AlertNotifier {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::super::config::AlertSeverity;
     use super::*;
-    use crate::cantal::history::TimeSeriesKey;
-    use crate::sys::fs::tests::TestTempDir;
+    use crate::history::TimeSeriesKey;
 
     /// Calls `tick` until all notification commands have exited, and returns the warnings.
     fn run_to_completion(commands: &mut AlertNotifier, now: MonotonicTime) -> Vec<String> {
@@ -332,7 +333,7 @@ mod tests {
         let (dir, mut notifier) = (TestTempDir::new(), AlertNotifier::default());
         // The file holds no URL, so each attempt fails without starting curl.
         let file = dir.0.join("webhook");
-        crate::sys::fs::replace(&file, b"secret", 0o600).unwrap();
+        sys::fs::replace(&file, b"secret", 0o600).unwrap();
         let receivers = [AlertReceiver::Webhook(file)];
         for text in ["firing", "resolved"] {
             notifier.push(&receivers, &notification(&alert(0), text.into()), false);

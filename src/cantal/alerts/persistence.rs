@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cluster::ClockReading;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::{millis, UnixTime};
 
 use super::built_in::is_detectable_after_restart;
 use super::config::AlertSeverity;
 use super::{AlertManager, MonitoringAlert};
-use crate::cantal::history::TimeSeriesKey;
-use crate::cluster::ClockReading;
-use crate::sys::time::{millis, UnixTime};
+use crate::history::TimeSeriesKey;
 
 /// Time after a restart during which restored alerts are not resolved. The agent needs several scans to
 /// detect the problems again.

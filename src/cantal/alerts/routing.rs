@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster::ClockReading;
+use sys::time::UnixTime;
+
 use super::built_in::NOTIFICATION_FAILED;
 use super::config::AlertSeverity;
 use super::notifier::{AlertNotification, AlertReceiver, AlertReceiverStatus, TestAlertStatus};
 use super::{AlertManager, MonitoringAlert};
-use crate::cantal::history::TimeSeriesKey;
-use crate::cluster::ClockReading;
-use crate::sys::time::UnixTime;
+use crate::history::TimeSeriesKey;
 
 impl AlertManager {
     /// Returns the configured receivers. The webhook's file is checked each time, so it needs no reload.

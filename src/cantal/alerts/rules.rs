@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cluster::ClockReading;
+use common::config::suggest::closest;
 use serde_derive::Serialize;
+use sys::time::UnixTime;
 
 use super::config::AlertRule;
 use super::{format_rounded, AlertEvaluationResult, MonitoringAlert};
-use crate::cantal::history::{MetricHistory, TimeSeriesKey, TimeSeriesView};
-use crate::cantal::query::{described_metrics, MetricSampleValue};
-use crate::cluster::ClockReading;
-use crate::config::suggest::closest;
-use crate::sys::time::UnixTime;
+use crate::history::{MetricHistory, TimeSeriesKey, TimeSeriesView};
+use crate::query::{described_metrics, MetricSampleValue};
 
 /// Number of recent scans over which the rate of a counter is computed.
 const RATE_WINDOW_SCANS: usize = 6;

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::{MonotonicTime, UnixTime};
 
 use super::MonitoringAlert;
-use crate::sys::time::{MonotonicTime, UnixTime};
 
 pub const MAX_SILENCE_DURATION: Duration = Duration::from_secs(30 * 86_400);
 /// A peer's clock may be ahead of the local clock by this much.

@@ -5,14 +5,16 @@
 
 use std::time::Duration;
 
+use cluster::ClockReading;
+use common::metrics::schedule;
+use common::metrics::values::MetricValue;
+use sys::time::{MonotonicTime, UnixTime};
+
 use super::built_in::ScanResultsForAlerts;
 use super::tests::load_alerts;
-use crate::cantal::history::{tests::LIMITS, MetricHistory, MetricHistoryLimits};
-use crate::cantal::scan::FilesystemSpaceSample;
-use crate::cluster::ClockReading;
-use crate::metrics::schedule;
-use crate::metrics::values::MetricValue;
-use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::history::tests::LIMITS;
+use crate::history::{MetricHistory, MetricHistoryLimits};
+use crate::scan::FilesystemSpaceSample;
 
 const GIB: u64 = 1 << 30;
 const MINUTE_SECS: u64 = 60;

@@ -1,10 +1,11 @@
 //! Tests alert rules against synthetic metric histories.
 
+use common::metrics::values::MetricValue;
+use sys::testing::TestTempDir;
+use sys::time::UnixTime;
+
 use super::*;
-use crate::cantal::history::tests::LIMITS;
-use crate::metrics::values::MetricValue;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::time::UnixTime;
+use crate::history::tests::LIMITS;
 
 const RULES: &str = "
 rules:
@@ -346,7 +347,7 @@ fn silence_from_a_peer_cannot_exceed_the_maximum_duration() {
 
 #[test]
 fn verwalter_error_fires_after_a_minute_and_is_resolved_by_an_empty_report() {
-    use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind};
+    use cluster::status_errors::{ReportedStatusError, StatusErrorKind};
     let (mut alerts, history) = (AlertManager::default(), MetricHistory::new(LIMITS));
     let error = ReportedStatusError {
         subject: "leader".into(),
@@ -432,10 +433,6 @@ fn unreachable_node_alert_survives_restart_until_node_is_up_removed_or_expired()
     );
     assert!(alerts.forget_node("b") && !alerts.forget_node("a") && !before.forget_node("c"));
     assert_eq!(alerts.iter().count(), 1);
-    alerts.handle_peer_changes(
-        &[],
-        || true,
-        now(2 * crate::sys::time::millis(EXITED_PROGRAM_RETENTION)),
-    );
+    alerts.handle_peer_changes(&[], || true, now(2 * sys::time::millis(EXITED_PROGRAM_RETENTION)));
     assert_eq!(alerts.iter().count(), 0);
 }

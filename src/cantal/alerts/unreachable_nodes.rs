@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use sys::time::{MonotonicTime, UnixTime};
+
 use super::built_in::NODE_UNREACHABLE;
 use super::config::AlertSeverity;
 use super::MonitoringAlert;
-use crate::cantal::events::MonitoringEvent;
-use crate::cantal::gossip::PeerStatusChange;
-use crate::cantal::history::TimeSeriesKey;
-use crate::sys::time::{MonotonicTime, UnixTime};
+use crate::events::MonitoringEvent;
+use crate::gossip::PeerStatusChange;
+use crate::history::TimeSeriesKey;
 
 /// Time after the start of an unreachable-node alert during which this node sends the notification if it
 /// becomes the cluster's notifier.
@@ -119,8 +120,9 @@ impl UnreachableNodeAlerts {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use PeerStatusChange::{Unreachable, Up};
+
+    use super::*;
 
     fn notifications(
         node_alerts: &mut UnreachableNodeAlerts,

@@ -9,12 +9,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use cluster::webhook::parse_webhook_url;
 use serde_json::{json, Value as Json};
+use sys::calendar::UtcDateTime;
+use sys::handover;
 
 use super::notifier::AlertNotification;
-use crate::cluster::webhook::parse_webhook_url;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::handover;
 
 const REQUEST_TIMEOUT_SECS: u32 = 15;
 /// Discord rejects messages of more than 2,000 characters.

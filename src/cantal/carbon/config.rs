@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::ConfigValueSchema;
+use common::config::keys::{keys, HasConfigSchema};
+use common::config::schema::ConfigValueSchema;
 
 const PORT_RANGE: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 65535 };
 const INTERVAL_RANGE_SECS: ConfigValueSchema = ConfigValueSchema::Integer { min: 1, max: 86400 };
@@ -84,7 +84,7 @@ pub fn load(dir: &Path) -> Result<Vec<LoadedCarbonConfig>, String> {
     });
     files.sort();
     let read = |file: PathBuf| {
-        let config = crate::config::load(&file, &CarbonConfig::KIND).map_err(|e| e.first_line());
+        let config = common::config::load(&file, &CarbonConfig::KIND).map_err(|e| e.first_line());
         (file, config)
     };
     Ok(files.into_iter().map(read).collect())
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn loads_each_file_independently_of_invalid_files() {
-        let dir = crate::sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
+        let dir = sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         write(
             "graphite.carbon.yaml",

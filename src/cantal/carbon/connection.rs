@@ -6,10 +6,9 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt::TcpUserTimeout};
-
-use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use crate::sys::time::MonotonicTime;
-use crate::sys::{connect, hostnames};
+use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use sys::time::MonotonicTime;
+use sys::{connect, hostnames};
 
 /// Initial and maximum delay before a reconnection attempt.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
@@ -311,8 +310,9 @@ impl Drop for CarbonConnection {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::TcpListener;
+
+    use super::*;
 
     #[test]
     fn disconnects_when_host_name_resolves_to_another_address() {

@@ -13,16 +13,15 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cluster::ClockReading;
 use serde_json::{json, Value as Json};
+use sys::poller::{EpollEventBuffer, EpollPoller};
+use sys::time::MonotonicTime;
 
+use crate::history::MetricHistory;
 use config::CarbonConfig;
 use connection::CarbonConnection;
 use points::{sanitize_component, CarbonExportScanRange};
-
-use super::history::MetricHistory;
-use crate::cluster::ClockReading;
-use crate::sys::poller::{EpollEventBuffer, EpollPoller};
-use crate::sys::time::MonotonicTime;
 
 /// When a connection breaks, the data written during this preceding period may have been lost and is sent
 /// again. carbon tolerates duplicate values.
@@ -249,13 +248,15 @@ impl CarbonDestination {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::MetricValue;
-    use crate::sys::monotonic;
-    use crate::sys::time::UnixTime;
     use std::io::Read;
     use std::net::{TcpListener, TcpStream};
+
+    use common::metrics::values::MetricValue;
+    use sys::monotonic;
+    use sys::time::UnixTime;
+
+    use super::*;
+    use crate::history::tests::LIMITS;
 
     /// A carbon exporter with a simulated clock that can skip ahead, so that tests do not have to sleep.
     struct CarbonExportFixture {
@@ -307,7 +308,7 @@ mod tests {
     }
 
     fn fixture(port: u16) -> CarbonExportFixture {
-        let dir = crate::sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
+        let dir = sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
         let text = format!("host: 127.0.0.1\nport: {port}\n");
         std::fs::write(dir.path().join("a.carbon.yaml"), text).unwrap();
         let poller = EpollPoller::new().unwrap();
@@ -393,7 +394,7 @@ mod tests {
 
     #[test]
     fn reload_keeps_previous_settings_for_invalid_files() {
-        let dir = crate::sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
+        let dir = sys::fs::LockedTempDir::new(&std::env::temp_dir(), "carbon").unwrap();
         let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
         let mut carbon = CarbonExporter::new(None, "vm", &EpollPoller::new().unwrap(), 100);
         let now = |wall| ClockReading {

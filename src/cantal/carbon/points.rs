@@ -11,10 +11,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use common::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
+
 use super::config::CarbonConfig;
-use crate::cantal::history::{MetricHistory, SampleNumericType, TimeSeriesKey, TimeSeriesView};
-use crate::cantal::query::MetricSampleValue;
-use crate::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
+use crate::history::{MetricHistory, SampleNumericType, TimeSeriesKey, TimeSeriesView};
+use crate::query::MetricSampleValue;
 
 /// The process metrics that are summed per cgroup. Each pair holds the metric's name in cantal and the name
 /// under which it is exported to carbon.
@@ -229,11 +230,12 @@ fn sanitize_path(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use common::metrics::values::MetricValue;
+    use sys::time::MonotonicTime;
+
     use super::super::config::CarbonProtocol;
     use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::MetricValue;
-    use crate::sys::time::MonotonicTime;
+    use crate::history::tests::LIMITS;
 
     #[test]
     fn only_patterns_filter_names_and_tmpfs_mounts_stay_separate() {

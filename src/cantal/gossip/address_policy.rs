@@ -14,9 +14,10 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use cluster::subnet::{is_public, IpSubnet};
+use cluster::MachineId;
+
 use super::peers::MAX_PEERS;
-use crate::cluster::subnet::{is_public, IpSubnet};
-use crate::cluster::MachineId;
 
 /// Decides which peer addresses may be used. Holds the subnets given with `--network`, and the peers that may
 /// only be reached at private addresses.

@@ -4,15 +4,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::MachineId;
 use minicbor::data::Type;
 use minicbor::Decoder;
+use sys::time::UnixTime;
 
 use super::packet::{
     GossipPacket, GossipPacketKind, GossipSenderDescription, GossipStatusReport, RelayedPeerDescription,
     MAX_ADDRESSES, MAX_LIST_ENTRIES, MAX_NAME_BYTES,
 };
-use crate::cluster::MachineId;
-use crate::sys::time::UnixTime;
 
 type CborDecodeError = minicbor::decode::Error;
 
@@ -31,7 +31,6 @@ impl GossipPacket {
     /// Fuzzing check: if `bytes` is a valid packet, verifies that re-encoding and decoding the packet gives
     /// the same packet. The only permitted difference is in the list of other peers, which is cut short if
     /// the encoded packet would be too large.
-    #[cfg(any(test, feature = "internals"))]
     #[doc(hidden)]
     pub fn check(bytes: &[u8]) {
         let Ok(packet) = GossipPacket::decode(bytes) else {

@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
+use cluster::{ClockReading, MachineId};
+use common::cli::units;
+
 use super::packet::GossipPacketKind;
 use super::peers::{GossipPeer, LIVENESS_TIMEOUT};
 use super::GossipStateMachine;
-use crate::cli::units;
-use crate::cluster::{ClockReading, MachineId};
 
 /// Maximum number of removed peers that one packet announces.
 const MAX_REMOVALS_PER_PACKET: usize = 10;

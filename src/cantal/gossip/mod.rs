@@ -43,10 +43,10 @@ pub use peers::{PeerStatusChange, LIVENESS_TIMEOUT};
 pub use saved_peers::SavedGossipPeers;
 pub use view::GossipPeerJson;
 
-use crate::cluster::subnet::{is_public, IpSubnet};
-use crate::cluster::ClockReading;
-use crate::cluster::{MachineId, SeededRng};
-use crate::sys::time::{MonotonicTime, UnixTime};
+use cluster::subnet::{is_public, IpSubnet};
+use cluster::ClockReading;
+use cluster::{MachineId, SeededRng};
+use sys::time::{MonotonicTime, UnixTime};
 
 /// Maximum number of pongs to send between two ticks.
 const MAX_PONGS_PER_TICK: u32 = 2000;
@@ -278,7 +278,7 @@ impl GossipStateMachine {
                 "{:?} at {from} has the same machine ID as this node, {}; regenerate {} on one of them",
                 node.name,
                 self.identity.id,
-                crate::cluster::MACHINE_ID
+                cluster::MACHINE_ID
             );
             self.warnings.push(("duplicate machine IDs", text));
         }

@@ -11,11 +11,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::MachineId;
 use minicbor::encode::{Error as EncodeError, Write};
 use minicbor::Encoder;
-
-use crate::cluster::MachineId;
-use crate::sys::time::{millis, UnixTime};
+use sys::time::{millis, UnixTime};
 
 /// Maximum size of a received packet.
 pub const MAX_PACKET_BYTES: usize = 8192;
@@ -225,8 +224,9 @@ fn encode_relayed_peer<W: Write>(
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     pub fn hex(text: &str) -> Vec<u8> {
         let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
@@ -403,7 +403,7 @@ pub(super) mod tests {
 
     #[test]
     fn fuzz_corpus_decodes_only_valid_packets() {
-        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus/cantal_packet");
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/corpus/cantal_packet");
         let mut decoded = Vec::new();
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();

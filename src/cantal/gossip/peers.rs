@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::subnet::is_public;
+use cluster::MachineId;
+use sys::time::{MonotonicTime, UnixTime};
+
 use super::packet::{GossipStatusReport, RelayedPeerDescription, MAX_ADDRESSES};
-use crate::cluster::subnet::is_public;
-use crate::cluster::MachineId;
-use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// Maximum number of entries in the peer table.
 pub const MAX_PEERS: usize = 5000;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::sys::time::MonotonicTime;
+use sys::time::MonotonicTime;
 
 const MAX_PENDING_ADDRESSES: usize = 1000;
 /// Number of unanswered pings after which an address is dropped, unless it was added to be retried

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use cluster::subnet::is_public;
+use cluster::{ClockReading, MachineId};
 use serde_derive::{Deserialize, Serialize};
 
 use super::{is_remote_address, GossipStateMachine};
-use crate::cluster::subnet::is_public;
-use crate::cluster::{ClockReading, MachineId};
 
 /// The contents of `peers.json` in the storage directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,14 +3,14 @@
 
 use std::net::SocketAddr;
 
+use cluster::ClockReading;
+use cluster::MachineId;
 use serde_derive::Serialize;
+use sys::time::{millis, MonotonicTime, UnixTime};
 
 use super::packet::GossipStatusReport;
 use super::peers::{GossipPeer, RoundTripSample};
 use super::GossipStateMachine;
-use crate::cluster::ClockReading;
-use crate::cluster::MachineId;
-use crate::sys::time::{millis, MonotonicTime, UnixTime};
 
 /// A peer as the HTTP API reports it. All times are converted with this node's current clock.
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
+use cluster::ClockReading;
 use serde_json::{json, Value as Json};
+use sys::time::millis;
 
-use super::access::ProcessListAccessLevel;
-use super::gossip::{GossipPeerJson, GossipStateMachine};
-use super::scan::ProcessSnapshot;
-use super::state::MonitoringAgentState;
-use crate::cluster::ClockReading;
-use crate::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
-use crate::sys::time::millis;
+use crate::access::ProcessListAccessLevel;
+use crate::gossip::{GossipPeerJson, GossipStateMachine};
+use crate::scan::ProcessSnapshot;
+use crate::state::MonitoringAgentState;
 
 /// The GraphQL schema of the agent.
 pub static SCHEMA: LazyLock<GraphqlSchema> =

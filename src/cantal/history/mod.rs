@@ -25,8 +25,8 @@ pub use key::TimeSeriesKey;
 use samples::CompressedMetricSamples;
 pub use samples::SampleNumericType;
 
-use crate::metrics::values::MetricValue;
-use crate::sys::time::{MonotonicTime, UnixTime};
+use common::metrics::values::MetricValue;
+use sys::time::{MonotonicTime, UnixTime};
 
 /// Number of shards into which the time series are divided. Each metric scan drops the expired samples of one
 /// shard.

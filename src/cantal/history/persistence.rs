@@ -16,13 +16,13 @@ use std::path::Path;
 use std::rc::Rc;
 
 use blake2::{Blake2b512, Digest};
+use cluster::ClockReading;
 use minicbor::{Decoder, Encoder};
+use sys::time::UnixTime;
 
 use super::day::DownsampledSeries;
 use super::samples::CompressedMetricSamples;
 use super::{MetricHistory, MetricHistoryLimits, SeriesEvictionClass, StoredTimeSeries, TimeSeriesKey};
-use crate::cluster::ClockReading;
-use crate::sys::time::UnixTime;
 
 const FILE_MAGIC: &[u8] = b"cantal history 1\n";
 const DIGEST_BYTES: usize = 64;

@@ -347,8 +347,9 @@ fn from_integer(kind: SampleNumericType, integer: i64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn compress(kind: SampleNumericType, values: &[Option<u64>]) -> CompressedMetricSamples {
         let mut samples = CompressedMetricSamples::new(kind, values[0].unwrap());

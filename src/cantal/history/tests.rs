@@ -1,7 +1,8 @@
 //! Tests of the history with many scans and series.
 
+use cluster::ClockReading;
+
 use super::*;
-use crate::cluster::ClockReading;
 
 pub const LIMITS: MetricHistoryLimits = MetricHistoryLimits {
     max_age: Duration::from_secs(3600),
@@ -156,7 +157,7 @@ fn kind_change_restarts_series_and_states_expire() {
 /// Returns the anonymous resident memory of this process, in bytes.
 fn anonymous_rss() -> usize {
     let status = std::fs::read("/proc/self/status").unwrap();
-    crate::sys::proc::size_field_bytes(&status, "RssAnon").unwrap() as usize
+    sys::proc::size_field_bytes(&status, "RssAnon").unwrap() as usize
 }
 
 /// The simulated series are 60% counters, 20% integer gauges and 20% float gauges. Half of the series change
@@ -164,7 +165,7 @@ fn anonymous_rss() -> usize {
 #[test]
 fn busy_series_use_about_two_bytes_per_sample() {
     let series = std::env::var("SERIES").map_or(300, |text| text.parse().unwrap());
-    let mut random = crate::cluster::SeededRng::new(1);
+    let mut random = cluster::SeededRng::new(1);
     let mut values = vec![0u64; series];
     let mut slots = vec![CachedSeriesIndex::default(); series];
     let (before, mut peak_bytes) = (anonymous_rss(), 0);
@@ -334,7 +335,7 @@ fn day_history_stays_within_memory_limit() {
 fn loads_history_file_of_release_0_10() {
     let file = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/tests/fixtures/0.10.0/cantal/history"
+        "/../../tests/fixtures/0.10.0/cantal/history"
     );
     let now = ClockReading {
         wall: UnixTime::from_millis(1_798_277_000_000),
@@ -352,7 +353,7 @@ fn loads_history_file_of_release_0_10() {
 
 #[test]
 fn saved_history_loads_completely_or_not_at_all() {
-    let dir = crate::sys::fs::tests::TestTempDir::new();
+    let dir = sys::testing::TestTempDir::new();
     let file = dir.0.join("history");
     let record = |history: &mut MetricHistory, pass: u64| {
         history.record(&[("metric", "count")], MetricValue::Counter(pass * 10));

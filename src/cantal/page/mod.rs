@@ -3,9 +3,10 @@
 
 use std::sync::OnceLock;
 
-use super::routes::ROUTES;
-use crate::http::page::{asset, WebPageLayout};
-use crate::http::{CachedHttpBody, HttpMethod, HttpRequest, HttpResponse};
+use cluster::http::page::{asset, WebPageLayout};
+use cluster::http::{CachedHttpBody, HttpMethod, HttpRequest, HttpResponse};
+
+use crate::routes::ROUTES;
 
 const FRAME: WebPageLayout<'_> = WebPageLayout {
     tool: "cantal",

@@ -4,11 +4,13 @@
 
 use std::path::Path;
 
+use sys::testing::TestTempDir;
+use sys::time::MonotonicTime;
+
 use super::{render_metrics, ExpositionFormat, PrometheusHostMetadata};
-use crate::cantal::history::{tests::LIMITS, MetricHistory};
-use crate::cantal::scan::MetricScanner;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::time::MonotonicTime;
+use crate::history::tests::LIMITS;
+use crate::history::MetricHistory;
+use crate::scan::MetricScanner;
 
 /// Prefixes of metrics that come from an optional service or from node_exporter itself, and not from the
 /// kernel.
@@ -73,7 +75,7 @@ fn exports_all_kernel_metrics_used_by_dashboard() {
         .filter(|name| !NON_KERNEL_PREFIXES.iter().any(|part| name.starts_with(part)))
         .collect();
     // Some container runtimes block adjtimex(2), the system call that reads the clock status.
-    let has_clock_status = crate::sys::timex::read().is_ok();
+    let has_clock_status = sys::timex::read().is_ok();
     assert!(
         rest.iter()
             .all(|name| !has_clock_status && name.starts_with("node_timex_")),

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use common::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
+
 use super::ExpositionFormat;
-use crate::cantal::history::{MetricHistory, SampleNumericType, TimeSeriesKey, TimeSeriesView};
-use crate::metrics::meta::{BUCKET_LABEL, SUM_LABEL_VALUE};
+use crate::history::{MetricHistory, SampleNumericType, TimeSeriesKey, TimeSeriesView};
 
 /// The buckets of one histogram as (upper bound, count), and the sum of all observed values.
 type HistogramBuckets = (Vec<(f64, u64)>, f64);
@@ -104,10 +105,11 @@ fn format_bound(bound: f64, format: ExpositionFormat) -> String {
 
 #[cfg(test)]
 mod tests {
+    use common::metrics::values::MetricValue;
+    use sys::time::MonotonicTime;
+
     use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::MetricValue;
-    use crate::sys::time::MonotonicTime;
+    use crate::history::tests::LIMITS;
 
     #[test]
     fn bounds_are_canonical_in_openmetrics() {

@@ -4,14 +4,14 @@
 use std::fs;
 
 use nix::sys::resource::{getrlimit, Resource};
+use sys::calendar;
+use sys::proc;
 
 use super::families::MetricFamilies;
 use super::PrometheusHostMetadata;
 use super::PrometheusMetricType::{Counter, Gauge, Untyped};
 use super::TICKS_PER_SECOND;
-use crate::cantal::history::MetricHistory;
-use crate::sys::calendar;
-use crate::sys::proc;
+use crate::history::MetricHistory;
 
 /// The os-release(5) fields that are exported as labels, in the same order as in node_exporter.
 const OS_RELEASE_FIELDS: [&str; 12] = [

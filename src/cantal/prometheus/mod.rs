@@ -18,10 +18,11 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 
-use super::history::{MetricHistory, SampleNumericType, TimeSeriesKey};
-use super::query::{describe, MetricSampleValue};
-use super::scan::{MetricScanner, ProcessSnapshot};
-use crate::metrics::meta::BUCKET_LABEL;
+use common::metrics::meta::BUCKET_LABEL;
+
+use crate::history::{MetricHistory, SampleNumericType, TimeSeriesKey};
+use crate::query::{describe, MetricSampleValue};
+use crate::scan::{MetricScanner, ProcessSnapshot};
 use families::{sanitize_name, write_labels, MetricFamilies};
 use histograms::HistogramFamilies;
 

@@ -176,7 +176,7 @@ fn parse_row(parse_row: &'static str) -> Option<(&'static str, PrometheusMetricD
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cantal::query::describe;
+    use crate::query::describe;
 
     /// Checks that `docs/reference/metrics.md` ends with the table that maps cantal metric names to
     /// Prometheus names.

@@ -146,7 +146,7 @@ fn exported_metrics_are_valid_openmetrics() {
 
 #[test]
 fn validator_passes_openmetrics_test_suite() {
-    let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/openmetrics");
+    let dir = sys::testing::repository_root().join("tests/data/openmetrics");
     // Skip test cases with features that the validator does not support.
     let unsupported = ["histogram", "summary", "info", "stateset", " # {", "exemplar"];
     for (folder, is_valid, min_count) in [("valid", true, 20), ("invalid", false, 80)] {

@@ -1,9 +1,10 @@
 //! Tests of the `/metrics` response for synthetic histories.
 
+use common::metrics::values::MetricValue;
+use sys::time::MonotonicTime;
+
 use super::*;
-use crate::cantal::history::tests::LIMITS;
-use crate::metrics::values::MetricValue;
-use crate::sys::time::MonotonicTime;
+use crate::history::tests::LIMITS;
 
 fn render_series(format: ExpositionFormat, series: &[(&[(&str, &str)], MetricValue)]) -> String {
     let mut history = MetricHistory::new(LIMITS);

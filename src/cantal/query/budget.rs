@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::sys::monotonic;
+use sys::monotonic;
 
 /// Maximum number of samples in one response.
 const MAX_SAMPLES: usize = 1_000_000;

@@ -16,16 +16,16 @@ use std::collections::BTreeMap;
 use serde_derive::Serialize;
 
 pub use budget::MetricQueryBudget;
+use cluster::ClockReading;
 pub use descriptions::{describe, described_metrics, is_byte_metric};
 pub use names::list_metrics;
 pub use rule::ParsedMetricQuery;
-use rule::{QueriedMetricDataset, QuerySampleSelector, SeriesTransformFunction};
+use sys::time::UnixTime;
 
-use super::history::{
+use crate::history::{
     GaugeBucketStatistic, MetricHistory, SampleNumericType, StateMetricSample, TimeSeriesKey, TimeSeriesView,
 };
-use crate::cluster::ClockReading;
-use crate::sys::time::UnixTime;
+use rule::{QueriedMetricDataset, QuerySampleSelector, SeriesTransformFunction};
 
 /// The numeric value of one sample. It is serialized as a plain JSON number.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]

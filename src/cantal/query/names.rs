@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_derive::Serialize;
 
 use super::descriptions::describe;
-use crate::cantal::history::{MetricHistory, SampleNumericType};
+use crate::history::{MetricHistory, SampleNumericType};
 
 /// Summary of all series that have the same metric name.
 #[derive(Debug, Default, PartialEq, Serialize)]
@@ -44,10 +44,11 @@ pub fn list_metrics(history: &MetricHistory) -> BTreeMap<String, MetricNameSerie
 
 #[cfg(test)]
 mod tests {
+    use common::metrics::values::MetricValue;
+    use sys::time::MonotonicTime;
+
     use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::metrics::values::MetricValue;
-    use crate::sys::time::MonotonicTime;
+    use crate::history::tests::LIMITS;
 
     #[test]
     fn lists_metrics_by_name() {

@@ -13,7 +13,7 @@ use regex::{Regex, RegexBuilder};
 use serde_json::{json, Value as Json};
 
 use super::MetricQueryBudget;
-use crate::cantal::history::{GaugeBucketStatistic, TimeSeriesKey};
+use crate::history::{GaugeBucketStatistic, TimeSeriesKey};
 
 /// Memory limit for a compiled regular expression. The limit is needed because any client can submit a
 /// regular expression in a query.

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::*;
-use crate::cantal::history::tests::LIMITS;
-use crate::cluster::WallAndMonotonicClock;
-use crate::metrics::values::MetricValue;
-use crate::sys::time::MonotonicTime;
+use cluster::WallAndMonotonicClock;
+use common::metrics::values::MetricValue;
 use serde_json::{json, Value as Json};
+use sys::time::MonotonicTime;
+
+use super::*;
+use crate::history::tests::LIMITS;
 
 const NOW: ClockReading = ClockReading {
     wall: UnixTime::from_millis(1_000_000),
@@ -239,7 +240,7 @@ fn query_times_out_when_cpu_budget_is_exhausted() {
         remaining_samples: 100,
         cpu_deadline: Duration::ZERO,
     };
-    while crate::sys::monotonic::thread_cpu_millis() == 0 {}
+    while sys::monotonic::thread_cpu_millis() == 0 {}
     let rule = ParsedMetricQuery::parse(&rule, &exhausted).unwrap();
     let error = rule.evaluate(&history(), NOW, &mut exhausted).unwrap_err();
     assert!(error.starts_with("the query timed out after 500 ms"), "{error}");

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::parse::{gauge, words};
-use crate::cantal::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
-use crate::metrics::values::MetricValue;
-use crate::sys::cgroup::layout::{
+use common::metrics::values::MetricValue;
+use sys::cgroup::layout::{
     cgroup_path_in, parse_memberships, parse_mounts, relative_to_mount, CgroupMembership, CgroupMount,
 };
-use crate::sys::cgroup::CgroupVersion;
-use crate::sys::proc::{find_field, parse_number, OpenProcFile};
+use sys::cgroup::CgroupVersion;
+use sys::proc::{find_field, parse_number, OpenProcFile};
+
+use super::parse::{gauge, words};
+use crate::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
 
 /// A cgroup is no longer tracked after it has contained no process for this many metric scans.
 const EXPIRY_SCANS: u64 = 2;
@@ -366,8 +367,9 @@ pub fn extract_metric(metric: &str, file: &str, line: &str, text: &[u8]) -> Opti
 
 #[cfg(test)]
 mod tests {
+    use sys::time::MonotonicTime;
+
     use super::*;
-    use crate::sys::time::MonotonicTime;
 
     #[test]
     fn kernel_memory_falls_back_to_slab_on_old_kernels() {
@@ -382,12 +384,12 @@ mod tests {
     /// Regression test for the problem reported in google/cadvisor#3015.
     #[test]
     fn detects_late_controller_and_oom_kill_of_last_process() {
-        let top = crate::sys::fs::tests::TestTempDir::new();
+        let top = sys::testing::TestTempDir::new();
         std::fs::create_dir(top.0.join("web")).unwrap();
         let write = |file: &str, text: &str| std::fs::write(top.0.join("web").join(file), text).unwrap();
         let mounts = format!("30 1 0:26 / {} rw - cgroup2 cgroup2 rw", top.0.display());
         let mut groups = CgroupCollector::new(mounts.as_bytes());
-        let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+        let mut history = MetricHistory::new(crate::history::tests::LIMITS);
         let mut killed = |scan_number, is_running: bool| {
             history.begin_scan(MonotonicTime::from_millis(scan_number * 2000));
             if is_running {

@@ -30,6 +30,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use applications::ApplicationMetricCollector;
 use cgroups::CgroupCollector;
+use common::metrics::values::MetricValue;
 use helper::command_line::ProcessCmdlineAndEnv;
 pub use helper::{main as run_helper, HELPER_PROCESS_NAME};
 use helper::{ScanHelperClient, ScanHelperRequest};
@@ -45,12 +46,11 @@ use host::{clock, kernel, raid, system};
 use processes::ProcessMetricCollector;
 pub use processes::{ExitedProcessCpuUsage, ProcessSnapshot};
 use scan_fmt::scan_fmt;
-use units::{system_units, ProcStatUnitConstants};
+use sys::monotonic;
+use sys::proc::{find_field, parse_number, size_field_bytes, ProcFuseMounts, ProcfsReader};
 
-use super::history::{MetricHistory, TimeSeriesKey};
-use crate::metrics::values::MetricValue;
-use crate::sys::monotonic;
-use crate::sys::proc::{find_field, parse_number, size_field_bytes, ProcFuseMounts, ProcfsReader};
+use crate::history::{MetricHistory, TimeSeriesKey};
+use units::{system_units, ProcStatUnitConstants};
 
 /// Each monitored process uses up file descriptors of the agent. The maximum number of monitored processes is
 /// lowered by this amount, to leave descriptors for sockets and other files.

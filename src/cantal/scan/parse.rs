@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::metrics::values::MetricValue;
+use common::metrics::values::MetricValue;
 
 /// Callback that receives the labels and value of one parsed metric.
 pub type EmitMetricCallback<'a> = dyn FnMut(&[(&str, &str)], MetricValue) + 'a;

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use common::cli::output::print_stderr;
+use common::cli::units;
 use serde_json::{json, Value as Json};
+use sys::calendar::UtcDateTime;
 
 use super::chart::sanitize_text;
 use super::client::CantalAgentClient;
 use super::{format_labels, json_array, json_line, print_output, value_formatter, NAGIOS_EXIT_UNKNOWN};
-use crate::cli::output::print_stderr;
-use crate::cli::units;
-use crate::sys::calendar::UtcDateTime;
 
 const TEST_POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -1,6 +1,6 @@
 //! Formats metric values for the terminal, as short numbers, sparklines and block charts.
 
-use crate::cli::units;
+use common::cli::units;
 
 const BLOCKS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 

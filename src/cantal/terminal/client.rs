@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::api_client::{DaemonApiClient, DaemonApiError};
+use cluster::{auth, read_access, ClusterSecretKey};
 use serde_json::Value as Json;
-
-use crate::cluster::api_client::{DaemonApiClient, DaemonApiError};
-use crate::cluster::{auth, read_access, ClusterSecretKey};
-use crate::sys::time::UnixTime;
+use sys::time::UnixTime;
 
 /// Timeout for a request to the agent, long enough for history queries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -11,18 +11,18 @@ use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use serde_json::{json, Value as Json};
-
-use super::query::is_byte_metric;
-use crate::cli::columns::aligned_table;
-use crate::cli::columns::ColumnAlignment::{Left, Right};
-use crate::cli::output::{print, print_stderr, redraw};
-use crate::cli::{
+use common::cli::columns::aligned_table;
+use common::cli::columns::ColumnAlignment::{Left, Right};
+use common::cli::output::{print, print_stderr, redraw};
+use common::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, ParsedArgs, PositionalArg,
     PositionalArgArity, ShellCompletionKind,
 };
-use crate::sys::error_hint::with_os_error_hint;
-use crate::sys::tty;
+use serde_json::{json, Value as Json};
+use sys::error_hint::with_os_error_hint;
+use sys::tty;
+
+use crate::query::is_byte_metric;
 use chart::{chart, format_bytes, format_number, sanitize_text, sparkline};
 use client::CantalAgentClient;
 use select::CliMetricQuery;
@@ -219,7 +219,7 @@ pub fn main() -> i32 {
     {
         args.insert(0, "show".into());
     }
-    let parsed = match crate::sys::startup::init_process().map(|()| TOOL.parse_args(args)) {
+    let parsed = match sys::startup::init_process().map(|()| TOOL.parse_args(args)) {
         Ok(Ok(parsed)) => parsed,
         Ok(Err(exit)) => return exit,
         Err(e) => return TOOL.fatal(&format!("cannot open /dev/null: {e}")),

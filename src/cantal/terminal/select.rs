@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use common::cli::ParsedArgs;
+use common::config::duration;
 use serde_json::{json, Value as Json};
+use sys::time::millis;
 
 use super::client::CantalAgentClient;
 use super::CantalCliOption;
-use crate::cli::ParsedArgs;
-use crate::config::duration;
-use crate::sys::time::millis;
 
 /// Time range that the agent keeps at full resolution.
 const FULL_RESOLUTION: Duration = Duration::from_secs(3600);

@@ -4,13 +4,12 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use common::cli::output::{print, print_stderr};
+use common::config::suggest::closest;
+use common::metrics::reader;
+use common::metrics::values::MetricValue;
 use serde_json::{json, Value as Json};
-
-use crate::cli::output::{print, print_stderr};
-use crate::config::suggest::closest;
-use crate::metrics::reader;
-use crate::metrics::values::MetricValue;
-use crate::sys::proc::{find_env_var, ProcfsReader};
+use sys::proc::{find_env_var, ProcfsReader};
 
 /// Prints the metrics of each file or process ID in `targets`. Returns the exit code.
 pub fn run(targets: &[String], as_json: bool) -> Result<i32, String> {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use common::cli::columns::aligned_table;
+use common::cli::columns::ColumnAlignment::{Left, Right};
 use serde_json::{json, Value as Json};
 
 use super::chart::{format_bytes, sanitize_text, sparkline};
 use super::client::CantalAgentClient;
 use super::{json_array, series_values, terminal_size};
-use crate::cli::columns::aligned_table;
-use crate::cli::columns::ColumnAlignment::{Left, Right};
 
 /// Number of samples in the CPU sparkline.
 const SPARKLINE_SAMPLES: u64 = 60;

@@ -4,7 +4,7 @@
 //! language. Clients can fetch the schema through introspection.
 //!
 //! ```
-//! use orchestration::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
+//! use cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField};
 //! use serde_json::{json, Value};
 //!
 //! struct Clock;

@@ -5,13 +5,13 @@ use std::net::TcpStream;
 use std::sync::LazyLock;
 
 use serde_json::{json, Value as Json};
+use sys::poller::{EpollEventBuffer, EpollPoller};
+use sys::time::MonotonicTime;
 
 use super::{
     GraphqlFieldResolver, GraphqlSchema, GraphqlSubscriptions, SelectedGraphqlField, SubscriptionUpdatePolicy,
 };
 use crate::http::{HttpLimits, HttpServer, HttpServerEvent};
-use crate::sys::poller::{EpollEventBuffer, EpollPoller};
-use crate::sys::time::MonotonicTime;
 
 /// A resolver that returns fixed data about a three-node cluster.
 pub struct FakeClusterResolver;
@@ -230,7 +230,7 @@ fn rejects_malicious_queries() {
 }
 
 /// The introspection query that GraphiQL and code generators send first.
-const INTROSPECTION: &str = include_str!("../../fuzz/corpus/graphql/introspection");
+const INTROSPECTION: &str = include_str!("../../../fuzz/corpus/graphql/introspection");
 
 #[test]
 fn supports_introspection() {
@@ -307,13 +307,13 @@ fn handles_mutated_fuzz_corpus() {
         ":",
         "@skip(if: ",
     ];
-    let corpus = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/graphql");
+    let corpus = sys::testing::repository_root().join("fuzz/corpus/graphql");
     let files = std::fs::read_dir(corpus)
         .unwrap()
         .map(|file| file.unwrap().path());
     let texts: Vec<String> = files.map(|path| std::fs::read_to_string(path).unwrap()).collect();
     assert!(texts.len() > 5);
-    let mut random = crate::cluster::SeededRng::new(7);
+    let mut random = crate::SeededRng::new(7);
     let mut below = |limit: usize| random.next_u64() as usize % limit.max(1);
     for round in 0..4000 {
         let mut chars: Vec<char> = texts[round % texts.len()].chars().collect();

@@ -198,8 +198,9 @@ fn body_too_large() -> HttpRejection {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     /// Decodes `text` in pieces of `piece` bytes. Returns the body and the number of unused bytes.
     fn read(framing: HttpBodyFraming, text: &[u8], piece: usize) -> Result<(Vec<u8>, usize), u16> {

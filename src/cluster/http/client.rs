@@ -7,12 +7,13 @@ use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::Duration;
 
+use sys::connect;
+use sys::poller::{self, EpollInterest, EpollPoller};
+use sys::time::MonotonicTime;
+
 use super::response_parser::{HttpResponseParser, ReceivedHttpResponse};
 use super::server::is_retryable;
 use super::HttpMethod;
-use crate::sys::connect;
-use crate::sys::poller::{self, EpollInterest, EpollPoller};
-use crate::sys::time::MonotonicTime;
 
 const MAX_IDLE_CONNECTIONS: usize = 64;
 /// Additional time for the first response on a tunneled connection.

@@ -71,8 +71,9 @@ fn write_gron_lines(value: &Value, path: &mut String, text: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn path_extension_selects_format() {

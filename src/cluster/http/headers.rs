@@ -100,18 +100,19 @@ pub(super) fn parse_decimal(text: &str) -> Option<u64> {
     }
 }
 
-#[cfg(test)]
-pub(super) mod tests {
-    use super::*;
+/// Creates headers from pairs of a name and a value.
+pub fn headers(lines: &[(&str, &str)]) -> HttpHeaders {
+    HttpHeaders(
+        lines
+            .iter()
+            .map(|(n, v)| (n.to_string(), v.to_string()))
+            .collect(),
+    )
+}
 
-    pub fn headers(lines: &[(&str, &str)]) -> HttpHeaders {
-        HttpHeaders(
-            lines
-                .iter()
-                .map(|(n, v)| (n.to_string(), v.to_string()))
-                .collect(),
-        )
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
     #[test]
     fn finds_tokens_in_list_headers() {

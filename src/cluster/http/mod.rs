@@ -2,8 +2,8 @@
 //! thin socket layers drive them from the program's own poll loop. A minimal server looks like this:
 //!
 //! ```no_run
-//! use orchestration::http::{HttpLimits, HttpResponse, HttpServer, HttpServerEvent};
-//! use orchestration::sys::poller::{EpollEventBuffer, EpollPoller};
+//! use cluster::http::{HttpLimits, HttpResponse, HttpServer, HttpServerEvent};
+//! use sys::poller::{EpollEventBuffer, EpollPoller};
 //!
 //! # fn main() -> std::io::Result<()> {
 //! let poller = EpollPoller::new()?;
@@ -47,7 +47,7 @@ mod input;
 mod limits;
 mod output;
 pub mod page;
-mod protect;
+pub mod protect;
 mod request;
 mod response;
 mod response_parser;
@@ -59,9 +59,7 @@ mod websocket;
 
 pub use client::{HttpClient, HttpRequestId, HttpStream, HttpTunnel, OutgoingHttpRequest};
 pub use connection::HttpServerEvent;
-#[cfg(test)]
-pub use headers::tests::headers;
-pub use headers::HttpHeaders;
+pub use headers::{headers, HttpHeaders};
 pub use limits::HttpLimits;
 pub use protect::{is_forwarded, protect};
 pub use request::{HttpMethod, HttpRequest};
@@ -70,7 +68,6 @@ pub use response_parser::ReceivedHttpResponse;
 pub use routes::{HttpRoute, HttpRouteMatch, HttpRouteTable};
 pub use server::{HttpConnectionId, HttpServer, RELAY_SOURCE_ADDRESS};
 pub use websocket::WebSocketMessage;
-#[cfg(feature = "internals")]
 pub use {
     connection::HttpConnectionIoInterest, connection::HttpServerConnection,
     response_parser::HttpResponseParser,

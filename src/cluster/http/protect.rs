@@ -7,7 +7,7 @@ use super::{HttpRequest, HttpResponse};
 
 /// Rejects cross-site requests with a 403 response. Call this before handling any request.
 ///
-/// `names` lists the [host names](crate::sys::hostnames::host_aliases) of this host. IP addresses and
+/// `names` lists the [host names](sys::hostnames::host_aliases) of this host. IP addresses and
 /// `localhost` are always allowed.
 ///
 /// * The `Host` header must name this host. Any other name that resolves to this host indicates DNS
@@ -94,7 +94,7 @@ fn is_allowed_host(host: &str, names: &[String]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::headers::tests::headers;
+    use crate::http::headers;
     use crate::http::HttpMethod;
 
     fn allows(method: HttpMethod, lines: &[(&str, &str)]) -> bool {

@@ -5,12 +5,13 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use sys::poller::{self, EpollInterest, EpollPoller};
+use sys::time::MonotonicTime;
+use sys::{listen, listeners, stream};
+
 use super::connection::{HttpConnectionIoInterest, HttpServerConnection, HttpServerEvent};
 use super::websocket::WebSocketMessage;
 use super::{HttpLimits, HttpResponse};
-use crate::sys::poller::{self, EpollInterest, EpollPoller};
-use crate::sys::time::MonotonicTime;
-use crate::sys::{listen, listeners, stream};
 
 /// Maximum number of connections accepted per poll iteration. The rest wait for the next iteration.
 const MAX_ACCEPTS_PER_POLL: usize = 64;
@@ -102,7 +103,6 @@ impl HttpServer {
     }
 
     /// Marks the server's traffic as low-priority bulk data. See [`stream::configure_bulk_transfer`].
-    #[cfg(feature = "verwalter")]
     pub fn mark_as_bulk_traffic(&self) -> io::Result<()> {
         self.listeners
             .iter()
@@ -351,8 +351,7 @@ impl HttpServer {
         self.generation += 1;
         let generation_bits = self.generation << TOKEN_GENERATION_SHIFT & ((1 << TOKEN_COMPONENT_SHIFT) - 1);
         let id = HttpConnectionId(self.token_prefix | generation_bits | index as u64);
-        let connection =
-            HttpServerConnection::new(self.limits, now).with_date_header(crate::sys::calendar::now);
+        let connection = HttpServerConnection::new(self.limits, now).with_date_header(sys::calendar::now);
         let added = self.poller.add(&stream, id.0, EpollInterest::Read).is_ok();
         if let (Some(slot), true) = (self.slots.get_mut(index), added) {
             *slot = Some(AcceptedHttpSocket {

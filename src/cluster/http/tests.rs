@@ -5,9 +5,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use sys::poller::{EpollEventBuffer, EpollPoller};
+use sys::time::MonotonicTime;
+
 use super::*;
-use crate::sys::poller::{EpollEventBuffer, EpollPoller};
-use crate::sys::time::MonotonicTime;
 
 /// An HTTP server and an HTTP client that share one poller.
 struct HttpTestHarness {
@@ -228,7 +229,7 @@ fn client_does_not_reuse_connection_after_early_response() {
         .client
         .send(OutgoingHttpRequest::new(HttpMethod::Get, address, "/"));
     let deadline = std::time::Instant::now() + Duration::from_secs(5);
-    let has_new_connection = crate::sys::poll::wait(&[listener.as_fd()], Some(deadline)).unwrap();
+    let has_new_connection = sys::poll::wait(&[listener.as_fd()], Some(deadline)).unwrap();
     assert_eq!(has_new_connection, [true]);
 }
 
@@ -342,7 +343,7 @@ fn evicts_oldest_idle_connection_at_limit() {
 
 #[test]
 fn serves_whole_files_and_ranges() {
-    let dir = crate::sys::fs::tests::TestTempDir::new();
+    let dir = sys::testing::TestTempDir::new();
     let path = dir.0.join("log");
     let text: Vec<u8> = (0..3 << 20).map(|n: u32| (n >> 9) as u8).collect();
     std::fs::write(&path, &text).unwrap();
@@ -413,7 +414,7 @@ fn run_external_client(harness: &mut HttpTestHarness, program: &str, arguments: 
         .stderr(std::process::Stdio::piped())
         .spawn();
     let Ok(mut child) = child else {
-        crate::skip::skip(&format!("{program} is not installed"));
+        sys::testing::skip(&format!("{program} is not installed"));
         return None;
     };
     let cached = CachedHttpBody::new("text/plain", "abc".repeat(999).into_bytes()).with_gzip();
@@ -471,7 +472,7 @@ fn echoes_messages_to_browser_websocket_client() {
         return;
     };
     if output.contains("bad option") || output.contains("WebSocket is not defined") {
-        return crate::skip::skip("needs Node.js 20.10 or newer for WebSocket");
+        return sys::testing::skip("needs Node.js 20.10 or newer for WebSocket");
     }
     assert!(output.starts_with("echo 3001 true"), "{output}");
 }
@@ -480,7 +481,7 @@ fn echoes_messages_to_browser_websocket_client() {
 fn interoperates_with_curl() {
     let mut harness = HttpTestHarness::new(HttpLimits::default());
     let whole = "abc".repeat(999);
-    let dir = crate::sys::fs::tests::TestTempDir::new();
+    let dir = sys::testing::TestTempDir::new();
     let big = dir.0.join("big");
     std::fs::write(&big, vec![b'x'; 200_000]).unwrap();
     let big = format!("@{}", big.display());

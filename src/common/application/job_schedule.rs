@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
+
 use super::time_zone::{weekday, TimeZoneRule, DAY};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::UnixTime;
 
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 const MONTHS: [&str; 12] = [

@@ -3,7 +3,7 @@
 //! A release carries the rule instead of the zone's name, so that every leader computes the same times without a
 //! time zone database. All times in this module are seconds.
 
-use crate::sys::calendar::UtcDateTime;
+use sys::calendar::UtcDateTime;
 
 const ZONE_DIR: &str = "/usr/share/zoneinfo";
 const HOUR: i64 = 3600;

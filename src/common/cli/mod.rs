@@ -8,7 +8,6 @@ pub mod completion;
 pub mod manual;
 pub mod output;
 mod parser;
-#[cfg(any(test, feature = "internals"))]
 pub mod reference;
 #[cfg(test)]
 mod samples;

@@ -135,6 +135,16 @@ fn escape_controls_except_colors(text: &str) -> Cow<'_, str> {
     output.into()
 }
 
+/// Prints a progress message. Errors are ignored, because a closed stdout must not interrupt a change halfway.
+pub fn print_line(line: &str) {
+    let _ = print(&format!("{line}\n"));
+}
+
+/// Prints the result of a command, and returns the exit code 0.
+pub fn print_text(text: &str) -> Result<i32, String> {
+    print(text).map(|()| 0).map_err(stdout_error)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

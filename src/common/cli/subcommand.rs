@@ -3,10 +3,11 @@
 use std::ffi::{CString, OsString};
 use std::sync::OnceLock;
 
+use sys::process;
+
 use super::output::print_stderr;
 use super::tool::with_key;
 use super::{CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::sys::process;
 
 /// The command line of a program that runs as a subcommand.
 #[derive(Debug)]

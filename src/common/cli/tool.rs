@@ -6,6 +6,9 @@
 use std::ffi::OsString;
 use std::fmt::Display;
 
+use sys::error_hint::with_os_error_hint;
+use sys::startup;
+
 use super::output::{print, print_stderr};
 use super::subcommand::INVOCATION;
 use super::{
@@ -13,8 +16,6 @@ use super::{
     PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 use crate::config::suggest;
-use crate::sys::error_hint::with_os_error_hint;
-use crate::sys::startup;
 
 /// The declaration of a subcommand, such as `lithos_crypt encrypt`.
 #[derive(Debug, Clone, Copy)]

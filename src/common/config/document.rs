@@ -10,18 +10,17 @@ use std::path::{Component, Path, PathBuf};
 use quire::ast::{self, Ast};
 use quire::{ErrorCollector, Include, Options, Pos};
 use serde::de::DeserializeOwned;
+use sys::path::{is_escape_error, ConfinedRootDir};
 
 use super::check::SchemaValidator;
 use super::fingerprint::fingerprint;
 use super::guard::{self, YamlPlaceholderTable};
-#[cfg(any(test, feature = "internals", feature = "verwalter"))]
 use super::json_view::json_view;
 use super::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use super::schema::ConfigValueSchema;
 use super::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
 use super::tree;
 use super::value::ValidatedConfigValue;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
 
 /// Maximum number of includes in one document. Repeated includes of a file count separately.
 const MAX_INCLUDES: usize = 500;
@@ -93,7 +92,6 @@ impl YamlDocument {
     ///
     /// Returns `None` if the key is missing. Fails if the value is invalid or the file is not a valid YAML
     /// mapping.
-    #[cfg(any(feature = "lithos", feature = "verwalter"))]
     pub fn try_top_level_value(
         &self,
         name: &str,
@@ -134,7 +132,6 @@ impl YamlDocument {
 
     /// Selects the entries of the mapping under the top-level key `name` whose value has `tag`. Returns each key
     /// with the scalar `field` of its value. Returns `None` if the document is invalid or such a field is missing.
-    #[cfg(feature = "verwalter")]
     pub fn tagged_entry_fields(&self, name: &str, tag: &str, field: &str) -> Option<Vec<(String, String)>> {
         let Ast::Map(_, _, map) = self.tree.as_ref().filter(|_| self.problems.list.is_empty())? else {
             return None;
@@ -195,7 +192,6 @@ impl YamlDocument {
     }
 
     /// Returns the document as JSON without its tags, or null if it could not be parsed.
-    #[cfg(any(test, feature = "internals", feature = "verwalter"))]
     pub fn json_view(&self) -> serde_json::Value {
         self.tree.as_ref().map_or(serde_json::Value::Null, json_view)
     }
@@ -207,13 +203,11 @@ impl YamlDocument {
     }
 
     /// Returns whether the document was parsed without errors.
-    #[cfg(any(test, feature = "internals"))]
     pub fn is_parsed(&self) -> bool {
         self.problems.list.is_empty()
     }
 
     /// Returns the parsed tree and the errors found so far.
-    #[cfg(feature = "vagga")]
     pub(super) fn into_parts(self) -> (Option<Ast>, ConfigDiagnosticList) {
         (self.tree, self.problems)
     }

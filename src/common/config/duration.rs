@@ -108,8 +108,9 @@ fn split_while(text: &str, predicate: impl Fn(char) -> bool) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn parses_documented_forms() {

@@ -52,8 +52,9 @@ fn plain(text: &str) -> Json {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::YamlDocument;
     use serde_json::json;
+
+    use crate::config::YamlDocument;
 
     #[test]
     fn scalars_are_typed_and_tags_are_removed() {

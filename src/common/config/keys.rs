@@ -187,6 +187,7 @@ const fn bytes_equal(a: &[u8], b: &[u8]) -> bool {
 
 /// Declares a configuration type together with its schema: a struct, a newtype, a tagged enum, or an enum of
 /// keywords whose first variant is the default. See the module documentation for an example.
+#[macro_export]
 macro_rules! keys {
     (
         $(#[doc = $about:literal])+
@@ -305,4 +306,4 @@ macro_rules! keys {
     (@scalar $scalar:ident) => { Some(stringify!($scalar)) };
 }
 
-pub(crate) use keys;
+pub use keys;

@@ -19,10 +19,8 @@ pub mod fingerprint;
 pub mod guard;
 mod hints;
 pub mod json_schema;
-#[cfg(any(test, feature = "internals", feature = "verwalter"))]
 pub mod json_view;
 pub mod keys;
-#[cfg(feature = "vagga")]
 pub mod node;
 pub mod number;
 pub mod problem;
@@ -55,7 +53,6 @@ pub fn load<T: DeserializeOwned>(path: &Path, kind: &ConfigValueSchema) -> Resul
 }
 
 /// Validates and deserializes YAML from a string. `name` is used as the file name in error messages.
-#[cfg(any(test, feature = "internals"))]
 pub fn load_text<T: DeserializeOwned>(
     name: &str,
     text: &str,

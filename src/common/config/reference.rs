@@ -2,11 +2,9 @@
 //! of the reference pages.
 
 use super::schema::{ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigValueSchema};
-#[cfg(any(test, feature = "internals"))]
 use super::schema::{YamlMappingKeyConstraint, YamlTagSchema};
 
 /// Header rows of every Markdown table of keys.
-#[cfg(any(test, feature = "internals"))]
 pub const TABLE_HEADER: &str = "| Key | Type | Default | Description |\n|---|---|---|---|\n";
 
 /// Returns a short description of the type `kind`, such as "list of string".
@@ -101,7 +99,6 @@ pub fn dashed(name: &str) -> String {
 }
 
 /// Returns the Markdown table rows for a tag and its keys.
-#[cfg(any(test, feature = "internals"))]
 pub fn tag_rows(variant: &YamlTagSchema) -> String {
     let default = match variant.kind {
         ConfigValueSchema::PathDefault(path) => format!("`{path}`"),
@@ -117,7 +114,6 @@ pub fn tag_rows(variant: &YamlTagSchema) -> String {
 
 /// Returns a Markdown table row for each configuration key and for its nested keys. `prefix` is prepended to
 /// each key name to show the parent key, for example `ready: `.
-#[cfg(any(test, feature = "internals"))]
 pub fn key_rows(prefix: &str, keys: impl Iterator<Item = &'static ConfigKeySchema>) -> String {
     keys.map(|key| {
         let name = format!("{prefix}{}", dashed(key.name));
@@ -139,7 +135,6 @@ pub fn key_rows(prefix: &str, keys: impl Iterator<Item = &'static ConfigKeySchem
 
 /// Returns the Markdown table rows for the keys or tags that are nested in the value of the key `name`. Only
 /// nested keys and tags that no other reference table documents get a row.
-#[cfg(any(test, feature = "internals"))]
 fn inner_rows(name: &str, kind: &ConfigValueSchema) -> String {
     match kind {
         ConfigValueSchema::Structure(structure) => key_rows(&format!("{name}: "), structure.iter()),
@@ -155,7 +150,6 @@ fn inner_rows(name: &str, kind: &ConfigValueSchema) -> String {
     }
 }
 
-#[cfg(any(test, feature = "internals"))]
 fn row(name: &str, kind: &ConfigValueSchema, default: &str, meaning: &str) -> String {
     let value = describe_type(kind).replace('|', "\\|");
     format!("| {name} | {value} | {default} | {meaning} |\n")

@@ -4,7 +4,7 @@ use std::fmt;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
-use crate::sys::mount::MountFlags;
+use sys::mount::MountFlags;
 
 /// A description of a container's root: a base file system and an ordered list of operations on it.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,8 +10,7 @@ use std::path::Path;
 
 use serde::de::DeserializeOwned;
 use serde::Serialize;
-
-use crate::sys::{handover, process};
+use sys::{handover, process};
 
 const MAX_STATE_BYTES: u64 = 256 << 20;
 

@@ -14,8 +14,8 @@ use std::os::fd::AsFd;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use crate::sys::connect;
-use crate::sys::poll::{wait_with_conditions, FdPollCondition};
+use sys::connect;
+use sys::poll::{wait_with_conditions, FdPollCondition};
 
 /// A request of this size always fits into the send buffer of a new socket.
 const MAX_PATH_BYTES: usize = 1024;
@@ -231,8 +231,9 @@ fn parse_status(response: &[u8]) -> Option<u16> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::{Shutdown, TcpListener};
+
+    use super::*;
 
     #[test]
     fn parses_targets() {

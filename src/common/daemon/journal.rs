@@ -8,12 +8,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
 use log::{Level, LevelFilter};
+use sys::calendar::UtcDateTime;
+use sys::error_hint::with_os_error_hint;
+use sys::poll;
 
 use super::syslog::SyslogClient;
 use crate::cli::output::print_stderr;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::error_hint::with_os_error_hint;
-use crate::sys::poll;
 
 /// Number of bytes that a writable pipe accepts without blocking (`PIPE_BUF` in pipe(7)).
 const PIPE_BUF_BYTES: usize = 4096;
@@ -176,7 +176,7 @@ pub const JOURNAL_STREAM_VARIABLE: &str = "JOURNAL_STREAM";
 /// Returns whether stderr is connected to journald.
 pub fn is_stderr_journald() -> bool {
     std::env::var(JOURNAL_STREAM_VARIABLE).is_ok_and(|journal_stream| {
-        let stderr = crate::sys::at::fstat(io::stderr().as_fd());
+        let stderr = sys::at::fstat(io::stderr().as_fd());
         stderr.is_ok_and(|stat| journal_stream == format!("{}:{}", stat.dev, stat.ino))
     })
 }
@@ -206,8 +206,9 @@ fn sanitize(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn formats_lines_and_filters_by_level() {

@@ -6,8 +6,7 @@ use std::path::Path;
 
 use serde::de::DeserializeOwned;
 use serde::Serialize;
-
-use crate::sys::fs::replace;
+use sys::fs::replace;
 
 /// Writes `value` to `path` unless the file already contains it. If the write fails, the old file is removed
 /// so that the next start does not use an outdated value.
@@ -36,7 +35,7 @@ mod tests {
 
     #[test]
     fn reads_last_written_value_and_rejects_corrupt_file() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let path = t.0.join("good.json");
         assert_eq!(read::<Vec<u8>>(&path).unwrap(), None);
         write(&path, &[1, 2]).unwrap();

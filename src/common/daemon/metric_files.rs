@@ -5,8 +5,9 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use sys::process;
+
 use crate::cli::output::print_stderr;
-use crate::sys::process;
 
 /// The environment variable that holds the path of the metric files, without the `.meta` or `.values`
 /// extension.

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Logging | [`journal`], [`syslog`] |
 //! | Running a single instance | [`pid_file`] |
-//! | Handling signals in a poll loop | [`signals`], or [`crate::sys::poll`] in programs that fork without `exec` |
+//! | Handling signals in a poll loop | [`signals`], or [`sys::poll`] in programs that fork without `exec` |
 //! | Reading files that may hang or crash the reader | [`worker`] |
 //! | Falling back to the last valid configuration | [`last_good`] |
 //! | Re-executing a newer version | [`handover`], [`executable`] |
@@ -22,10 +22,8 @@ pub mod metric_files;
 pub mod pid_file;
 pub mod ready_notification;
 pub mod service_manager;
-#[cfg(feature = "cluster")]
 pub mod signals;
 pub mod syslog;
-#[cfg(feature = "cluster")]
 pub mod usage;
 pub mod worker;
 

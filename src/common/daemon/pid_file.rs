@@ -8,8 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::sys::fs::{lock, try_lock_file, FileLock};
-use crate::sys::proc::running_name;
+use sys::fs::{lock, try_lock_file, FileLock};
+use sys::proc::running_name;
 
 /// Maximum time to wait for a killed daemon's lock on the PID file to be released. If the daemon had just
 /// forked a child, the child holds the lock until it calls `exec`.
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn ignores_pid_reused_by_another_program() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let path = t.0.join("master.pid");
         let me = std::process::id() as i32;
         assert_eq!(running_pid(&path, "a_daemon"), None);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn allows_single_instance_and_ignores_stale_pid() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let path = t.0.join("master.pid");
         std::fs::write(&path, "999999999 some text that is longer than our number\n").unwrap();
         let held = PidFile::acquire(&path, "a_daemon").unwrap();

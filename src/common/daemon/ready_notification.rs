@@ -5,9 +5,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-use crate::sys::listeners::{self, ListenerOwnerCheckResult};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::proc::ProcfsReader;
+use sys::listeners::{self, ListenerOwnerCheckResult};
+use sys::path::ConfinedRootDir;
+use sys::proc::ProcfsReader;
 
 /// Returns whether any of `addresses` accepts a TCP connection. `timeout` applies to each address.
 pub fn accepts_connection(addresses: &[SocketAddr], timeout: Duration) -> bool {

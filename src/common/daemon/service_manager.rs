@@ -8,8 +8,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
+use sys::time::MonotonicTime;
+
 use crate::cli::output::print_stderr;
-use crate::sys::time::MonotonicTime;
 
 const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 /// Keeps the address for a daemon that re-executes itself. Child processes ignore a variable with this name.
@@ -86,8 +87,9 @@ fn send(address: &OsStr, message: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn sends_to_paths_and_abstract_addresses() {

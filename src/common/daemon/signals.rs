@@ -2,7 +2,7 @@
 //! handler sets a flag and makes a file descriptor readable.
 //!
 //! Programs whose forked children keep running without `exec`, such as vagga and lithos, use
-//! [`crate::sys::poll::SignalReceiver`] instead.
+//! [`sys::poll::SignalReceiver`] instead.
 
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -63,9 +63,10 @@ impl SignalPipe {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::poll;
     use nix::sys::signal::{raise, Signal};
+    use sys::poll;
+
+    use super::*;
 
     #[test]
     fn reports_each_pending_signal_once() {

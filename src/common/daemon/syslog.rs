@@ -11,8 +11,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use log::Level;
-
-use crate::sys::clock;
+use sys::clock;
 
 const SYSLOG_SOCKET_PATHS: [&str; 2] = ["/dev/log", "/var/run/syslog"];
 /// Maximum datagram size. Syslog daemons accept at least this many bytes.
@@ -191,8 +190,9 @@ fn format_packet(facility: u8, level: Level, tag: &str, line: &str, now: SystemT
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::{Duration, UNIX_EPOCH};
+
+    use super::*;
 
     #[test]
     fn facility_numbers_match_syslog_h() {
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn terminates_messages_with_nul_on_stream_socket() {
         use std::io::Read;
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let path = t.0.join("log");
         let daemon = std::os::unix::net::UnixListener::bind(&path).unwrap();
         SyslogSocket::connect(&path).unwrap().send(b"<28>one").unwrap();

@@ -8,13 +8,12 @@ use std::time::Duration;
 use nix::sched::{sched_getaffinity, CpuSet};
 use nix::unistd::Pid;
 use serde_json::{json, Value};
-
-use crate::sys::monotonic;
-use crate::sys::proc::{
+use sys::monotonic;
+use sys::proc::{
     find_field, parse_number, parse_numbers, size_field_bytes, ProcFuseMounts, ProcPidStatFields,
     ProcfsReader,
 };
-use crate::sys::time::UnixTime;
+use sys::time::UnixTime;
 
 /// Minimum time between samples. Rates over a shorter period are unreliable, so the previous report is
 /// reused.

@@ -9,10 +9,9 @@ use std::time::{Duration, Instant};
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::signal::{SigSet, Signal};
-
-use crate::sys::descriptors::close_all_but;
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::sys::{pidfd, poll};
+use sys::descriptors::close_all_but;
+use sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::{pidfd, poll};
 
 /// Maximum time to wait for a worker to exit after SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_millis(100);
@@ -84,7 +83,6 @@ impl ForkedWorkerProcess {
     }
 
     /// Returns whether the worker has exited and is waiting to be reaped.
-    #[cfg(test)]
     pub fn has_exited(&self) -> bool {
         let fd = self.child.pidfd.as_ref().map(AsFd::as_fd);
         fd.is_none_or(|fd| poll::wait(&[fd], Some(Instant::now())).is_ok_and(|ready| ready == [true]))
@@ -158,6 +156,6 @@ mod tests {
         );
         let pid = hanging.pid();
         hanging.kill();
-        assert!(crate::sys::proc::running_name(pid).is_none());
+        assert!(sys::proc::running_name(pid).is_none());
     }
 }

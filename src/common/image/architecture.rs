@@ -9,8 +9,7 @@ use std::io::Read;
 use std::path::Path;
 
 use rustc_serialize::hex::FromHex;
-
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
 
 /// The architecture for which the running program was compiled.
 pub const HOST_ARCHITECTURE: &str = std::env::consts::ARCH;
@@ -102,8 +101,9 @@ pub fn of_elf_header(header: &[u8]) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     fn elf_header(machine: u8) -> Vec<u8> {
         [&b"\x7fELF\x02\x01"[..], &[0; 12], &[machine, 0]].concat()

@@ -202,8 +202,9 @@ impl Blake3Hasher {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rustc_serialize::hex::ToHex;
+
+    use super::*;
 
     #[test]
     fn digest_is_independent_of_input_splitting() {

@@ -27,10 +27,9 @@ use std::os::unix::ffi::OsStrExt;
 
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
-
-use crate::sys::at;
-use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
+use sys::at;
+use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
 
 pub const READ_BUFFER_BYTES: usize = 128 << 10;
 /// The prefix that is hashed before the contents of an image that is stored as a single file (squashfs or
@@ -38,7 +37,6 @@ pub const READ_BUFFER_BYTES: usize = 128 << 10;
 pub(super) const FILE_DIGEST_PREFIX: &str = "lithos-image-v1 file\n";
 
 /// Returns the content digest of a directory tree as 64 hex digits. An error includes the affected path.
-#[cfg(any(feature = "lithos", test))]
 pub fn digest_tree(root: &ConfinedRootDir) -> io::Result<String> {
     digest_tree_with(root, &|_| None)
 }
@@ -131,10 +129,12 @@ pub fn hash_contents(mut hasher: Sha256, mut file: &File, buffer: &mut [u8]) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::fs::{self, Permissions};
     use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     fn tree_digest(t: &TestTempDir) -> String {
         digest_tree(&ConfinedRootDir::open(&t.0).unwrap()).unwrap()

@@ -108,8 +108,9 @@ pub fn hash_file_blocks(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rustc_serialize::hex::ToHex;
+
+    use super::*;
 
     fn hex(bytes: &[u8]) -> String {
         bytes.to_hex()

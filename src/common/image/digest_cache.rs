@@ -13,12 +13,11 @@ use std::io;
 use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
+use sys::fs::FileStatMetadata;
 
 use super::digest::{self, IndexHashAlgorithm, DIGEST_BYTES};
 use super::index::BLOCK_SIZE_BYTES;
-use crate::sys::fs::FileStatMetadata;
 
-#[cfg(feature = "verwalter")]
 const HEADER: &[u8] = b"FILE-DIGESTS.v2\n";
 /// Minimum age of a file's ctime for caching. Timestamps are coarse, so a younger file could change again
 /// without getting a new ctime.
@@ -92,7 +91,6 @@ impl FileDigestCache {
     }
 }
 
-#[cfg(feature = "verwalter")]
 impl FileDigestCache {
     /// Reads the cache file at the start of a scan. A missing or damaged file gives an empty cache.
     pub fn load(path: &std::path::Path) -> FileDigestCache {
@@ -116,11 +114,10 @@ impl FileDigestCache {
             bytes.extend_from_slice(digests.blocks.as_flattened());
         }
         bytes.extend(IndexHashAlgorithm::Blake2b.digest(&bytes));
-        crate::sys::fs::replace(path, &bytes, 0o600)
+        sys::fs::replace(path, &bytes, 0o600)
     }
 }
 
-#[cfg(feature = "verwalter")]
 fn decode(bytes: &[u8]) -> Option<BTreeMap<CachedFileIdentity, ScannedFileDigests>> {
     fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
         let (first, others) = rest.split_first_chunk()?;
@@ -145,12 +142,12 @@ fn decode(bytes: &[u8]) -> Option<BTreeMap<CachedFileIdentity, ScannedFileDigest
     Some(entries)
 }
 
-#[cfg(feature = "verwalter")]
 #[cfg(test)]
 mod tests {
+    use sys::path::ConfinedRootDir;
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::path::ConfinedRootDir;
 
     #[test]
     fn only_old_and_unchanged_files_are_served_from_an_intact_cache() {

@@ -121,7 +121,6 @@ pub(super) fn parse_with<'a>(
 impl ImageIndex {
     /// Appends a valid footer to `text`, using the hash function from its header. This lets tests get past
     /// the checksum verification.
-    #[cfg(any(test, feature = "internals"))]
     #[doc(hidden)]
     pub fn with_valid_footer(text: &str) -> String {
         let (header, body) = text.split_once('\n').unwrap_or((text, ""));
@@ -260,7 +259,7 @@ fn escape(name: &OsStr) -> String {
     out
 }
 
-/// Builds the text of an image index. Entries must be added in the order of [`crate::sys::fs::walk`].
+/// Builds the text of an image index. Entries must be added in the order of [`sys::fs::walk`].
 #[derive(Debug)]
 pub struct ImageIndexWriter {
     hash: IndexHashAlgorithm,
@@ -361,7 +360,7 @@ d4f37240cd6826b0b1e5e49644db6cc0d81527d72b59736bcb986ff7d6033794
 
     #[test]
     fn parses_only_valid_fuzz_corpus_entries() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/image_index");
+        let dir = sys::testing::repository_root().join("fuzz/corpus/image_index");
         let mut good = Vec::new();
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();

@@ -4,35 +4,28 @@
 //! vagga names exported images by their ID. Programs that copy, verify or compare images read the same
 //! formats.
 
-#[cfg(any(feature = "vagga", feature = "verwalter"))]
 pub mod architecture;
 mod blake3;
-#[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub mod content_digest;
 pub mod description;
 pub mod digest;
 pub mod digest_cache;
 pub mod index;
-#[cfg(feature = "verwalter")]
 pub mod layout;
 pub mod scan;
-#[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub mod signature;
 
 /// The name of the file that lists the images that the cluster needs, one per line. The file is in the
 /// directory that stores the images. verwalter writes it, and `lithos_clean` does not delete the listed
 /// images.
-#[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub const NEEDED_IMAGES_FILE: &str = ".needed";
 
 /// The symlink in an image's root directory that names its base image. verwalter adds it, and lithos mounts
 /// the image on top of the base image.
-#[cfg(any(feature = "lithos", feature = "verwalter"))]
 pub const BASE_IMAGE_LINK: &str = ".lithos-base";
 
 /// Returns whether `path` is Python source or bytecode. Bytecode records the modification time of its source, so
 /// a new time would invalidate it.
-#[cfg(any(feature = "vagga", feature = "verwalter"))]
 pub fn is_python_module(path: &std::path::Path) -> bool {
     path.extension().is_some_and(|end| end == "py" || end == "pyc")
 }

@@ -5,12 +5,13 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 
+use sys::at;
+use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::path::ConfinedRootDir;
+
 use super::description::{ImageFileExtraAttributes, ImageIndexAndAttributes, ImageMetadataWriter};
 use super::digest_cache::{FileDigestCache, ScannedFileDigests};
 use super::index::BLOCK_SIZE_BYTES;
-use crate::sys::at;
-use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
-use crate::sys::path::ConfinedRootDir;
 
 /// Builds the image description (file list, checksums and metadata) of everything below `root`, except
 /// sockets, pipes and devices. An error includes the affected path.
@@ -47,7 +48,6 @@ pub fn describe_filtered(
 
 /// Builds the description of an image that is stored as a single file (squashfs or erofs). The file is read
 /// from its current position to its end.
-#[cfg(feature = "verwalter")]
 pub fn describe_file(file: &File) -> io::Result<ImageIndexAndAttributes> {
     use sha2::{Digest as _, Sha256};
 
@@ -141,13 +141,15 @@ fn add_entry(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::image::index::ImageIndex;
-    use crate::sys::fs::tests::TestTempDir;
-    use rustc_serialize::hex::ToHex;
-    use sha2::{Digest as _, Sha256};
     use std::fs;
     use std::os::unix::fs::symlink;
+
+    use rustc_serialize::hex::ToHex;
+    use sha2::{Digest as _, Sha256};
+    use sys::testing::TestTempDir;
+
+    use super::*;
+    use crate::image::index::ImageIndex;
 
     #[test]
     fn describes_files_and_maps_owners() {

@@ -91,10 +91,11 @@ fn signed_message(digest: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::secrets::openssh;
     use crate::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY};
-    use proptest::prelude::*;
 
     fn keys() -> Vec<Ed25519PrivateKey> {
         openssh::parse_private_keys(&[PRIVATE_KEY, OTHER_PRIVATE_KEY].concat()).unwrap()

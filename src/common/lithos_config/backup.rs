@@ -45,7 +45,6 @@ keys! {
     }
 }
 
-#[cfg(feature = "verwalter")]
 impl BackupConfig {
     pub fn is_off(&self) -> bool {
         self.mode == "off"

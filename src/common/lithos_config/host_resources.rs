@@ -78,8 +78,9 @@ impl SandboxBridgeConfig {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn host_paths_have_defaults_and_must_be_valid() {

@@ -68,8 +68,9 @@ impl LithosDirectories {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn sandboxes_dir_is_relative_to_the_master_file() {

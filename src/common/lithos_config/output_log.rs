@@ -7,8 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::UnixTime;
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
 
 /// The suffix of the file that keeps the newest lines of each process from deleted rotated files.
 pub const ARCHIVE_SUFFIX: &str = "archive";
@@ -171,8 +171,9 @@ impl OutputLogFollower {
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn every_byte_is_read_once_across_rotations() {

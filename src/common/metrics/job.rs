@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::replace;
 
 use super::append_extension;
-use crate::sys::fs::replace;
 
 /// The progress or result of a job's latest run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -75,8 +75,9 @@ pub fn publish(prefix: &Path, jobs: &JobStatusMap) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn publishes_and_reads_jobs() {

@@ -257,8 +257,9 @@ fn validate_description(json: &str) -> Result<String, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn kinds(text: &str) -> Vec<(MetricFieldKind, usize)> {
         parse(text).unwrap().iter().map(|f| (f.kind, f.length)).collect()

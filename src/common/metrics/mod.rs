@@ -13,7 +13,6 @@ pub mod instance;
 pub mod job;
 pub mod meta;
 pub mod reader;
-#[cfg(feature = "cluster")]
 pub mod schedule;
 pub mod values;
 mod writer;

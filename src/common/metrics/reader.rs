@@ -81,9 +81,10 @@ pub fn mapped_prefixes(maps: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::super::{MetricLabels, MetricsWriter, PublishedMetricSpec};
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn reads_metrics_published_by_writer() {

@@ -13,11 +13,11 @@ use std::time::SystemTime;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::{utimensat, UtimensatFlags};
 use nix::sys::time::TimeSpec;
+use sys::mmap::{MappedAtomicWords, WORD_BYTES};
+use sys::time::UnixTime;
 
 use super::append_extension;
 use super::meta::{self, MetricFieldKind, MetricLabels, MAX_METADATA_BYTES};
-use crate::sys::mmap::{MappedAtomicWords, WORD_BYTES};
-use crate::sys::time::UnixTime;
 
 /// Page size in bytes. The `.values` metrics file is padded to whole pages, because mmap(2) maps whole pages
 /// anyway.

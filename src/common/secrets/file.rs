@@ -62,7 +62,6 @@ pub fn load(path: &Path) -> Result<Vec<Ed25519PrivateKey>, PrivateKeyFileError> 
 }
 
 /// Loads the first key from a file that is owned by the effective user and inaccessible to other users.
-#[cfg(feature = "verwalter")]
 pub fn load_user_key(path: &Path) -> Result<Ed25519PrivateKey, PrivateKeyFileError> {
     let file = File::open(path).map_err(PrivateKeyFileError::Io)?;
     check_owner_and_mode(&file, nix::unistd::geteuid().as_raw())?;
@@ -113,10 +112,11 @@ pub fn read_text(file: &File) -> Result<Zeroizing<String>, PrivateKeyFileError> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::PRIVATE_KEY;
-    use super::*;
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
+
+    use super::super::samples::PRIVATE_KEY;
+    use super::*;
 
     #[test]
     fn owner_and_mode_are_checked() {

@@ -104,9 +104,10 @@ impl fmt::Debug for Ed25519PrivateKey {
 
 #[cfg(test)]
 mod tests {
+    use rustc_serialize::hex::FromHex;
+
     use super::super::samples::{hex, seed};
     use super::*;
-    use rustc_serialize::hex::FromHex;
 
     #[test]
     fn matches_format_test_vector() {

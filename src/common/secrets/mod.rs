@@ -8,7 +8,6 @@ pub mod base64;
 pub mod file;
 pub mod key;
 pub mod openssh;
-#[cfg(test)]
 pub mod samples;
 pub mod sealed;
 

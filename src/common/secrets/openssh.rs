@@ -96,9 +96,8 @@ pub fn public_key_line(key: &Ed25519PublicKey) -> String {
 }
 
 /// Generates a key and returns the content of its private key file, as `ssh-keygen -t ed25519` would.
-#[cfg(feature = "verwalter")]
 pub fn generate_private_key() -> std::io::Result<Zeroizing<String>> {
-    let seed = Zeroizing::new(crate::sys::random::bytes::<32>()?);
+    let seed = Zeroizing::new(sys::random::bytes::<32>()?);
     let key = Ed25519PrivateKey::from_seed(&seed).ok_or(std::io::ErrorKind::InvalidData)?;
     let string = |bytes: &[u8]| Zeroizing::new([&(bytes.len() as u32).to_be_bytes(), bytes].concat());
     let public = encode_public_blob(key.public());
@@ -260,9 +259,10 @@ impl<'a> SshWireReader<'a> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::super::samples::{seed, OTHER_PRIVATE_KEY, PRIVATE_KEY, PUBLIC_KEY};
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn parses_ssh_keygen_output() {

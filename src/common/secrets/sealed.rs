@@ -15,11 +15,11 @@ use blake2::digest::Digest;
 use blake2::Blake2b;
 use crypto_box::aead::Aead;
 use crypto_box::SalsaBox;
+use sys::random;
 use zeroize::Zeroizing;
 
 use super::base64;
 use super::key::{Ed25519PrivateKey, Ed25519PublicKey};
-use crate::sys::random;
 
 const FORMAT_VERSION: &str = "v2";
 
@@ -270,9 +270,10 @@ pub fn hash(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::super::samples::{seed, ENCRYPTED_SECRET};
     use super::*;
-    use proptest::prelude::*;
 
     fn key() -> Ed25519PrivateKey {
         Ed25519PrivateKey::from_seed(&seed()).unwrap()

@@ -5,12 +5,12 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::lithos::config::{
+use crate::config::{
     self, ConfiguredProcess, ConfiguredProcessKind, LithosMasterConfig, ProcessesFileConfig, SandboxConfig,
 };
-use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
-use crate::lithos::knot::planning::load;
-use crate::lithos::policy;
+use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
+use crate::knot::planning::load;
+use crate::policy;
 
 /// The container name of a one-off command includes the PID of its `lithos_cmd` process. `lithos_check
 /// --explain` starts no process, so it shows this value as the PID.
@@ -32,7 +32,7 @@ pub fn explain(master_path: &Path, name: &str, alternate: Option<&PathBuf>) -> R
     let sandbox: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
     let path = match alternate {
         Some(path) => path.clone(),
-        None => sandbox.processes_file(sandbox_name, &master, master_path),
+        None => master.processes_file(sandbox_name, &sandbox, master_path),
     };
     let processes: ProcessesFileConfig = config::read(&path).map_err(|e| e.to_string())?;
     let (process, entry, index) = find_process(&processes, rest).ok_or_else(|| {

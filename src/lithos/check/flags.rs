@@ -1,8 +1,9 @@
 //! Command-line options of `lithos_check`.
 
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
-use crate::lithos::config::master::DEFAULT_PATH;
-use crate::lithos::options;
+use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+
+use crate::config::master::DEFAULT_PATH;
+use crate::options;
 
 /// A command-line option of `lithos_check`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use common::daemon::executable;
+use sys::mount;
+
 use super::ConfigCheckReport;
-use crate::daemon::executable;
-use crate::lithos::config::LithosMasterConfig;
-use crate::lithos::knot::planning::load::public_hostname_entry;
-use crate::sys::mount;
+use crate::config::LithosMasterConfig;
+use crate::knot::planning::load::public_hostname_entry;
 
 /// Executables that must be installed in the same directory as `lithos_check`.
 const REQUIRED_PROGRAMS: [&str; 2] = ["lithos_tree", "lithos_knot"];

@@ -10,27 +10,28 @@ mod simulated_root;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use common::cli::output::{print, print_stderr};
+use common::cli::ParsedArgs;
+use common::daemon::syslog;
+use sys::calendar::UtcDateTime;
+use sys::error_hint::with_os_error_hint;
+use sys::netlink::NetlinkSocket;
+
 use self::flags::{LithosCheckFlag, TOOL};
 use self::simulated_root::ContainerSetupProblem;
-use super::config::master::DEFAULT_PATH;
-use super::config::{
+use crate::config::master::DEFAULT_PATH;
+use crate::config::{
     self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
     ProcessesFileConfig, SandboxConfig,
 };
-use super::image::trust::{self, ImageVerificationMode};
-use super::image::OpenedImage;
-use super::instance::origin::ContainerConfigFingerprints;
-use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
-use super::knot::planning::load::LoadedContainerConfig;
-use super::knot::setup::decryption;
-use super::policy::{BridgeAddress, BridgeAddressRegistry, SandboxesByLogFile};
-use super::{image, policy, tree};
-use crate::cli::output::{print, print_stderr};
-use crate::cli::ParsedArgs;
-use crate::daemon::syslog;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::error_hint::with_os_error_hint;
-use crate::sys::netlink::NetlinkSocket;
+use crate::image::trust::{self, ImageVerificationMode};
+use crate::image::OpenedImage;
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
+use crate::knot::planning::load::LoadedContainerConfig;
+use crate::knot::setup::decryption;
+use crate::policy::{BridgeAddress, BridgeAddressRegistry, SandboxesByLogFile};
+use crate::{image, policy, tree};
 
 /// Warning for a configuration key that is still accepted but has no effect.
 const OBSOLETE_KEY_MESSAGE: &str =
@@ -209,7 +210,7 @@ fn check_node_config(parsed: &ParsedArgs<LithosCheckFlag>, report: &mut ConfigCh
                 let processes = alternates
                     .get(&file.name)
                     .cloned()
-                    .unwrap_or_else(|| sandbox.processes_file(&file.name, &master, &path));
+                    .unwrap_or_else(|| master.processes_file(&file.name, &sandbox, &path));
                 check_io_limits(&file.name, &sandbox, report);
                 check_sandbox(&file.name, &master, &sandbox, &processes, &mut claims, report);
             }
@@ -246,7 +247,7 @@ fn warn_about_blocked_starts(
 /// start without those limits.
 fn check_io_limits(name: &str, sandbox: &SandboxConfig, report: &mut ConfigCheckReport) {
     for path in sandbox.max_io.keys() {
-        if let Err(e) = crate::sys::block::disk(path) {
+        if let Err(e) = sys::block::disk(path) {
             report.warning(&format!(
                 "sandbox {name}: max-io {}: {e}; containers will start without this I/O limit",
                 path.display()

@@ -4,18 +4,19 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use common::container::{BindMountSource, MountOperation, RootfsBaseFilesystem};
+use sys::fs::{FileKind, FileStatMetadata};
+use sys::interpreter;
+use sys::mount::MountFlags;
+use sys::path::ConfinedRootDir;
+
 use super::simulated_root::{
     ContainerSetupProblem, ResolvedContainerPath, SimulatedMountContents, SimulatedRootfs,
 };
-use crate::container::{BindMountSource, MountOperation, RootfsBaseFilesystem};
-use crate::lithos::knot::planning::private_volume::PrivateVolume;
-use crate::lithos::knot::planning::spec::{ContainerSpec, VolumeDirectorySpec};
-use crate::lithos::knot::setup::{rlimits, seed};
-use crate::lithos::policy;
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::interpreter;
-use crate::sys::mount::MountFlags;
-use crate::sys::path::ConfinedRootDir;
+use crate::knot::planning::private_volume::PrivateVolume;
+use crate::knot::planning::spec::{ContainerSpec, VolumeDirectorySpec};
+use crate::knot::setup::{rlimits, seed};
+use crate::policy;
 
 /// Maximum depth of nested `#!` interpreters. Matches the kernel's limit.
 const MAX_INTERPRETER_DEPTH: usize = 4;

@@ -10,11 +10,12 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Component, Path, PathBuf};
 
-use crate::lithos::knot::planning::spec::ContainerUidGidSettings;
-use crate::sys::at;
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::mount::MountFlags;
-use crate::sys::path::ConfinedRootDir;
+use sys::at;
+use sys::fs::{FileKind, FileStatMetadata};
+use sys::mount::MountFlags;
+use sys::path::ConfinedRootDir;
+
+use crate::knot::planning::spec::ContainerUidGidSettings;
 
 /// Maximum number of symlinks followed while resolving a path. See path_resolution(7).
 const MAX_SYMLINKS: usize = 40;
@@ -424,13 +425,14 @@ fn reversed_components(path: &Path) -> Vec<OsString> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs;
     use std::os::unix::fs::{symlink, PermissionsExt};
 
+    use super::*;
+
     #[test]
     fn resolves_symlinks_through_volumes_within_root() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         for dir in [
             "image/usr",
             "image/data",

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use nix::fcntl::OFlag;
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
 
-use crate::lithos::config::sandboxes::is_hidden_or_backup;
-use crate::lithos::image::disk;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
+use crate::config::sandboxes::is_hidden_or_backup;
+use crate::image::disk;
 
 /// Returns the directories that are exactly `levels` deep below `root`, sorted. If `files` is set, also
 /// returns image files (squashfs or erofs) at that depth.
@@ -79,8 +79,9 @@ fn is_recent(root: &ConfinedRootDir, image: &Path, since: SystemTime) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     #[test]
     fn lists_only_images_at_configured_depth() {

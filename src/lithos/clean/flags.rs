@@ -1,7 +1,8 @@
 //! Command-line options of `lithos_clean`.
 
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
-use crate::lithos::options;
+use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+
+use crate::options;
 
 /// A command-line option of `lithos_clean`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,18 +14,19 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use common::cli::output::{print, print_stderr};
+use common::cli::ParsedArgs;
+use common::config::duration;
+use sys::calendar::UtcDateTime;
+use sys::error_hint::with_os_error_hint;
+use sys::path::ConfinedRootDir;
+
 use self::flags::{LithosCleanFlag, TOOL};
 use self::image_dir::ImageDirKeepList;
 use self::protected::CleanupProtectedPaths;
 use self::retention::ImageRetentionPolicy;
-use crate::cli::output::{print, print_stderr};
-use crate::cli::ParsedArgs;
-use crate::config::duration;
-use crate::lithos::config::master;
-use crate::lithos::image::base::base_image_name;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::error_hint::with_os_error_hint;
-use crate::sys::path::ConfinedRootDir;
+use crate::config::master;
+use crate::image::base::base_image_name;
 
 /// Temporary name of an image while it is being deleted.
 const PENDING_DELETE_NAME: &str = ".deleting";

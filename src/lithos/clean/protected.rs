@@ -54,8 +54,9 @@ fn device_and_inode(path: &Path) -> Option<(u64, u64)> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn protects_referenced_paths_and_process_roots() {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::lithos::history::{DeploymentHistory, ParsedDeploymentHistoryLine};
+use crate::history::{DeploymentHistory, ParsedDeploymentHistoryLine};
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
@@ -65,7 +65,7 @@ pub fn select(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::history::DeploymentHistoryRecord;
+    use crate::history::DeploymentHistoryRecord;
 
     const NOW: i64 = 100 * SECONDS_PER_DAY;
 

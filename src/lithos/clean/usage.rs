@@ -5,19 +5,19 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use common::cli::output::print_stderr;
 use serde_derive::Deserialize;
+use sys::calendar;
+use sys::path::ConfinedRootDir;
 
 use super::image_dir::{normalize_name, ImageDirKeepList};
 use super::protected::CleanupProtectedPaths;
 use super::retention::{self, ImageRetentionPolicy};
-use crate::cli::output::print_stderr;
-use crate::lithos::config::sandboxes::{self, SandboxConfigFileRef};
-use crate::lithos::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
-use crate::lithos::image::base::base_image_name;
-use crate::lithos::tree::configuration::last_good;
-use crate::lithos::{history, running};
-use crate::sys::calendar;
-use crate::sys::path::ConfinedRootDir;
+use crate::config::sandboxes::{self, SandboxConfigFileRef};
+use crate::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
+use crate::image::base::base_image_name;
+use crate::tree::configuration::last_good;
+use crate::{history, running};
 
 /// The `image` field of the JSON configuration of a container instance.
 #[derive(Deserialize)]
@@ -85,7 +85,7 @@ pub fn scan_image_dirs(
         volumes.for_each(|volume| protected.add_path(volume));
     }
     for image_dir in &mut image_dirs {
-        let needed = image_dir.dir.join(crate::image::NEEDED_IMAGES_FILE);
+        let needed = image_dir.dir.join(common::image::NEEDED_IMAGES_FILE);
         if needed.try_exists().unwrap_or(true) {
             add_list(image_dir, &needed);
         }
@@ -226,7 +226,7 @@ impl InUseImageFinder<'_> {
         image_dir.auto_clean.insert(sandbox.auto_clean);
         image_dir.all_levels.insert(sandbox.image_dir_levels);
         image_dir.image_files |= sandbox.image_files;
-        let processes = sandbox.processes_file(&file.name, &self.master, self.path);
+        let processes = self.master.processes_file(&file.name, &sandbox, self.path);
         match processes.try_exists() {
             Ok(false) => image_dir.missing.push(format!("{processes:?} does not exist")),
             _ => {

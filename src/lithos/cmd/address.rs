@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use crate::sys::fs::{lock, FileLock};
+use sys::fs::{lock, FileLock};
 
 /// Returns the first of `addresses` that no running command uses, with a lock that reserves it.
 ///
@@ -35,8 +35,9 @@ pub fn reserve_first_free(
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn reserves_each_address_once_per_bridge() {

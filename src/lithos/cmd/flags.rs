@@ -1,10 +1,11 @@
 //! Command-line options of `lithos_cmd`. Option parsing stops at the first positional argument, so that later
 //! options go to the command.
 
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
-use crate::lithos::options;
+
+use crate::options;
 
 /// A command-line option of `lithos_cmd`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

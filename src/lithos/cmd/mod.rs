@@ -16,24 +16,25 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use common::cli::output::print_stderr;
+use common::cli::ParsedArgs;
+use common::daemon::executable;
+use sys::error_hint::with_os_error_hint;
+use sys::fd_passing::FdPassingSocket;
+use sys::fs::FileLock;
+use sys::poll::{self, SignalReceiver};
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+
 use self::flags::{LithosCmdFlag, TOOL};
-use super::boot_delay::BootDelayFiles;
-use super::config::{self, ConfiguredProcessKind, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
-use super::instance::{ContainerInstanceConfig, ContainerInstanceName};
-use super::knot::message::{
+use crate::boot_delay::BootDelayFiles;
+use crate::config::{self, ConfiguredProcessKind, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
+use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
+use crate::knot::message::{
     self, ContainerExitStatus, KnotStartChannelMessage, DIE_WITH_TREE, INSTANCE, START_FD,
 };
-use super::knot::setup::{cgroup, inherited, scratch, state};
-use super::log::umask;
-use super::tree::containers::cleanup::ContainerCleaner;
-use crate::cli::output::print_stderr;
-use crate::cli::ParsedArgs;
-use crate::daemon::executable;
-use crate::sys::error_hint::with_os_error_hint;
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::fs::FileLock;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use crate::knot::setup::{cgroup, inherited, scratch, state};
+use crate::log::umask;
+use crate::tree::containers::cleanup::ContainerCleaner;
 
 /// Exit code when the command could not be run or has no usable exit status.
 const EXIT_FAILURE: i32 = 1;
@@ -49,7 +50,7 @@ const CURRENT_IMAGE: &str = "current";
 
 /// Runs `lithos_cmd` and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::startup::init_process() {
+    if let Err(e) = sys::startup::init_process() {
         print_stderr(&format!("Fatal error: {e}\n"));
         return EXIT_FAILURE;
     }
@@ -145,7 +146,7 @@ impl OneOffCommand {
         let master: LithosMasterConfig = config::read(path).map_err(|e| e.to_string())?;
         let file = master.sandboxes_dir(path).join(format!("{sandbox}.yaml"));
         let settings: SandboxConfig = config::read(&file).map_err(|e| e.to_string())?;
-        let file = settings.processes_file(sandbox, &master, path);
+        let file = master.processes_file(sandbox, &settings, path);
         if BootDelayFiles::new(sandbox, &file, &master.runtime_dir)
             .held_until()?
             .is_some()
@@ -228,8 +229,7 @@ impl OneOffCommand {
         match process::fork(NamespaceFlags::empty())? {
             ForkParentOrChild::Parent(_) => Ok(parent_end),
             ForkParentOrChild::Child => {
-                let arranged =
-                    crate::sys::descriptors::remap_for_exec(&[(child_end.as_fd(), START_CHANNEL_FD)]);
+                let arranged = sys::descriptors::remap_for_exec(&[(child_end.as_fd(), START_CHANNEL_FD)]);
                 let mut env: Vec<(OsString, OsString)> =
                     ["TERM", "RUST_LOG", "RUST_BACKTRACE", umask::LOG_UMASK_VAR]
                         .iter()
@@ -370,7 +370,7 @@ fn wait_for_exit(channel: &FdPassingSocket, signals: &SignalReceiver) -> io::Res
 /// Ctrl-C to the command itself, and a command such as an interactive shell handles it without exiting.
 fn is_stop_signal(signal: i32) -> bool {
     match signal {
-        libc::SIGINT => !crate::sys::tty::is_terminal(io::stdin().as_fd()),
+        libc::SIGINT => !sys::tty::is_terminal(io::stdin().as_fd()),
         libc::SIGTERM | libc::SIGHUP => true,
         _ => false,
     }

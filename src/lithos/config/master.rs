@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use common::config::keys::keys;
+use common::config::schema::ABSOLUTE;
+use common::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
+
 use super::{with_alias, LithosConfigFileKind};
-use crate::config::keys::keys;
-use crate::config::schema::ABSOLUTE;
-use crate::config::{ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema};
-pub use crate::lithos_config::master::DEFAULT_PATH;
-use crate::lithos_config::master::{
+pub use common::lithos_config::master::DEFAULT_PATH;
+use common::lithos_config::master::{
     resolve_dir, DEFAULT_DEVFS_DIR, DEFAULT_PROCESSES_DIR, DEFAULT_SANDBOXES_DIR, DEFAULT_STDIO_LOG_DIR,
 };
 

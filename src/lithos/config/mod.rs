@@ -18,14 +18,13 @@ mod tests;
 
 use std::path::Path;
 
+use common::config::document::read_limited;
+use common::config::keys::split;
+use common::config::{ConfigDiagnosticList, ConfigKeySchema, ConfigValueSchema, YamlDocument};
+use common::lithos_config::{POSITIVE_LIMIT, SIZE};
 use serde::de::DeserializeOwned;
 
-use crate::config::document::read_limited;
-use crate::config::keys::split;
-use crate::config::{ConfigDiagnosticList, ConfigKeySchema, ConfigValueSchema, YamlDocument};
-use crate::lithos_config::{POSITIVE_LIMIT, SIZE};
-
-pub use crate::lithos_config::{ids, io, rlimits, sandbox, sandboxes};
+pub use common::lithos_config::{ids, io, rlimits, sandbox, sandboxes};
 pub use container::{
     DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType,
 };

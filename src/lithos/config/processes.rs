@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use common::config::keys::{keys, HasConfigSchema};
+use common::config::ConfigValueSchema;
+
 use super::{LithosConfigFileKind, POSITIVE_LIMIT};
-use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::ConfigValueSchema;
 
 /// Schema for a number of instances.
 const COUNT: ConfigValueSchema = ConfigValueSchema::Integer { min: 0, max: 100_000 };

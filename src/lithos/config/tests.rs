@@ -1,7 +1,8 @@
 //! Tests of the YAML syntax and of each kind of lithos configuration file.
 
+use common::lithos_config::network::IpNetwork;
+
 use super::*;
-use crate::lithos_config::network::IpNetwork;
 
 fn container(text: &str) -> Result<LithosContainerConfig, String> {
     parse("c.yaml", text.as_bytes()).map_err(|e: ConfigDiagnosticList| e.to_string())
@@ -220,10 +221,12 @@ fn parses_networks_with_any_prefix_length() {
 
 /// Checks that every example in the reference manual parses, and that every key appears in an example.
 mod manual {
-    use super::*;
-    use crate::config::schema::ConfigStructSchema;
-    use crate::lithos::policy::check_declarations;
     use std::collections::BTreeSet;
+
+    use common::config::schema::ConfigStructSchema;
+
+    use super::*;
+    use crate::policy::check_declarations;
 
     const PAGE: &str = include_str!("../../../docs/reference/lithos-files.md");
 
@@ -316,8 +319,9 @@ fn accepts_spellings_from_older_manuals() {
 
 /// Property tests with corrupt input for every kind of configuration file.
 mod damaged {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const VALID_FILE: &str = "executable: /bin/x\nuser-id: 1\nvolumes: {/a: !Tmpfs {size: 1Mi}, /b: !Persistent /db}\ntcp-ports: {80: {fd: 3}}\nvariables: {p: !Choice [a, b]}\nenviron: &e {A: 'b'}\nmetadata: *e\n";
 

@@ -1,6 +1,6 @@
 //! Command-line options of `lithos_crypt`.
 
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };

@@ -7,18 +7,18 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
+use common::cli::output::{print_raw, print_stderr};
+use common::cli::ParsedArgs;
+use common::image::signature::ImageSignature;
+use common::secrets::{
+    self, openssh, DecryptedSecret, Ed25519PrivateKey, Ed25519PublicKey, EncryptedSecret, SecretDecryptError,
+};
+use sys::fs::{open_parent, replace};
+use sys::path::ConfinedRootDir;
 use zeroize::Zeroizing;
 
 use self::flags::{LithosCryptFlag, TOOL};
-use super::image::{trust, ImageDirOrFile};
-use crate::cli::output::{print_raw, print_stderr};
-use crate::cli::ParsedArgs;
-use crate::image::signature::ImageSignature;
-use crate::secrets::{
-    self, openssh, DecryptedSecret, Ed25519PrivateKey, Ed25519PublicKey, EncryptedSecret, SecretDecryptError,
-};
-use crate::sys::fs::{open_parent, replace};
-use crate::sys::path::ConfinedRootDir;
+use crate::image::{trust, ImageDirOrFile};
 
 /// An encrypted secret is part of a configuration file, and those have the same limit.
 const MAX_INPUT_BYTES: u64 = 1 << 20;

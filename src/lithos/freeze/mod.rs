@@ -21,13 +21,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::at;
+use sys::cgroup::CgroupManager;
+use sys::fs::{lock, FileLock};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
 
 use self::mounts::FileSystemSubtree;
-use crate::sys::at;
-use crate::sys::cgroup::CgroupManager;
-use crate::sys::fs::{lock, FileLock};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
 
 /// Notifies a container's init process of a freeze in its sandbox. The signal is sent during the freeze, so it is
 /// pending when a frozen process resumes. An init process of an older release ignores it.

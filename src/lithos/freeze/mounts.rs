@@ -9,10 +9,9 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
-
-use crate::sys::at;
-use crate::sys::mount::{mount_id, unescape};
-use crate::sys::proc::parse_number;
+use sys::at;
+use sys::mount::{mount_id, unescape};
+use sys::proc::parse_number;
 
 /// A directory tree, named independently of any mount namespace.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,9 +13,9 @@ mod write;
 use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::calendar::UtcDateTime;
 
-use super::config::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfig};
-use crate::sys::calendar::UtcDateTime;
+use crate::config::{ConfiguredProcess, ConfiguredProcessKind, ProcessesFileConfig};
 
 #[cfg(test)]
 pub use read::DeploymentHistoryRecord;
@@ -88,9 +88,10 @@ pub fn parse(line: &str) -> Option<(UtcDateTime, DeploymentHistoryProcessMap)> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::lithos::config;
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::config;
 
     #[test]
     fn line_matches_documented_format() {

@@ -128,8 +128,9 @@ fn parse_if_changed(
 
 #[cfg(test)]
 mod tests {
+    use sys::calendar::UtcDateTime;
+
     use super::*;
-    use crate::sys::calendar::UtcDateTime;
 
     fn line(second: i64, image: &str) -> String {
         let date = UtcDateTime::from_seconds(second);

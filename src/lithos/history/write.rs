@@ -8,9 +8,10 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use nix::fcntl::OFlag;
+use sys::at;
+use sys::path::ConfinedRootDir;
 
 use super::{MAX_FILE_BYTES, MAX_ROTATED_FILES};
-use crate::sys::{at, path::ConfinedRootDir};
 
 /// The permission bits for "other" users. Deployment history files must not have them, because the files
 /// contain template variable values, which may be passwords.
@@ -96,9 +97,10 @@ fn rotate(dir: &impl AsFd, sandbox: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs;
     use std::path::PathBuf;
+
+    use super::*;
 
     fn dir(name: &str) -> PathBuf {
         let dir = std::env::temp_dir().join(format!("lithos-history-{name}-{}", std::process::id()));

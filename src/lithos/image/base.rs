@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::image::BASE_IMAGE_LINK;
-use crate::sys::path::ConfinedRootDir;
+use common::image::BASE_IMAGE_LINK;
+use sys::path::ConfinedRootDir;
 
 /// Returns the name of the base image of `image`, whose own name is `name`. Both names are relative to `image-dir`.
 ///

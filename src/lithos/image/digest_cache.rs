@@ -13,8 +13,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use sys::fs::{lock_waiting, FileLock, FileStatMetadata, FileTimestamp};
+
 use super::ImageDirOrFile;
-use crate::sys::fs::{lock_waiting, FileLock, FileStatMetadata, FileTimestamp};
 
 /// Upper bound on the granularity of file timestamps. Two changes within this interval can have the same
 /// ctime.
@@ -116,9 +117,10 @@ fn remove_stale_entries(dir: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use sys::path::ConfinedRootDir;
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::path::ConfinedRootDir;
 
     #[test]
     fn caches_digest_until_image_changes() {

@@ -9,8 +9,8 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 
-use crate::sys::loop_device::LoopDevice;
-use crate::sys::mount::{self, MountFlags};
+use sys::loop_device::LoopDevice;
+use sys::mount::{self, MountFlags};
 
 /// Supported file systems: kernel name, magic number offset, and magic number (`<linux/magic.h>`,
 /// little-endian).
@@ -60,8 +60,9 @@ pub fn mount(file: &File) -> Result<OwnedFd, String> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn detects_type_by_magic_number() {

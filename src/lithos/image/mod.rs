@@ -13,13 +13,14 @@ use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use common::image::content_digest;
+use sys::at;
+use sys::fs::{identity, FileStatMetadata, InodeAndBirthTime};
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
+
 use self::trust::ImageVerificationMode;
-use super::config::{self, LithosConfigFileKind, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
-use crate::image::content_digest;
-use crate::sys::at;
-use crate::sys::fs::{identity, FileStatMetadata, InodeAndBirthTime};
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
+use crate::config::{self, LithosConfigFileKind, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
 
 /// Maximum size of a file that is read from an image.
 const MAX_FILE_BYTES: u64 = 1 << 20;

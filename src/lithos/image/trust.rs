@@ -4,11 +4,12 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use common::config::document::read_limited;
+use common::image::signature::{ImageSignature, MAX_SIGNATURE_FILE_BYTES};
+use common::secrets::{openssh, Ed25519PublicKey};
+use sys::path::ConfinedRootDir;
+
 use super::{digest_cache, ImageDirOrFile};
-use crate::config::document::read_limited;
-use crate::image::signature::{ImageSignature, MAX_SIGNATURE_FILE_BYTES};
-use crate::secrets::{openssh, Ed25519PublicKey};
-use crate::sys::path::ConfinedRootDir;
 
 /// Selects how thoroughly a signed image is verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,8 +11,8 @@ use std::path::Path;
 
 pub use shutdown::{shut_down, HostShutdownAction};
 
-use crate::sys::process::ChildWaitStatus;
-use crate::sys::{loopback, power};
+use sys::process::ChildWaitStatus;
+use sys::{loopback, power};
 
 /// Link target of `/proc/self/ns/pid` in the initial PID namespace (`PROC_PID_INIT_INO`).
 const INITIAL_PID_NAMESPACE: &str = "pid:[4026531836]";

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::sys::mount::{filesystem, MountFlags};
-use crate::sys::path::ConfinedRootDir;
+use sys::mount::{filesystem, MountFlags};
+use sys::path::ConfinedRootDir;
 
 /// A kernel file system that PID 1 mounts if it is missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,8 +107,9 @@ fn mount(spec: &KernelMountSpec) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn detects_existing_mounts() {

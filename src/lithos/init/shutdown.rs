@@ -5,13 +5,14 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use common::cli::output::print_stderr;
+use sys::mount;
+use sys::path::ConfinedRootDir;
+use sys::poll::{self, SignalReceiver};
+use sys::power::{self, HostPowerAction};
+use sys::process::{close_from, exit_now, kill_namespace, wait, ChildWaitOptions};
+
 use super::{detect_environment, Pid1RuntimeEnvironment};
-use crate::cli::output::print_stderr;
-use crate::sys::mount;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::power::{self, HostPowerAction};
-use crate::sys::process::{close_from, exit_now, kill_namespace, wait, ChildWaitOptions};
 
 /// Grace period between SIGTERM and SIGKILL for the processes that remain after all containers have exited.
 const SIGTERM_GRACE_PERIOD: Duration = Duration::from_secs(5);
@@ -169,7 +170,7 @@ mod tests {
     /// Runs in a separate PID namespace, so that the signals cannot reach unrelated processes.
     #[test]
     fn container_init_exits_after_all_other_processes() {
-        use crate::sys::process::{fork, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+        use sys::process::{fork, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
         let ForkParentOrChild::Parent(first) = fork(NamespaceFlags::USER | NamespaceFlags::PID).unwrap()
         else {
             for _ in 0..3 {

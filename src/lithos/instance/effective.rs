@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use common::daemon::http_check::HttpCheckTarget;
+
 use super::substitute::{MAX_SUBSTITUTED_BYTES, TOO_LARGE};
 use super::{InstanceTemplateVariables, SecretVariables};
-use crate::daemon::http_check::HttpCheckTarget;
-use crate::lithos::config::container::PortVariableOptions;
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType};
+use crate::config::container::PortVariableOptions;
+use crate::config::{LithosContainerConfig, LithosVolumeConfig, TcpPortConfig, TemplateVariableType};
 
 /// First file descriptor used for socket activation. See sd_listen_fds(3).
 const FIRST_FD: u16 = 3;
@@ -256,8 +257,8 @@ impl TemplateSubstituter<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::parse;
-    use crate::lithos::instance::ContainerInstanceName;
+    use crate::config::parse;
+    use crate::instance::ContainerInstanceName;
 
     fn effective(file: &str, values: &[(&str, &str)]) -> Result<SubstitutedContainerConfig, Vec<String>> {
         let text = format!("executable: /bin/x\n{file}");

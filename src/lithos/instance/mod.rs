@@ -14,7 +14,7 @@ use std::net::IpAddr;
 
 use serde_derive::{Deserialize, Serialize};
 
-use crate::lithos::config::{ConfiguredProcess, ConfiguredProcessKind};
+use crate::config::{ConfiguredProcess, ConfiguredProcessKind};
 
 pub use effective::{socket_activation_fds, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
 pub use name::{is_component, ContainerInstanceName, InstanceNameSuffix};
@@ -150,9 +150,10 @@ impl ContainerInstanceConfig {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::lithos::config::{parse, ProcessesFileConfig};
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::config::{parse, ProcessesFileConfig};
 
     fn entry(text: &str) -> ConfiguredProcess {
         let text = format!("web: {{image: img.v1, config: /config/web.yaml, {text}}}");

@@ -5,8 +5,7 @@
 //! processes file change.
 
 use serde_derive::{Deserialize, Serialize};
-
-use crate::sys::fs::InodeAndBirthTime;
+use sys::fs::InodeAndBirthTime;
 
 /// Fingerprints of the configuration files and image that a container was started from.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{ContainerInstanceConfig, ContainerInstanceName, SecretVariables};
-use crate::lithos::config::{LithosContainerConfig, TemplateVariableType};
+use crate::config::{LithosContainerConfig, TemplateVariableType};
 
 /// Limits the substituted text of a container. An image could otherwise exhaust the host's memory by repeating
 /// a large value.

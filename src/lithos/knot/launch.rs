@@ -10,55 +10,54 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
+use common::cli::output::print_stderr;
+use common::cli::ParsedArgs;
+use common::container::{BindMountSource, MountOperation, MountPlan, PreparedMountPlan};
+use common::daemon::journal::DaemonLogger;
+use common::daemon::syslog::SyslogClient;
 use log::Level;
+use sys::cgroup::ContainerCgroup;
+use sys::descriptors::{close_all_but, take_inherited};
+use sys::fd_passing::FdPassingSocket;
+use sys::fs::FileLock;
+use sys::listen;
+use sys::mount::MountFlags;
+use sys::namespace::{write_maps, IdMapWriteMethod};
+use sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
-use crate::cli::output::print_stderr;
-use crate::cli::ParsedArgs;
-use crate::container::{BindMountSource, MountOperation, MountPlan, PreparedMountPlan};
-use crate::daemon::journal::DaemonLogger;
-use crate::daemon::syslog::SyslogClient;
-use crate::lithos;
-use crate::lithos::config::{ConfiguredProcessKind, LithosVolumeConfig};
-use crate::lithos::freeze;
-use crate::lithos::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
-use crate::lithos::knot::options::{LithosKnotFlag, TOOL};
-use crate::lithos::knot::planning::load::{load, LoadedContainerConfig};
-use crate::lithos::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
-use crate::lithos::knot::setup::bridged;
-use crate::lithos::knot::setup::cgroup;
-use crate::lithos::knot::setup::decryption::NamedPlaintextSecret;
-use crate::lithos::knot::setup::inherited;
-use crate::lithos::knot::setup::init_fork::{fork, wait_for_release};
-use crate::lithos::knot::setup::init_setup::ContainerInitSetup;
-use crate::lithos::knot::setup::private_mounts;
-use crate::lithos::knot::setup::required_volumes;
-use crate::lithos::knot::setup::rlimits;
-use crate::lithos::knot::setup::scratch::{self, ContainerScratch};
-use crate::lithos::knot::setup::secret_files;
-use crate::lithos::knot::setup::seed::VolumeSeeder;
-use crate::lithos::knot::setup::state;
-use crate::lithos::knot::supervision::command_output;
-use crate::lithos::knot::supervision::init::ContainerInitProcess;
-use crate::lithos::knot::supervision::logger::ContainerLogger;
-use crate::lithos::knot::supervision::oom::OomKillMonitor;
-use crate::lithos::knot::supervision::record::ExitRecordWriter;
-use crate::lithos::knot::supervision::standalone;
-use crate::lithos::log::lines::OutputLineFormatter;
-use crate::lithos::log::reopen::ReopenedLogFdReceiver;
-use crate::lithos::log::umask;
-use crate::lithos::network::PendingIpAnnouncement;
-use crate::sys::cgroup::ContainerCgroup;
-use crate::sys::descriptors::{close_all_but, take_inherited};
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::fs::FileLock;
-use crate::sys::listen;
-use crate::sys::mount::MountFlags;
-use crate::sys::namespace::{write_maps, IdMapWriteMethod};
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use crate::config::{ConfiguredProcessKind, LithosVolumeConfig};
+use crate::freeze;
+use crate::knot::message::{self, exit, KnotStartChannelMessage, START_FD};
+use crate::knot::options::{LithosKnotFlag, TOOL};
+use crate::knot::planning::load::{load, LoadedContainerConfig};
+use crate::knot::planning::spec::{ContainerNetworkMode, ContainerSpec, ListenSocketSpec};
+use crate::knot::setup::bridged;
+use crate::knot::setup::cgroup;
+use crate::knot::setup::decryption::NamedPlaintextSecret;
+use crate::knot::setup::inherited;
+use crate::knot::setup::init_fork::{fork, wait_for_release};
+use crate::knot::setup::init_setup::ContainerInitSetup;
+use crate::knot::setup::private_mounts;
+use crate::knot::setup::required_volumes;
+use crate::knot::setup::rlimits;
+use crate::knot::setup::scratch::{self, ContainerScratch};
+use crate::knot::setup::secret_files;
+use crate::knot::setup::seed::VolumeSeeder;
+use crate::knot::setup::state;
+use crate::knot::supervision::command_output;
+use crate::knot::supervision::init::ContainerInitProcess;
+use crate::knot::supervision::logger::ContainerLogger;
+use crate::knot::supervision::oom::OomKillMonitor;
+use crate::knot::supervision::record::ExitRecordWriter;
+use crate::knot::supervision::standalone;
+use crate::log::lines::OutputLineFormatter;
+use crate::log::reopen::ReopenedLogFdReceiver;
+use crate::log::umask;
+use crate::network::PendingIpAnnouncement;
 
 /// Runs `lithos_knot` and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::startup::init_process() {
+    if let Err(e) = sys::startup::init_process() {
         print_stderr(&format!("Fatal error: {e}\n"));
         return exit::SETUP.into();
     }
@@ -138,7 +137,7 @@ impl ContainerLauncher {
         channel: Option<&FdPassingSocket>,
     ) -> Result<ContainerLauncher, String> {
         let master = parsed.last(LithosKnotFlag::Master);
-        let master = Path::new(master.unwrap_or(crate::lithos::config::master::DEFAULT_PATH));
+        let master = Path::new(master.unwrap_or(crate::config::master::DEFAULT_PATH));
         if channel.is_some() && std::env::var_os(message::STANDBY).is_some() {
             // An older `lithos_tree` may request a standby container, which is set up early and waits for the
             // container that it replaces to exit. This version of `lithos_knot` no longer supports that. It
@@ -154,7 +153,9 @@ impl ContainerLauncher {
             .last(LithosKnotFlag::LogLevel)
             .or(loaded.sandbox.log_level.as_deref());
         let level = level.unwrap_or(&loaded.master.log_level).to_string();
-        let log = loaded.sandbox.log_file(&loaded.name.sandbox, &loaded.master);
+        let log = loaded
+            .master
+            .sandbox_log_file(&loaded.name.sandbox, &loaded.sandbox);
         let stderr = parsed.has(LithosKnotFlag::LogStderr);
         if channel.is_none() {
             umask::adopt(&loaded.master.runtime_dir);
@@ -166,7 +167,7 @@ impl ContainerLauncher {
         };
         // Tag syslog messages with the sandbox (application) name. The PID in the tag cannot identify the
         // container, because every container's init process has PID 1.
-        let syslog = lithos::log::syslog(&loaded.master, &format!("-{}", loaded.name.sandbox));
+        let syslog = crate::log::syslog(&loaded.master, &format!("-{}", loaded.name.sandbox));
         let syslog = syslog.map(|syslog| syslog.map(SyslogClient::connected));
         let journal = umask::with_log_file_umask(|| DaemonLogger::open_or_stderr(&log, &level, stderr))
             .with_syslog(syslog);
@@ -180,7 +181,7 @@ impl ContainerLauncher {
             .build_spec(&parsed.positionals, term.clone())
             .map_err(log_error)?;
         // Secrets are decrypted only for a configuration that has passed validation.
-        let secrets = crate::lithos::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
+        let secrets = crate::knot::setup::decryption::decrypt_all(&loaded).map_err(log_error)?;
         if !secrets.variables.is_empty() {
             spec = loaded
                 .build_spec_with_secrets(&parsed.positionals, term, &secrets.variables)

@@ -13,12 +13,12 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fd_passing::FdPassingSocket;
+use sys::process::ChildWaitStatus;
+use sys::time::MonotonicTime;
 
-use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::log::reopen::ContainerLogPaths;
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::process::ChildWaitStatus;
-use crate::sys::time::MonotonicTime;
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::log::reopen::ContainerLogPaths;
 
 /// Environment variable that makes the container exit together with the process that started it.
 pub const DIE_WITH_TREE: &str = "LITHOS_DIE_WITH_TREE";
@@ -151,7 +151,7 @@ impl ContainerExitStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningContainerStatusRecord {
     /// Grace period between a stop request and SIGKILL.
-    #[serde(with = "crate::sys::time::duration_as_millis")]
+    #[serde(with = "sys::time::duration_as_millis")]
     pub kill_timeout: Duration,
     /// The result of the readiness check, or `None` while it is pending.
     pub ready: Option<bool>,
@@ -257,8 +257,9 @@ fn truncate_message(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::fd::AsFd;
+
+    use super::*;
 
     fn outcome() -> ContainerExitStatus {
         ContainerExitStatus {

@@ -1,10 +1,11 @@
 //! Command-line options of `lithos_knot`. `lithos_tree` relies on the order of the first three options, so
 //! that order must not change.
 
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
-use crate::lithos::options;
+
+use crate::options;
 
 /// A command-line option of `lithos_knot`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

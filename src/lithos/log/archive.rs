@@ -10,11 +10,12 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use common::lithos_config::output_log::PrefixedLogLine;
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
+
 use super::lines::OutputLineFormatter;
-use crate::lithos::config::sandbox::OutputLogFormat;
-use crate::lithos_config::output_log::PrefixedLogLine;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::UnixTime;
+use crate::config::sandbox::OutputLogFormat;
 
 /// Only a marker with a huge command line, or output in another format, can exceed this length.
 const MAX_LINE_BYTES: u64 = 1 << 20;
@@ -123,8 +124,9 @@ fn open(path: &Path) -> io::Result<impl BufRead> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     fn archive(files: &[&str], max_bytes: u64, oldest_second: u64) -> String {
         let dir = TestTempDir::new();

@@ -14,8 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
-
-use crate::sys::fs::{space, FileSystemSpace};
+use sys::fs::{space, FileSystemSpace};
 
 /// The size limit of a log is its file system's size divided by this number.
 const FILE_SYSTEM_SHARE_DIVISOR: u64 = 20;
@@ -227,10 +226,12 @@ impl RenamedOversizedLog {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::fs::File;
     use std::time::SystemTime;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     /// Creates a sparse file of `size` bytes.
     fn sparse(path: &Path, size: u64) {

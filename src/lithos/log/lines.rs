@@ -3,9 +3,9 @@
 //! Lines longer than `MAX_LINE_BYTES` are split into parts, which bounds memory use for any output.
 
 use serde_derive::Serialize;
+use sys::calendar::UtcDateTime;
 
-use crate::lithos::config::sandbox::OutputLogFormat;
-use crate::sys::calendar::UtcDateTime;
+use crate::config::sandbox::OutputLogFormat;
 
 /// Maximum length of a line. Longer lines are split.
 pub const MAX_LINE_BYTES: usize = 8192;

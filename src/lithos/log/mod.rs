@@ -9,8 +9,9 @@ pub mod rotation;
 pub mod umask;
 pub mod write_watcher;
 
-use super::config::LithosMasterConfig;
-use crate::daemon::syslog::SyslogClient;
+use common::daemon::syslog::SyslogClient;
+
+use crate::config::LithosMasterConfig;
 
 /// Returns a syslog client if `master.yaml` sets `syslog-facility`. `tag` is appended to the application name
 /// in each syslog message.

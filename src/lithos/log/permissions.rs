@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
+use common::lithos_config::master::DEFAULT_STDIO_LOG_DIR;
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
 
 const OTHER_USERS_MODE_BITS: u32 = 0o007;
 

@@ -15,10 +15,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fd_passing::FdPassingSocket;
+use sys::pidfd;
 
 use super::umask;
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::pidfd;
 
 /// The log files that a container's `lithos_knot` process writes to. They are listed in the container's
 /// `.exit` status file.
@@ -159,9 +159,11 @@ pub fn find_deleted_log(pid: i32, dir: &Path) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::io::Write;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn renamed_log_is_recreated_and_sent_once() {

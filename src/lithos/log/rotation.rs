@@ -16,12 +16,12 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use common::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::{collapse_range, next_data_range, punch_hole, try_lock_file, FileLock};
+use sys::time::UnixTime;
 
 use super::archive::{self, ArchiveLimits};
-use crate::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
-use crate::sys::fs::{collapse_range, next_data_range, punch_hole, try_lock_file, FileLock};
-use crate::sys::time::UnixTime;
 
 /// A multiple of the block size of every file system that supports collapsing a range.
 const BLOCK_BYTES: u64 = 4096;
@@ -387,9 +387,11 @@ fn renumber_rotated_files(log: &Path, keep: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::io::Write;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     const NOW: fn() -> SystemTime = SystemTime::now;
 

@@ -6,8 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{umask, Mode};
-
-use crate::sys::fs::replace;
+use sys::fs::replace;
 
 /// Environment variable that passes the log umask, in octal, to `lithos_knot` and across a reload of
 /// `lithos_tree`.

@@ -6,8 +6,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::daemon::handover::{claim, set_inheritable};
-use crate::sys::inotify::InotifyWatcher;
+use common::daemon::handover::{claim, set_inheritable};
+use sys::inotify::InotifyWatcher;
 
 /// Interval between size checks while logs are being written.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -102,8 +102,9 @@ impl LogWriteWatcher {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn checks_continue_only_while_logs_are_written() {

@@ -1,6 +1,6 @@
 //! Command-line definition of `lithos_mkdev`.
 
-use crate::cli::{CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::cli::{CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 /// The command-line options of `lithos_mkdev`, of which there are none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

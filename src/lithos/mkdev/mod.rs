@@ -7,10 +7,11 @@ mod nodes;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use common::cli::output::print;
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use self::flags::TOOL;
-use crate::cli::output::print;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
 
 /// Runs `lithos_mkdev` and returns its exit code.
 pub fn main() -> i32 {

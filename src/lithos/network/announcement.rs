@@ -16,11 +16,12 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
+use sys::netlink::NetlinkSocket;
+use sys::packet::RawPacketSocket;
+use sys::poll;
+
 use super::frames::{address_probe, announcement, ether_type, parse_probe_reply, MacAddress};
 use super::BridgeAttachmentSettings;
-use crate::sys::netlink::NetlinkSocket;
-use crate::sys::packet::RawPacketSocket;
-use crate::sys::poll;
 
 /// Maximum time to wait for a response. On a local network, it arrives in under a millisecond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(50);

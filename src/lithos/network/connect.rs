@@ -6,12 +6,13 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
+use sys::namespace::setns;
+use sys::netlink::{NetlinkSocket, NetworkDeviceKind, NetworkRoute};
+use sys::packet::RawPacketSocket;
+use sys::process::NamespaceFlags;
+
 use super::frames::MacAddress;
 use super::{BridgeAttachmentSettings, PendingIpAnnouncement};
-use crate::sys::namespace::setns;
-use crate::sys::netlink::{NetlinkSocket, NetworkDeviceKind, NetworkRoute};
-use crate::sys::packet::RawPacketSocket;
-use crate::sys::process::NamespaceFlags;
 
 /// The network namespace of the current process.
 const CURRENT_NETNS_PATH: &str = "/proc/self/ns/net";
@@ -86,13 +87,15 @@ pub fn with_netns<T>(netns: BorrowedFd<'_>, run: impl FnOnce() -> io::Result<T>)
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::lithos::network::frames;
-    use crate::sys::namespace::unshare;
-    use crate::sys::netlink::CidrAddress;
-    use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild};
     use std::net::{TcpListener, TcpStream};
     use std::time::Duration;
+
+    use sys::namespace::unshare;
+    use sys::netlink::CidrAddress;
+    use sys::process::{exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild};
+
+    use super::*;
+    use crate::network::frames;
 
     const ROUTER: &str = "10.88.0.1";
 

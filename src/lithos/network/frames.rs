@@ -168,8 +168,9 @@ fn checksum(bytes: &[u8]) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const PROBER_MAC: MacAddress = [6, 1, 2, 3, 4, 5];
     const OTHER_MAC: MacAddress = [2, 9, 9, 9, 9, 9];

@@ -7,10 +7,9 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
+use sys::process::{ignored_signals, spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
+
 use super::connect::with_netns;
-use crate::sys::process::{
-    ignored_signals, spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions,
-};
 
 /// The only template variable that can be used in the arguments of `after-setup-command`.
 const CONTAINER_IP_VARIABLE: &str = "container_ip";
@@ -92,8 +91,9 @@ pub fn run(command: &[String], netns: BorrowedFd<'_>, stderr: BorrowedFd<'_>) ->
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs::File;
+
+    use super::*;
 
     fn strings(words: &[&str]) -> Vec<String> {
         words.iter().map(|w| w.to_string()).collect()

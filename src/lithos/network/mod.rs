@@ -14,8 +14,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use blake2::{Blake2b512, Digest};
-
-use crate::sys::netlink::CidrAddress;
+use sys::netlink::CidrAddress;
 
 pub use announcement::PendingIpAnnouncement;
 pub use hook::{expand_arguments, run as run_hook};

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use serde_derive::{Deserialize, Serialize};
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{ConfiguredProcessKind, SandboxConfig};
-use crate::lithos::instance::ContainerInstanceConfig;
+use crate::config::{ConfiguredProcessKind, SandboxConfig};
+use crate::instance::ContainerInstanceConfig;
 
 /// An IP address on a specific network bridge.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{ConfiguredProcessKind, ProcessesFileConfig};
+use crate::config::{ConfiguredProcessKind, ProcessesFileConfig};
 
 /// Returns the direct and indirect dependencies of the entry `name`. The result contains `name` if the entry
 /// is part of a cycle.
@@ -73,8 +73,7 @@ mod tests {
             ("c", "after: [a]", "cycle"),
         ];
         let text = entries.map(|(name, keys, _)| format!("{name}: {{image: i, config: /c, {keys}}}\n"));
-        let processes: ProcessesFileConfig =
-            crate::lithos::config::parse("p", text.concat().as_bytes()).unwrap();
+        let processes: ProcessesFileConfig = crate::config::parse("p", text.concat().as_bytes()).unwrap();
         for (name, _, expected) in entries {
             let message = super::super::join_violations(&check_dependencies(&processes, name));
             assert!(

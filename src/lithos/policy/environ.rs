@@ -1,8 +1,8 @@
 //! Validation rules for the environment variables and secrets that an entry of the processes file sets.
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::SandboxConfig;
-use crate::lithos::instance::{is_secret_id, ContainerInstanceConfig};
+use crate::config::SandboxConfig;
+use crate::instance::{is_secret_id, ContainerInstanceConfig};
 
 /// The variables reach `lithos_knot` as one JSON string, which execve(2) limits to 128 KiB.
 const MAX_INSTANCE_JSON_BYTES: usize = 120 << 10;

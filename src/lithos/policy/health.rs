@@ -3,12 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
+use common::daemon::http_check::HttpCheckTarget;
+
 use super::{effective_ids, state_dir_permissions, SandboxPolicyViolation};
-use crate::daemon::http_check::HttpCheckTarget;
-use crate::lithos::config::{
+use crate::config::{
     ConfiguredProcess, DaemonOrCommandMode, LithosContainerConfig, LithosVolumeConfig, SandboxConfig,
 };
-use crate::lithos::instance::{SubstitutedContainerConfig, SubstitutedProbe};
+use crate::instance::{SubstitutedContainerConfig, SubstitutedProbe};
 
 /// Validates the liveness check (`health` section) of a container's configuration file. Applies only the
 /// rules that do not depend on the sandbox file.

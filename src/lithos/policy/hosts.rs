@@ -1,7 +1,7 @@
 //! Validation rules for the names that a container file adds to `/etc/hosts`.
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::container::HostsFileOptions;
+use crate::config::container::HostsFileOptions;
 
 pub(super) fn check(options: &HostsFileOptions) -> Vec<SandboxPolicyViolation> {
     let is_valid = |name: &str| !name.is_empty() && name.bytes().all(|b| b.is_ascii_graphic() && b != b'#');

@@ -1,10 +1,9 @@
 //! Rules for user IDs, group IDs and user namespace ID maps.
 
+use sys::namespace;
+
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{
-    is_within, AllowedIdRange, IdMappingConfig, LithosContainerConfig, SandboxConfig,
-};
-use crate::sys::namespace;
+use crate::config::{is_within, AllowedIdRange, IdMappingConfig, LithosContainerConfig, SandboxConfig};
 
 /// The user and group ID of a process or file owner, as seen inside the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

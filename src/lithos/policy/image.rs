@@ -3,8 +3,8 @@
 use std::path::{Component, Path};
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::SandboxConfig;
-use crate::lithos::instance::ContainerInstanceConfig;
+use crate::config::SandboxConfig;
+use crate::instance::ContainerInstanceConfig;
 
 /// Checks that the image is exactly `image-dir-levels` levels below `image-dir` and that the container file
 /// path stays inside the image.

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
+use crate::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 
 /// The default of `memory-limit`, which means unlimited.
 const NO_MEMORY_LIMIT: u64 = i64::MAX as u64;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::lithos::config::sandbox::{output_log_name, OutputLogSharingMode};
-use crate::lithos::config::{ProcessesFileConfig, SandboxConfig};
+use crate::config::sandbox::{output_log_name, OutputLogSharingMode};
+use crate::config::{ProcessesFileConfig, SandboxConfig};
 
 /// A map from each output log file name to the sandbox that writes to it.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl SandboxesByLogFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config;
+    use crate::config;
 
     #[test]
     fn warns_once_about_log_shared_by_two_sandboxes() {

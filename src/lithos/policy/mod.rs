@@ -24,8 +24,8 @@ mod volumes;
 
 use std::fmt;
 
-use crate::lithos::config::{ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, SandboxConfig};
-use crate::lithos::instance::{
+use crate::config::{ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, SandboxConfig};
+use crate::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, SubstitutedContainerConfig,
 };
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{SandboxPolicyViolation, DEFAULT_SOFT_FILENO_LIMIT};
-use crate::lithos::config::{is_within, ConfiguredProcessKind, LithosContainerConfig, SandboxConfig};
-use crate::lithos::instance::{
+use crate::config::{is_within, ConfiguredProcessKind, LithosContainerConfig, SandboxConfig};
+use crate::instance::{
     ContainerInstanceConfig, ContainerInstanceName, SubstitutedContainerConfig, TcpListenerSpec,
 };
 

@@ -1,9 +1,10 @@
 //! Rules for the container's main process: its name, kind, executable, stop signal and readiness check.
 
+use sys::process::signal_by_name;
+
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{ConfiguredProcessKind, DaemonOrCommandMode, LithosContainerConfig};
-use crate::lithos::instance::{ContainerInstanceConfig, ContainerInstanceName};
-use crate::sys::process::signal_by_name;
+use crate::config::{ConfiguredProcessKind, DaemonOrCommandMode, LithosContainerConfig};
+use crate::instance::{ContainerInstanceConfig, ContainerInstanceName};
 
 /// The maximum length of the name of a processes file entry. The name becomes part of file names, together
 /// with the sandbox name, the instance number and an extension.
@@ -112,7 +113,7 @@ const SOCKET_ACTIVATION_ENV_VARS: [&str; 3] = ["LISTEN_FDS", "LISTEN_FDNAMES", "
 /// Checks that socket activation does not conflict with manually configured environment variables or file
 /// descriptors.
 pub(super) fn check_activation(container: &LithosContainerConfig) -> Vec<SandboxPolicyViolation> {
-    let activated = crate::lithos::instance::socket_activation_fds(&container.variables);
+    let activated = crate::instance::socket_activation_fds(&container.variables);
     if activated.is_empty() {
         return Vec::new();
     }

@@ -5,8 +5,8 @@ use std::fmt;
 use nix::sys::resource::{Resource, RLIM_INFINITY};
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::rlimits::RESOURCES;
-use crate::lithos::config::{LithosContainerConfig, SandboxConfig};
+use crate::config::rlimits::RESOURCES;
+use crate::config::{LithosContainerConfig, SandboxConfig};
 
 /// Limits that may exceed those of lithos itself without `max-rlimits`. Others, such as `rtprio`, would let an
 /// image starve the host. Locked memory still counts against the container's memory limit.

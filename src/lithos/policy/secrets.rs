@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{LithosContainerConfig, SandboxConfig};
+use crate::config::{LithosContainerConfig, SandboxConfig};
 
 /// The directory inside a container where secret files are mounted.
 pub const SECRETS_DIR: &str = "/run/secrets";

@@ -1,7 +1,7 @@
 //! Warns when the `max-surge` setting could corrupt data in a persistent volume, by running an extra instance
 //! during a rolling update.
 
-use crate::lithos::config::{ConfiguredProcess, LithosContainerConfig, LithosVolumeConfig};
+use crate::config::{ConfiguredProcess, LithosContainerConfig, LithosVolumeConfig};
 
 /// Returns a warning if a rolling update would run two containers on the persistent volume of a
 /// single-instance service.
@@ -29,7 +29,7 @@ pub fn concurrent_writer_warning(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::{parse, ProcessesFileConfig};
+    use crate::config::{parse, ProcessesFileConfig};
 
     #[test]
     fn warns_only_when_surge_adds_a_second_writer() {

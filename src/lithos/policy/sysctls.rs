@@ -2,7 +2,7 @@
 //! be set.
 
 use super::SandboxPolicyViolation;
-use crate::lithos::config::SandboxConfig;
+use crate::config::SandboxConfig;
 
 /// The prefixes of the sysctls that belong to the IPC namespace. See ipc_namespaces(7).
 const IPC_SYSCTL_PREFIXES: [&str; 4] = ["kernel.msg", "kernel.sem", "kernel.shm", "fs.mqueue."];

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::lithos::config::{parse, LithosVolumeConfig, ProcessesFileConfig};
+use crate::config::{parse, LithosVolumeConfig, ProcessesFileConfig};
 
 const BASE_SANDBOX: &str = "image-dir: /images\nallow-users: [0-100]\nallow-groups: [0-100]\nuid-map: [{inside: 0, outside: 10000, count: 100}]\ngid-map: [{inside: 0, outside: 10000, count: 100}]\ndefault-user: 1\n";
 

@@ -2,8 +2,8 @@
 
 use super::process::{check_activation, check_host_name};
 use super::SandboxPolicyViolation;
-use crate::lithos::config::{is_within, LithosContainerConfig, SandboxConfig, TemplateVariableType};
-use crate::lithos::instance::{
+use crate::config::{is_within, LithosContainerConfig, SandboxConfig, TemplateVariableType};
+use crate::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, SecretVariables,
 };
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use super::{effective_ids, id_maps, to_host_id, ContainerUidAndGid, SandboxPolicyViolation};
-use crate::lithos::config::container::StateDirVolumeConfig;
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
+use crate::config::container::StateDirVolumeConfig;
+use crate::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
 
 /// Limits for the `subdirs` and `files` of `!Tmpfs` volumes. Planning copies every ancestor of each path on the host, so
 /// an image could otherwise exhaust the host's memory. The count applies to all volumes of a container.

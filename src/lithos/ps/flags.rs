@@ -1,6 +1,6 @@
 //! Command-line options and manual page of `lithos_ps`.
 
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
+use common::cli::{CliOption, CliProgramSpec, ManPageContent};
 
 /// A command-line option of `lithos_ps`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

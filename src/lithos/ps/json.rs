@@ -3,13 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use common::metrics::job::JobStatusMap;
 use serde_derive::Serialize;
 
-use super::super::running::{
-    ProcessTreeCpuMemory, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND,
-};
 use super::status::{ContainerConfigDrift, LithosSupervisorStatus};
-use crate::metrics::job::JobStatusMap;
+use crate::running::{ProcessTreeCpuMemory, RunningContainer, RunningSupervisor, CLOCK_TICKS_PER_SECOND};
 
 #[derive(Serialize)]
 struct PsJsonOutput {
@@ -138,8 +136,8 @@ fn process_json(head: &ProcessTreeCpuMemory, boot_time: u64) -> ProcessCpuMemory
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::running::{group_by_supervisor, samples};
     use super::*;
+    use crate::running::{group_by_supervisor, samples};
 
     #[test]
     fn json_keys_appear_in_the_expected_order() {

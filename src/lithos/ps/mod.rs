@@ -11,11 +11,12 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use common::cli::output::print_colored;
+use common::cli::ParsedArgs;
+use sys::tty;
+
 use self::flags::{LithosPsFlag, TOOL};
-use super::running::{self, ProcessTableSnapshot};
-use crate::cli::output::print_colored;
-use crate::cli::ParsedArgs;
-use crate::sys::tty;
+use crate::running::{self, ProcessTableSnapshot};
 
 /// Runs `lithos_ps` and returns its exit code.
 pub fn main() -> i32 {

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::running::{
-    self, ProcessTableSnapshot, ProcessTreeCpuMemory, RunningContainer, RunningSupervisor,
-};
+use common::cli::columns::aligned_table;
+use common::cli::columns::ColumnAlignment::{Left, Right};
+use common::cli::output::redraw;
+use common::cli::units;
+
 use super::status::LithosSupervisorStatus;
-use crate::cli::columns::aligned_table;
-use crate::cli::columns::ColumnAlignment::{Left, Right};
-use crate::cli::output::redraw;
-use crate::cli::units;
+use crate::running::{self, ProcessTableSnapshot, ProcessTreeCpuMemory, RunningContainer, RunningSupervisor};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -130,8 +129,8 @@ fn status_labels(knot: &RunningContainer, status: &LithosSupervisorStatus) -> St
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::running::samples;
     use super::*;
+    use crate::running::samples;
 
     #[test]
     fn renders_usage_restarts_and_status_labels() {

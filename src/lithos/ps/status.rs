@@ -11,12 +11,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::lithos::running::{sort_containers, RunningContainer, RunningSupervisor};
-use crate::lithos::tree::{self, ContainerReloadAction, StartBlockingContainer};
-use crate::metrics::job::{self, JobStatus, JobStatusMap};
-use crate::metrics::values::MetricValue;
-use crate::metrics::{instance, reader, MetricLabels};
-use crate::sys::time::UnixTime;
+use common::metrics::job::{self, JobStatus, JobStatusMap};
+use common::metrics::values::MetricValue;
+use common::metrics::{instance, reader, MetricLabels};
+use sys::time::UnixTime;
+
+use crate::running::{sort_containers, RunningContainer, RunningSupervisor};
+use crate::tree::{self, ContainerReloadAction, StartBlockingContainer};
 
 /// Restart counts, crash loops and configuration drift for the containers of one `lithos_tree`.
 #[derive(Debug, Default)]

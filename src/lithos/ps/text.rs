@@ -4,10 +4,11 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::super::running::{ticks_to_duration, ProcessTreeCpuMemory, RunningContainer, RunningSupervisor};
+use common::cli::units;
+use common::metrics::job::{JobState, JobStatus};
+
 use super::status::LithosSupervisorStatus;
-use crate::cli::units;
-use crate::metrics::job::{JobState, JobStatus};
+use crate::running::{ticks_to_duration, ProcessTreeCpuMemory, RunningContainer, RunningSupervisor};
 
 /// An uptime below this value is shown in red, because the process may be in a crash loop.
 const RECENT_START: Duration = Duration::from_secs(30);
@@ -240,8 +241,8 @@ fn write_instance(
 
 #[cfg(test)]
 mod tests {
-    use super::super::super::running::{group_by_supervisor, samples};
     use super::*;
+    use crate::running::{group_by_supervisor, samples};
 
     #[test]
     fn renders_tree_with_totals() {

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::scan::{ProcessTableSnapshot, ScannedProcess, KNOT_PROCESS_NAME, TREE_PROCESS_NAME};
 
 /// The path of `master.yaml` that applies if the command line names none.
-const DEFAULT_MASTER_FILE: &str = crate::lithos::config::master::DEFAULT_PATH;
+const DEFAULT_MASTER_FILE: &str = crate::config::master::DEFAULT_PATH;
 /// The process name of the tool that runs one-off commands.
 const CMD_PROCESS_NAME: &str = "lithos_cmd";
 

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-use crate::sys::monotonic;
-use crate::sys::proc::{size_field_bytes, ProcPidStatFields, ProcfsReader};
+use sys::monotonic;
+use sys::proc::{size_field_bytes, ProcPidStatFields, ProcfsReader};
 
 /// The kernel process name (`comm`) of the node's supervisor.
 pub const TREE_PROCESS_NAME: &str = "lithos_tree";
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn uptime_ignores_virtualized_proc_uptime() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         std::fs::write(t.0.join("uptime"), "0.01 0.01\n").unwrap();
         std::os::unix::fs::symlink("/proc/self", t.0.join("1")).unwrap();
         let snapshot = scan(&t.0).unwrap();
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn fails_when_proc_hides_other_users_processes() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         std::fs::write(t.0.join("stat"), "btime 5\n").unwrap();
         assert!(scan(&t.0).unwrap_err().to_string().contains("hidepid"));
     }

@@ -7,19 +7,20 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Instant;
 
+use common::cli::ParsedArgs;
+use common::daemon::executable;
+use sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
+use sys::poll::{self, SignalReceiver};
+use sys::{pidfd, proc, tty};
+
 use super::exec_streams::ExecStreamRelay;
 use super::flags::{LithosServiceFlag, EXEC};
 use super::{require_root, SelectedService};
-use crate::cli::ParsedArgs;
-use crate::daemon::executable;
-use crate::lithos::knot::message::{ContainerExecRequest, ContainerExecResult};
-use crate::lithos::running::KNOT_PROCESS_NAME;
-use crate::lithos::tree::containers::records::ContainerRecordStore;
-use crate::lithos::tree::lifecycle::split_name;
-use crate::lithos::tree::takeover::adoption::{scan_containers, AdoptedContainer};
-use crate::sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::{pidfd, proc, tty};
+use crate::knot::message::{ContainerExecRequest, ContainerExecResult};
+use crate::running::KNOT_PROCESS_NAME;
+use crate::tree::containers::records::ContainerRecordStore;
+use crate::tree::lifecycle::split_name;
+use crate::tree::takeover::adoption::{scan_containers, AdoptedContainer};
 
 const DEFAULT_PROGRAM: &str = "sh";
 const HANDLED_SIGNALS: [i32; 5] = [

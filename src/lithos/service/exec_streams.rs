@@ -10,11 +10,10 @@ use std::time::Instant;
 
 use nix::fcntl::OFlag;
 use nix::sys::termios::{cfmakeraw, tcgetattr, tcsetattr, SetArg, Termios};
-
-use crate::sys::descriptors::{close_all_but, share_pipe};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ForkParentOrChild, NamespaceFlags};
-use crate::sys::{poll, tty};
+use sys::descriptors::{close_all_but, share_pipe};
+use sys::path::ConfinedRootDir;
+use sys::process::{self, ForkParentOrChild, NamespaceFlags};
+use sys::{poll, tty};
 
 const CHUNK_BYTES: usize = 64 << 10;
 

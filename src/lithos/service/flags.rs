@@ -1,9 +1,10 @@
 //! Command-line options and manual pages of `lithos logs`, `lithos restart` and `lithos exec`.
 
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
-use crate::lithos::options;
+
+use crate::options;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LithosServiceFlag {

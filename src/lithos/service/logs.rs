@@ -4,15 +4,16 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use common::cli::output::{print_raw, stdout_error};
+use common::cli::ParsedArgs;
+use common::lithos_config::output_log::OutputLogFollower;
+use sys::poll;
+
 use super::flags::{LithosServiceFlag, LOGS};
 use super::SelectedService;
-use crate::cli::output::{print_raw, stdout_error};
-use crate::cli::ParsedArgs;
-use crate::lithos::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
-use crate::lithos::instance::ContainerInstanceName;
-use crate::lithos::log::lines::MAX_LINE_BYTES;
-use crate::lithos_config::output_log::OutputLogFollower;
-use crate::sys::poll;
+use crate::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
+use crate::instance::ContainerInstanceName;
+use crate::log::lines::MAX_LINE_BYTES;
 
 const DEFAULT_TAIL_LINES: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -39,7 +40,7 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
                 .is_ok_and(|processes| processes.len() > 1)
     };
     if is_plain && (service.index.is_some() || has_other_services()) {
-        crate::report!(
+        common::report!(
             "note: printing the whole log, because its lines do not name their container; set \
              `output-format: prefix` in the sandbox file and restart the services"
         );

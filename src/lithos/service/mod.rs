@@ -9,12 +9,13 @@ pub mod restart;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use common::cli::ParsedArgs;
+
 use self::flags::LithosServiceFlag;
-use super::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
-use super::instance::is_component;
-use super::tree::configuration::last_good;
-use super::tree::lifecycle::{split_name, DesiredDaemonConfig};
-use crate::cli::ParsedArgs;
+use crate::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
+use crate::instance::is_component;
+use crate::tree::configuration::last_good;
+use crate::tree::lifecycle::{split_name, DesiredDaemonConfig};
 
 /// The service or instance that the command line names as `SANDBOX/PROCESS` or `SANDBOX/PROCESS.N`.
 struct SelectedService {
@@ -102,7 +103,9 @@ impl SelectedService {
     }
 
     fn read_processes(&self, sandbox: &SandboxConfig) -> Result<ProcessesFileConfig, String> {
-        let file = sandbox.processes_file(&self.sandbox, &self.master, &self.master_path);
+        let file = self
+            .master
+            .processes_file(&self.sandbox, &sandbox, &self.master_path);
         config::read(&file).map_err(|e| e.to_string())
     }
 }

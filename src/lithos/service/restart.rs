@@ -3,15 +3,16 @@
 
 use std::time::Duration;
 
+use common::cli::ParsedArgs;
+use sys::time::MonotonicTime;
+
 use super::flags::{LithosServiceFlag, RESTART};
 use super::{require_root, SelectedService};
-use crate::cli::ParsedArgs;
-use crate::lithos::config::ProcessesFileConfig;
-use crate::lithos::knot::planning::load::load;
-use crate::lithos::switch::wait_ready::{SandboxConfigRolloutWaiter, EXIT_NOT_READY};
-use crate::lithos::switch::DEFAULT_WAIT_TIMEOUT;
-use crate::lithos::tree::{restart_requests, running_tree};
-use crate::sys::time::MonotonicTime;
+use crate::config::ProcessesFileConfig;
+use crate::knot::planning::load::load;
+use crate::switch::wait_ready::{SandboxConfigRolloutWaiter, EXIT_NOT_READY};
+use crate::switch::DEFAULT_WAIT_TIMEOUT;
+use crate::tree::{restart_requests, running_tree};
 
 /// Runs `lithos restart` and returns its exit code.
 pub fn main() -> i32 {
@@ -79,7 +80,7 @@ fn run(parsed: &ParsedArgs<LithosServiceFlag>) -> Result<i32, String> {
         .with_substitutes_of(entry)
         .wait_until_ready(&tree, requested_at)
     {
-        crate::report!("lithos restart: the restart of {key} has begun, but {reason}");
+        common::report!("lithos restart: the restart of {key} has begun, but {reason}");
         return Ok(EXIT_NOT_READY);
     }
     Ok(0)

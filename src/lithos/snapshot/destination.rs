@@ -5,8 +5,8 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
-use crate::sys::at;
-use crate::sys::fs::{btrfs, lock, remove_at, replace, with_path_context, FileLock};
+use sys::at;
+use sys::fs::{btrfs, lock, remove_at, replace, with_path_context, FileLock};
 
 /// The mirror or btrfs snapshot.
 pub const DATA: &str = "data";

@@ -1,7 +1,8 @@
 //! Command-line options and manual page of `lithos snapshot`.
 
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
-use crate::lithos::options;
+use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+
+use crate::options;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LithosSnapshotFlag {

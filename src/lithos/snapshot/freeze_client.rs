@@ -7,17 +7,18 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
 
-use crate::lithos::config::LithosMasterConfig;
-use crate::lithos::freeze::{
+use sys::cgroup::CgroupManager;
+use sys::fs::{lock, FileLock};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
+use sys::{pidfd, poll};
+
+use crate::config::LithosMasterConfig;
+use crate::freeze::{
     create_directory, send, socket_path, thaw_containers, FreezeRequest, FreezeResponse, NO_FREEZER,
 };
-use crate::lithos::knot::setup::cgroup::find_tree_cgroups;
-use crate::lithos::tree::{restart_requests, running_tree};
-use crate::sys::cgroup::CgroupManager;
-use crate::sys::fs::{lock, FileLock};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
-use crate::sys::{pidfd, poll};
+use crate::knot::setup::cgroup::find_tree_cgroups;
+use crate::tree::{restart_requests, running_tree};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);

@@ -12,24 +12,24 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::time::Duration;
 
+use common::cli::output::{print, stdout_error};
+use common::cli::{units, ParsedArgs};
+use common::config::{duration, number};
 use serde_derive::Serialize;
+use sys::at;
+use sys::fs::with_path_context;
+use sys::path::ConfinedRootDir;
+use sys::time::{millis, UnixTime};
 
 use self::destination::SnapshotDestination;
 use self::flags::{LithosSnapshotFlag, TOOL};
 use self::freeze_client::{FreezeClient, FreezeError};
 use self::mirror::VolumeMirror;
 use self::reserve::FreeSpaceReserve;
-use super::config::{self, LithosMasterConfig, SandboxConfig};
-use super::freeze::{mounts, FreezeRequest};
-use super::instance::is_component;
-use super::service::require_root;
-use crate::cli::output::{print, stdout_error};
-use crate::cli::{units, ParsedArgs};
-use crate::config::{duration, number};
-use crate::sys::at;
-use crate::sys::fs::with_path_context;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::{millis, UnixTime};
+use crate::config::{self, LithosMasterConfig, SandboxConfig};
+use crate::freeze::{mounts, FreezeRequest};
+use crate::instance::is_component;
+use crate::service::require_root;
 
 const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE_LIMIT: Duration = Duration::from_secs(24 * 3600);

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::cli::units;
-use crate::sys::fs::space;
+use common::cli::units;
+use sys::fs::space;
 
 /// Free space is queried again after this much was written, because other programs use the disk too.
 const MAX_UNCHECKED_BYTES: u64 = 4 << 20;

@@ -4,14 +4,15 @@ use std::collections::HashSet;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
+use sys::at;
+use sys::fs::{btrfs, for_each_entry, FileKind};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
+
 use super::destination::{SnapshotDestination, DATA, NEW_DATA};
 use super::reserve::FreeSpaceReserve;
 use super::SnapshotSummary;
-use crate::lithos::freeze::mounts;
-use crate::sys::at;
-use crate::sys::fs::{btrfs, for_each_entry, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
+use crate::freeze::mounts;
 
 /// The space for the tree nodes of a new snapshot.
 const SNAPSHOT_METADATA_BYTES: u64 = 1 << 20;
@@ -29,7 +30,7 @@ pub fn take(
     }
     let dir = destination.as_fd();
     let fall_back = |reason: &str| {
-        crate::report!(
+        common::report!(
             "lithos snapshot: warning: using a mirror instead of a btrfs snapshot, because {reason}"
         );
         destination.remove_entry(NEW_DATA).map(|()| None)

@@ -1,10 +1,11 @@
 //! Command-line options and manual page of `lithos_switch`.
 
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
-use crate::lithos::config::master::DEFAULT_PATH;
-use crate::lithos::options;
+
+use crate::config::master::DEFAULT_PATH;
+use crate::options;
 
 /// A command-line option of `lithos_switch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +71,7 @@ pub const TOOL: CliProgramSpec<LithosSwitchFlag> = CliProgramSpec {
             (
                 "ENVIRONMENT",
                 &[(
-                    crate::daemon::ONCE_VARIABLE,
+                    common::daemon::ONCE_VARIABLE,
                     "Comma-separated entries that do not start after a boot until the sandbox is switched again. \
                      verwalter sets it to the role's `once` daemons. If it is unset, the previous list is kept.",
                 )],

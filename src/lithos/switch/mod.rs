@@ -15,23 +15,24 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use common::cli::output::print_stderr;
+use common::cli::ParsedArgs;
+use common::daemon::{executable, ONCE_VARIABLE};
+use sys::fs::{lock, replace, FileLock};
+use sys::pidfd;
+use sys::proc::running_name;
+use sys::time::MonotonicTime;
+
 use self::flags::{LithosSwitchFlag, TOOL};
 use self::wait_ready::SandboxConfigRolloutWaiter;
-use super::boot_delay::BootDelayFiles;
-use super::config::master::DEFAULT_PATH;
-use super::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
-use super::instance::origin::ContainerConfigFingerprints;
-use super::once::SingletonDaemonStateFiles;
-use super::running::TREE_PROCESS_NAME;
-use super::tree;
-use super::tree::configuration::report::{self, ConfigReloadReport};
-use crate::cli::output::print_stderr;
-use crate::cli::ParsedArgs;
-use crate::daemon::{executable, ONCE_VARIABLE};
-use crate::sys::fs::{lock, replace, FileLock};
-use crate::sys::pidfd;
-use crate::sys::proc::running_name;
-use crate::sys::time::MonotonicTime;
+use crate::boot_delay::BootDelayFiles;
+use crate::config::master::DEFAULT_PATH;
+use crate::config::{self, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::once::SingletonDaemonStateFiles;
+use crate::running::TREE_PROCESS_NAME;
+use crate::tree;
+use crate::tree::configuration::report::{self, ConfigReloadReport};
 
 /// The maximum size of a processes file. The configuration loader rejects larger files.
 const MAX_PROCESSES_FILE_BYTES: u64 = 1 << 20;
@@ -78,7 +79,7 @@ fn run(parsed: &ParsedArgs<LithosSwitchFlag>) -> Result<i32, String> {
             ProcessesFileConfig::new(),
         )
     } else {
-        let target = load_sandbox(name, &master, &master_path)?.processes_file(name, &master, &master_path);
+        let target = master.processes_file(name, &load_sandbox(name, &master, &master_path)?, &master_path);
         let processes = validate_and_replace(name, &master_path, &target, &bytes, mode)?;
         (target, processes)
     };
@@ -225,7 +226,7 @@ fn load_sandbox(
     master: &LithosMasterConfig,
     master_path: &Path,
 ) -> Result<SandboxConfig, String> {
-    if !super::instance::is_component(name) {
+    if !crate::instance::is_component(name) {
         return Err(format!(
             "invalid sandbox name {name:?}: use the name of a sandbox file, without a directory or .yaml"
         ));
@@ -351,7 +352,7 @@ mod tests {
 
     #[test]
     fn times_out_waiting_for_lock_of_another_switch() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let path = t.0.join(".tmp.app");
         let held = acquire_lock(&path, Duration::ZERO).unwrap();
         let error = acquire_lock(&path, Duration::from_millis(50))

@@ -9,9 +9,10 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::cli::output::print_stderr;
-use crate::lithos::config::{self, sandboxes, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
-use crate::lithos::instance::is_component;
+use common::cli::output::print_stderr;
+
+use crate::config::{self, sandboxes, LithosMasterConfig, ProcessesFileConfig, SandboxConfig};
+use crate::instance::is_component;
 
 /// Returns whether the sandbox `name` does not exist and the new processes file, `content`, has no entries.
 pub fn is_requested(name: &str, master: &LithosMasterConfig, master_path: &Path, content: &[u8]) -> bool {
@@ -43,7 +44,7 @@ pub fn clear_processes(
     // `config-file` setting.
     let is_in_use = others.iter().any(|other| {
         config::read::<SandboxConfig>(&other.path)
-            .is_ok_and(|sandbox| sandbox.processes_file(&other.name, master, master_path) == target)
+            .is_ok_and(|sandbox| master.processes_file(&other.name, &sandbox, master_path) == target)
     });
     if is_in_use {
         return Ok(target);

@@ -9,22 +9,23 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::cli::output::print_stderr;
-use crate::daemon::executable;
-use crate::lithos::config::{ConfiguredProcessKind, ProcessesFileConfig};
-use crate::lithos::instance;
-use crate::lithos::policy::MAX_INSTANCES;
-use crate::lithos::running::KNOT_PROCESS_NAME;
-use crate::lithos::tree::configuration::last_good;
-use crate::lithos::tree::containers::records::ContainerRecordStore;
-use crate::lithos::tree::lifecycle::split_name;
-use crate::lithos::tree::lifecycle::{DesiredContainerInstance, DesiredDaemonConfig, DiscoveredContainer};
-use crate::lithos::tree::takeover::adoption::{scan_containers, RunningContainerSearchResult};
-use crate::metrics::instance::InstanceStateMetric;
-use crate::metrics::values::MetricValue;
-use crate::metrics::{self, reader};
-use crate::sys::poll::wait;
-use crate::sys::time::MonotonicTime;
+use common::cli::output::print_stderr;
+use common::daemon::executable;
+use common::metrics::instance::InstanceStateMetric;
+use common::metrics::values::MetricValue;
+use common::metrics::{self, reader};
+use sys::poll::wait;
+use sys::time::MonotonicTime;
+
+use crate::config::{ConfiguredProcessKind, ProcessesFileConfig};
+use crate::instance;
+use crate::policy::MAX_INSTANCES;
+use crate::running::KNOT_PROCESS_NAME;
+use crate::tree::configuration::last_good;
+use crate::tree::containers::records::ContainerRecordStore;
+use crate::tree::lifecycle::split_name;
+use crate::tree::lifecycle::{DesiredContainerInstance, DesiredDaemonConfig, DiscoveredContainer};
+use crate::tree::takeover::adoption::{scan_containers, RunningContainerSearchResult};
 
 /// The exit code if the processes file was replaced but the containers did not reach the configured state.
 pub const EXIT_NOT_READY: i32 = 4;
@@ -387,7 +388,7 @@ fn report_not_ready(reason: &str) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::parse;
+    use crate::config::parse;
 
     const SINCE: MonotonicTime = MonotonicTime::from_millis(10_000);
     const EARLIER: MonotonicTime = MonotonicTime::from_millis(1);

@@ -5,14 +5,15 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
+use common::cli::ParsedArgs;
+use common::daemon::pid_file;
+use sys::pidfd;
+use sys::proc::running_name;
+use sys::time::MonotonicTime;
+
 use super::configuration::report;
 use super::options::{self, LithosTreeFlag};
-use crate::cli::ParsedArgs;
-use crate::daemon::pid_file;
-use crate::lithos::running::TREE_PROCESS_NAME;
-use crate::sys::pidfd;
-use crate::sys::proc::running_name;
-use crate::sys::time::MonotonicTime;
+use crate::running::TREE_PROCESS_NAME;
 
 /// The time to wait for the reload report. It is shorter than the 90 seconds that systemd allows for
 /// `ExecReload` by default.

@@ -3,6 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use common::config::YamlDocument;
+use common::daemon::executable;
+use sys::time::MonotonicTime;
+
 use super::configuration::last_good;
 use super::configuration::read::{self as reading, ProcessesFileOverrides};
 use super::containers::records::ContainerRecordStore;
@@ -10,10 +14,7 @@ use super::job_store::JobRunStore;
 use super::lifecycle::{ContainerReloadAction, ContainerSupervisionStateMachine, StartBlockingContainer};
 use super::options::LoadedMasterConfigFile;
 use super::takeover::adoption;
-use crate::config::YamlDocument;
-use crate::daemon::executable;
-use crate::lithos::config::{LithosConfigFileKind, LithosMasterConfig};
-use crate::sys::time::MonotonicTime;
+use crate::config::{LithosConfigFileKind, LithosMasterConfig};
 
 /// The changes that a configuration reload would make to the running containers.
 #[derive(Debug, Default)]

@@ -7,15 +7,16 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::lithos::freeze::mounts::is_any_mounted;
-use crate::lithos::freeze::{send, socket_path, start_lock_path, FreezeRequest, FreezeResponse};
-use crate::lithos::freeze::{DIRECTORY, NO_FREEZER, RESUME_SIGNAL, SOCKET_SUFFIX};
-use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
-use crate::sys::cgroup::{CgroupManager, ContainerCgroup};
-use crate::sys::fs::{lock, FileLock};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
-use crate::sys::{pidfd, proc};
+use sys::cgroup::{CgroupManager, ContainerCgroup};
+use sys::fs::{lock, FileLock};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
+use sys::{pidfd, proc};
+
+use crate::freeze::mounts::is_any_mounted;
+use crate::freeze::{send, socket_path, start_lock_path, FreezeRequest, FreezeResponse};
+use crate::freeze::{DIRECTORY, NO_FREEZER, RESUME_SIGNAL, SOCKET_SUFFIX};
+use crate::tree::lifecycle::ContainerSupervisionStateMachine;
 
 /// The v1 freezer has no event for the completion of a freeze.
 const FREEZING_POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -6,16 +6,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use common::metrics::instance::InstanceExitCause;
+use common::metrics::job::{JobState, JobStatus, JobStatusMap};
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::replace;
 
 use super::containers::container_handle::container_exit;
 use super::containers::records::ContainerRecordStore;
 use super::lifecycle::{ContainerExitDetails, ContainerLifecycleEvent};
-use crate::lithos::instance::ContainerInstanceConfig;
-use crate::lithos::knot::message::ContainerExitStatus;
-use crate::metrics::instance::InstanceExitCause;
-use crate::metrics::job::{JobState, JobStatus, JobStatusMap};
-use crate::sys::fs::replace;
+use crate::instance::ContainerInstanceConfig;
+use crate::knot::message::ContainerExitStatus;
 
 /// One run of a job, as stored on disk and passed to the new program on a reload.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -208,8 +208,9 @@ fn job_result(exit: &ContainerExitDetails) -> (JobState, Option<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     const INSTANCE: &str = r#"{"instances":1,"image":"a","config":"/c","revision":"v1","kind":"Job"}"#;
 

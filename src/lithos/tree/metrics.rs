@@ -6,12 +6,13 @@
 
 use std::path::PathBuf;
 
+use common::metrics::instance::InstanceStateMetric;
+use common::metrics::job::{self, JobStatusMap};
+use common::metrics::meta::MAX_FIELDS;
+use common::metrics::{MetricFieldKind, MetricsWriter, PublishedMetricSpec};
+use sys::time::{MonotonicTime, UnixTime};
+
 use super::lifecycle::counters::{ContainerStartExitCounters, SupervisorCounters};
-use crate::metrics::instance::InstanceStateMetric;
-use crate::metrics::job::{self, JobStatusMap};
-use crate::metrics::meta::MAX_FIELDS;
-use crate::metrics::{MetricFieldKind, MetricsWriter, PublishedMetricSpec};
-use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// The name and kind of a metric, with accessors for its value in a counters struct `T`.
 struct CounterMetricAccessor<T> {
@@ -331,11 +332,13 @@ fn metric<T>(group: &str, field: &CounterMetricAccessor<T>) -> PublishedMetricSp
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::metrics::meta;
-    use crate::metrics::values::{decode, MetricValue};
-    use crate::sys::fs::tests::TestTempDir;
     use std::iter::empty;
+
+    use common::metrics::meta;
+    use common::metrics::values::{decode, MetricValue};
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     fn at(millis: u64) -> MonotonicTime {
         MonotonicTime::from_millis(millis)
@@ -366,7 +369,7 @@ mod tests {
     }
 
     fn value(all: &[(String, MetricValue)], group: &str, metric: &str) -> Option<MetricValue> {
-        let json = crate::metrics::MetricLabels::new(group, metric).to_json();
+        let json = common::metrics::MetricLabels::new(group, metric).to_json();
         all.iter()
             .find(|(key, _)| *key == json)
             .map(|(_, value)| value.clone())
@@ -446,7 +449,7 @@ mod tests {
         let dir = TestTempDir::new();
         let mut publisher = SupervisorMetricsPublisher::new(dir.0.join("m"));
         let text = "restarting, exit code 1, 2 restarts, every 3 s";
-        let crashing = crate::metrics::instance::parse(text).unwrap();
+        let crashing = common::metrics::instance::parse(text).unwrap();
         let states = |dir: &TestTempDir| -> Vec<_> {
             let states = read(dir).into_iter().filter_map(|(key, value)| match value {
                 MetricValue::State(since, text) => Some((key, since > 0, text)),

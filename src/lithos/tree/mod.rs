@@ -22,25 +22,25 @@ use configuration::read::ProcessesFileOverrides;
 pub use control::running_tree;
 pub use dry_run::ConfigReloadPreview;
 pub use lifecycle::{ContainerReloadAction, StartBlockingContainer};
-use options::{LithosTreeFlag, TOOL};
-use supervisor::NodeContainerSupervisor;
-
 use std::ffi::CStr;
 use std::path::Path;
 
-use crate::cli::output::print_stderr;
-use crate::cli::ParsedArgs;
-use crate::daemon::executable;
-use crate::lithos::init;
-use crate::lithos::knot::setup::inherited;
-use crate::sys::error_hint::with_os_error_hint;
+use common::cli::output::print_stderr;
+use common::cli::ParsedArgs;
+use common::daemon::executable;
+use sys::error_hint::with_os_error_hint;
+
+use crate::init;
+use crate::knot::setup::inherited;
+use options::{LithosTreeFlag, TOOL};
+use supervisor::NodeContainerSupervisor;
 
 /// The process name of forked helper processes, which distinguishes them from a real `lithos_tree`.
 const HELPER_PROCESS_NAME: &CStr = c"lithos_helper";
 
 /// Runs `lithos_tree` and returns its exit code.
 pub fn main() -> i32 {
-    if let Err(e) = crate::sys::startup::init_process() {
+    if let Err(e) = sys::startup::init_process() {
         print_stderr(&format!(
             "Fatal error: cannot set up stdin, stdout and stderr: {e}; check that /dev/null exists\n"
         ));
@@ -115,7 +115,7 @@ fn print_dry_run(parsed: &ParsedArgs<LithosTreeFlag>) -> i32 {
         Err(error) => return TOOL.fatal(&error),
     };
     let text: String = lines.iter().map(|line| format!("{line}\n")).collect();
-    match crate::cli::output::print(&text) {
+    match common::cli::output::print(&text) {
         Ok(()) => 0,
         Err(_) => 1,
     }

@@ -4,12 +4,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use common::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
+use common::config::document::read_limited;
+
 use super::takeover::handover::SupervisorReexecSnapshot;
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
-use crate::config::document::read_limited;
-use crate::lithos::config::{self, LithosConfigFileKind, LithosMasterConfig};
-use crate::lithos::log::umask;
-use crate::lithos::options;
+use crate::config::{self, LithosConfigFileKind, LithosMasterConfig};
+use crate::log::umask;
+use crate::options;
 
 /// A command-line option of `lithos_tree`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,7 +128,7 @@ pub fn load(
 ) -> Result<LoadedMasterConfigFile, String> {
     let configured_path = parsed
         .last(LithosTreeFlag::Config)
-        .unwrap_or(crate::lithos::config::master::DEFAULT_PATH);
+        .unwrap_or(crate::config::master::DEFAULT_PATH);
     let path = match state {
         Some(state) => state.master.clone(),
         None => absolute(configured_path)
@@ -207,7 +208,7 @@ mod tests {
 
     #[test]
     fn creates_directories_but_not_their_parents() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let base = t.0.display();
         let text = format!(
             "runtime-dir: {base}/run\ndefault-log-dir: {base}/log\nconfig-log-dir: {base}/log/config\nstdio-log-dir: {base}/log/stderr\n"

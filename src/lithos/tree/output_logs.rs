@@ -8,20 +8,20 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
+use common::daemon::journal::DaemonLogger;
+use common::daemon::worker::{self, ForkedWorkerProcess};
 use serde_derive::{Deserialize, Serialize};
 
 use super::containers::ContainerManager;
 use super::HELPER_PROCESS_NAME;
-use crate::daemon::journal::DaemonLogger;
-use crate::daemon::worker::{self, ForkedWorkerProcess};
-use crate::lithos::config::LithosMasterConfig;
-use crate::lithos::knot::message::RunningContainerStatusRecord;
-use crate::lithos::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
-use crate::lithos::log::rotation::{
+use crate::config::LithosMasterConfig;
+use crate::knot::message::RunningContainerStatusRecord;
+use crate::log::limit::{self, LogSizeLimiter, OversizedLog, RenamedOversizedLog};
+use crate::log::rotation::{
     self, LogRotationRule, LogRotationScheduler, PendingLogRotation, RotationRulesBySandbox,
 };
-use crate::lithos::log::write_watcher::LogWriteWatcher;
-use crate::lithos::log::{permissions, reopen};
+use crate::log::write_watcher::LogWriteWatcher;
+use crate::log::{permissions, reopen};
 
 /// The interval between log rotation checks. If no log has a rotation rule, the checks are disabled, so that
 /// an idle supervisor never wakes up.

@@ -9,8 +9,8 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::sys::fs::replace;
-use crate::sys::{pidfd, poll, proc};
+use sys::fs::replace;
+use sys::{pidfd, poll, proc};
 
 /// The default action of this signal is to ignore it, so it does not harm an older supervisor.
 pub const SIGNAL: i32 = libc::SIGURG;

@@ -8,8 +8,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use nix::fcntl::OFlag;
 
-use crate::sys::at;
-use crate::sys::fs::FileKind;
+use crate::at;
+use crate::fs::FileKind;
 
 /// Maximum cgroup nesting depth that is traversed. Containers started by lithos do not nest deeper.
 const MAX_DEPTH: u32 = 64;

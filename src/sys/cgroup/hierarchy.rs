@@ -10,8 +10,8 @@ use super::{
     control, invalid_input, CgroupDetectionOptions, CgroupVersion, ProcfsCgroupFileContents,
     DEFAULT_CONTROLLERS,
 };
-use crate::sys::fs::with_path_context;
-use crate::sys::path::ConfinedRootDir;
+use crate::fs::with_path_context;
+use crate::path::ConfinedRootDir;
 
 /// Permissions of newly created cgroup directories.
 const CGROUP_DIR_MODE: u32 = 0o755;

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use super::CgroupVersion;
-use crate::sys::mount::unescape;
+use crate::mount::unescape;
 
 /// Name of the cgroup that holds the `lithos_tree` processes on cgroup v2. It is a sibling of the container
 /// cgroups. The processes cannot be in the common parent cgroup, because a cgroup that enables controllers

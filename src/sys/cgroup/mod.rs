@@ -35,7 +35,7 @@ pub use limits::{CgroupLimits, DeviceIoLimit, CPU_PERIOD_US};
 pub use name::{container_name, scope_name};
 pub use scope::{CgroupOomKillCounter, ContainerCgroup};
 
-use super::block;
+use crate::block;
 
 /// The cgroup version of a hierarchy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -229,7 +229,7 @@ impl ProcfsCgroupFileContents {
             let mut bytes = Vec::with_capacity(4096);
             let read = File::open(path).and_then(|mut file| file.read_to_end(&mut bytes));
             read.map(|_| bytes)
-                .map_err(|e| crate::sys::fs::with_path_context(e, "read", std::path::Path::new(path)))
+                .map_err(|e| crate::fs::with_path_context(e, "read", std::path::Path::new(path)))
         };
         let groups =
             |path: &str| read(path).map(|text| layout::parse_memberships(&String::from_utf8_lossy(&text)));

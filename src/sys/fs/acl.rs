@@ -50,11 +50,11 @@ fn encode_acl(mode: u32, users: &[u32]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::os::fd::AsFd;
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use std::os::fd::AsFd;
+    use crate::testing::TestTempDir;
 
     #[test]
     fn kernel_stores_encoded_acl_unchanged() {
@@ -62,7 +62,7 @@ mod tests {
         let dir = fs::File::open(&t.0).unwrap();
         match grant_full_access(dir.as_fd(), 0o755, &[7, 5, 7]) {
             Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
-                return crate::skip::skip("the file system has no ACLs")
+                return crate::testing::skip("the file system has no ACLs")
             }
             result => result.unwrap(),
         }

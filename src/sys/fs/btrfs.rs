@@ -11,7 +11,7 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::sys::statfs::{fstatfs, BTRFS_SUPER_MAGIC};
 
-use crate::sys::at;
+use crate::at;
 
 const SUBVOLUME_ROOT_INODE: u64 = 256;
 const READ_ONLY_FLAG: u64 = 1 << 1;
@@ -131,8 +131,9 @@ fn nul_terminated<const N: usize>(name: &OsStr) -> io::Result<[u8; N]> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::MetadataExt;
+
+    use super::*;
 
     #[test]
     fn arguments_have_the_size_that_the_kernel_expects() {
@@ -143,7 +144,7 @@ mod tests {
 
     #[test]
     fn creates_a_directory_once() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = crate::testing::TestTempDir::new();
         let path = t.0.join("data");
         create_directory(&path).unwrap();
         assert_eq!(path.metadata().unwrap().mode(), libc::S_IFDIR | 0o755);

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use crate::sys::at;
+use crate::at;
 
 /// Number of directories at the deepest end of the current path that stay open. Their ancestors are closed,
 /// and are reopened through `..` when the traversal returns to them.

@@ -26,7 +26,7 @@ pub fn identity(fd: BorrowedFd<'_>) -> io::Result<InodeAndBirthTime> {
             &mut metadata,
         )
     };
-    crate::sys::process::check_errno(result)?;
+    crate::process::check_errno(result)?;
     let birth_time_ns = match metadata.stx_mask & libc::STATX_BTIME {
         0 => 0,
         _ => metadata.stx_btime.tv_sec.saturating_mul(1_000_000_000) + i64::from(metadata.stx_btime.tv_nsec),
@@ -36,13 +36,14 @@ pub fn identity(fd: BorrowedFd<'_>) -> io::Result<InodeAndBirthTime> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs::{self, File};
     use std::os::fd::AsFd;
 
+    use super::*;
+
     #[test]
     fn identity_survives_rename_and_differs_for_new_directory() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = crate::testing::TestTempDir::new();
         let identity_of = |name: &str| identity(File::open(t.0.join(name)).unwrap().as_fd()).unwrap();
         fs::create_dir(t.0.join("a")).unwrap();
         let first = identity_of("a");

@@ -98,7 +98,7 @@ fn flock(file: &File, exclusive: bool, wait: bool) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
+    use crate::testing::TestTempDir;
 
     #[test]
     fn allows_one_writer_or_many_readers() {

@@ -7,13 +7,13 @@ pub mod acl;
 pub mod btrfs;
 mod copy;
 pub(crate) mod dir_stack;
-mod identity;
-mod lock;
+pub mod identity;
+pub mod lock;
 mod remove;
-mod replace;
+pub mod replace;
 mod scratch;
-mod space;
-mod walk;
+pub mod space;
+pub mod walk;
 pub mod xattr;
 
 use std::ffi::OsStr;
@@ -205,7 +205,7 @@ fn fallocate(
 
 /// Prefixes the message of `error` with `verb` (the failed operation) and `path`. The `ErrorKind` is
 /// preserved. Of a very long path, only the end is shown.
-pub(crate) fn with_path_context(error: io::Error, verb: &str, path: &Path) -> io::Error {
+pub fn with_path_context(error: io::Error, verb: &str, path: &Path) -> io::Error {
     const MAX_SHOWN_PATH_BYTES: usize = 300;
     let bytes = path.as_os_str().as_bytes();
     let text = match bytes
@@ -239,7 +239,7 @@ pub fn read_small(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 /// `*at` system calls.
 ///
 /// Fails if `path` has no file name or the directory cannot be opened.
-pub fn open_parent(path: &Path) -> io::Result<(super::path::ConfinedRootDir, &OsStr)> {
+pub fn open_parent(path: &Path) -> io::Result<(crate::path::ConfinedRootDir, &OsStr)> {
     let invalid = || {
         io::Error::new(
             io::ErrorKind::InvalidInput,
@@ -251,8 +251,5 @@ pub fn open_parent(path: &Path) -> io::Result<(super::path::ConfinedRootDir, &Os
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    Ok((super::path::ConfinedRootDir::open(parent)?, name))
+    Ok((crate::path::ConfinedRootDir::open(parent)?, name))
 }
-
-#[cfg(test)]
-pub(crate) mod tests;

@@ -12,8 +12,8 @@ use nix::fcntl::OFlag;
 
 use super::dir_stack::DirTraversalStack;
 use super::FileKind;
-use crate::sys::at;
-use crate::sys::mount::{mount_id, same_mount};
+use crate::at;
+use crate::mount::{mount_id, same_mount};
 
 /// Removes a file, symlink or directory tree. Succeeds if `path` does not exist.
 ///
@@ -239,18 +239,18 @@ fn open_for_removal(dir: BorrowedFd<'_>, name: &OsStr) -> io::Result<OwnedFd> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::process::{
+    use crate::process::{
         exit_now, fork, kill, set_ids, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags,
     };
+    use crate::testing::TestTempDir;
 
     #[test]
     fn force_remove_wins_against_concurrent_writer() {
         if !nix::unistd::geteuid().is_root() {
-            return crate::skip::skip("needs root");
+            return crate::testing::skip("needs root");
         }
         let t = TestTempDir::new();
-        let top = crate::sys::path::ConfinedRootDir::open(&t.0).unwrap();
+        let top = crate::path::ConfinedRootDir::open(&t.0).unwrap();
         for path in ["d", "d/e"] {
             top.mkdir(path, 0o777).unwrap();
             top.chown(path, 4711, 4711).unwrap();

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::fcntl::OFlag;
 
-use crate::sys::at;
-use crate::sys::path::ConfinedRootDir;
+use crate::at;
+use crate::path::ConfinedRootDir;
 
 /// Maximum number of temporary file names to try. If all of them already exist, another process is assumed to
 /// be creating them deliberately, and the operation fails.
@@ -109,10 +109,11 @@ fn temporary_name() -> OsString {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+    use crate::testing::TestTempDir;
 
     #[test]
     fn replaces_file_and_mode_without_leftovers() {

@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use super::{remove_tree, try_lock_file, FileLock};
-use crate::sys::random;
+use crate::random;
 
 /// Maximum number of random directory names to try. If all of them already exist, another process is assumed
 /// to be creating them deliberately, and the operation fails.
@@ -107,9 +107,10 @@ fn remove_stale_dirs(parent: &Path, prefix: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
+
+    use super::*;
+    use crate::testing::TestTempDir;
 
     #[test]
     fn directories_are_unique_and_removed_on_drop() {

@@ -9,8 +9,8 @@ use nix::fcntl::OFlag;
 
 use super::dir_stack::DirTraversalStack;
 use super::{with_path_context, FileKind, FileStatMetadata};
-use crate::sys::at;
-use crate::sys::path::ConfinedRootDir;
+use crate::at;
+use crate::path::ConfinedRootDir;
 
 /// The kind of event that a directory walk reports for an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,9 +157,10 @@ fn enter(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
+
+    use super::*;
+    use crate::testing::TestTempDir;
 
     #[test]
     fn visits_files_before_directories_sorted_by_name() {

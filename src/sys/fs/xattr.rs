@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
-use crate::sys::at;
+use crate::at;
 
 /// Returns the names of the extended attributes that this process can see. The list is empty if the file
 /// system does not support them.

@@ -11,8 +11,8 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use super::{is_syscall_unavailable, syscalls, MountFlags};
-use crate::sys::at;
-use crate::sys::path::ConfinedRootDir;
+use crate::at;
+use crate::path::ConfinedRootDir;
 
 /// The `stx_mask` bit for `stx_mnt_id` (Linux 5.8).
 const STATX_MNT_ID: u32 = 0x1000;

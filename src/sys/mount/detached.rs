@@ -12,10 +12,10 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 
 use super::{is_syscall_unavailable, make_private, syscalls, MountFlags};
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::namespace::unshare;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use crate::fd_passing::FdPassingSocket;
+use crate::namespace::unshare;
+use crate::path::ConfinedRootDir;
+use crate::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
 /// The directory on which the child process forked by `mount_in_child` creates a temporary mount. `/proc` is
 /// known to exist, because the fallback to `mount(2)` needs `/proc/self/fd` anyway.

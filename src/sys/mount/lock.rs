@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::MetadataExt;
 
-use crate::sys::namespace::{self, IdMapWriteMethod, UserNamespaceIdMap};
-use crate::sys::process::{
+use crate::namespace::{self, IdMapWriteMethod, UserNamespaceIdMap};
+use crate::process::{
     self, ChildProcess, ChildWaitOptions, ExecPlan, ExecPlanError, ForkParentOrChild, NamespaceFlags,
 };
 

@@ -10,7 +10,7 @@
 
 mod attributes;
 mod detached;
-mod lock;
+pub mod lock;
 mod syscalls;
 
 use std::ffi::{CString, OsStr, OsString};
@@ -24,8 +24,8 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::at;
-use super::path::ConfinedRootDir;
+use crate::at;
+use crate::path::ConfinedRootDir;
 pub use attributes::{has_mount_setattr, mount_id, same_mount, set_flags, unescape};
 pub use detached::{
     attach, attach_to_path, clone_tree, detached_bind, detached_disk, detached_filesystem,

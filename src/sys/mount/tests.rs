@@ -6,9 +6,9 @@ use std::os::unix::fs::{symlink, MetadataExt};
 use nix::sched::{unshare, CloneFlags};
 
 use super::*;
-use crate::skip::skip;
-use crate::sys::fs::tests::{isolated, TestTempDir};
-use crate::sys::seccomp;
+use crate::seccomp;
+use crate::testing::skip;
+use crate::testing::{isolated, TestTempDir};
 
 /// Enters a private mount namespace and creates a test directory tree. Returns `None` and skips the test
 /// without permission to do so.

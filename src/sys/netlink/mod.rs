@@ -23,7 +23,7 @@ use std::io;
 use std::mem;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 
-use super::process::check_errno;
+use crate::process::check_errno;
 use message::{
     attribute, messages, read_string, read_u32, NetlinkMessageBuilder, ReceivedNetlinkMessage,
     MESSAGE_HEADER_BYTES,

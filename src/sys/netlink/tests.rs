@@ -11,8 +11,8 @@ use super::nftables::{
     NftablesVerdict,
 };
 use super::*;
-use crate::sys::namespace::{setns, unshare};
-use crate::sys::process::{
+use crate::namespace::{setns, unshare};
+use crate::process::{
     exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
 

@@ -16,7 +16,7 @@ use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 
 use super::{require_regular_file, ConfinedRootDir};
-use crate::sys::at;
+use crate::at;
 
 impl ConfinedRootDir {
     /// Opens `path` with `O_PATH`, following symlinks as the host would. The containment check is made on the
@@ -62,11 +62,12 @@ fn host_path_of_fd(fd: BorrowedFd<'_>) -> io::Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::LockedTempDir;
     use std::io::Read;
     use std::os::unix::fs::symlink;
     use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+    use crate::fs::LockedTempDir;
 
     #[test]
     fn accepts_symlinks_within_root_and_rejects_escapes() {

@@ -22,9 +22,9 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag};
 use nix::sys::stat::Mode;
 
-use super::at;
-pub use super::at::TypedDirEntry;
-use super::fs::{FileKind, FileStatMetadata, FileTimestamp};
+use crate::at;
+pub use crate::at::TypedDirEntry;
+use crate::fs::{FileKind, FileStatMetadata, FileTimestamp};
 pub use containment::is_escape_error;
 
 /// Maximum path length in bytes that the kernel accepts, including the NUL terminator.
@@ -247,8 +247,8 @@ impl ConfinedRootDir {
     /// the root itself, only its contents are removed.
     pub fn remove_all(&self, path: impl AsRef<Path>) -> io::Result<()> {
         match self.resolve_parent(path.as_ref()) {
-            Ok(entry) if entry.name == "." => super::fs::remove_contents(entry.dir()),
-            Ok(entry) => super::fs::remove_at(entry.dir(), entry.name),
+            Ok(entry) if entry.name == "." => crate::fs::remove_contents(entry.dir()),
+            Ok(entry) => crate::fs::remove_at(entry.dir(), entry.name),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(e) => Err(e),
         }
@@ -282,14 +282,14 @@ impl ConfinedRootDir {
     pub fn get_xattr(&self, path: impl AsRef<Path>, name: &OsStr) -> io::Result<Option<Vec<u8>>> {
         let entry = self.resolve_parent(path.as_ref())?;
         let file = at::open(entry.dir(), entry.name, OFlag::O_PATH, 0)?;
-        super::fs::xattr::get(file.as_fd(), name)
+        crate::fs::xattr::get(file.as_fd(), name)
     }
 
     /// Sets an extended attribute.
     pub fn set_xattr(&self, path: impl AsRef<Path>, name: &OsStr, value: &[u8]) -> io::Result<()> {
         let entry = self.resolve_parent(path.as_ref())?;
         let file = at::open(entry.dir(), entry.name, OFlag::O_PATH, 0)?;
-        super::fs::xattr::set(file.as_fd(), name, value)
+        crate::fs::xattr::set(file.as_fd(), name, value)
     }
 
     /// Creates a FIFO, socket or device node. `mode` must include the file type bits (`S_IFMT`).

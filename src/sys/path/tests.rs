@@ -9,8 +9,8 @@ use std::os::unix::fs::PermissionsExt;
 use proptest::prelude::*;
 
 use super::*;
-use crate::sys::fs::tests::{isolated, TestTempDir};
-use crate::sys::seccomp;
+use crate::seccomp;
+use crate::testing::{isolated, TestTempDir};
 
 fn temp_root() -> (TestTempDir, ConfinedRootDir) {
     let t = TestTempDir::new();
@@ -120,7 +120,7 @@ fn xattrs_round_trip_and_nul_in_path_is_rejected() {
     let name = OsStr::new("user.test");
     match root.set_xattr("f", name, b"value") {
         Err(e) if e.raw_os_error() == Some(libc::EOPNOTSUPP) => {
-            return crate::skip::skip("the file system has no extended attributes")
+            return crate::testing::skip("the file system has no extended attributes")
         }
         result => result.unwrap(),
     }

@@ -13,9 +13,9 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use crate::sys::at;
-use crate::sys::fs::dir_stack::DirTraversalStack;
-use crate::sys::fs::FileKind;
+use crate::at;
+use crate::fs::dir_stack::DirTraversalStack;
+use crate::fs::FileKind;
 
 /// Maximum number of symlinks followed in one resolution. Matches the kernel's `MAXSYMLINKS`.
 const MAX_SYMLINKS: u32 = 40;

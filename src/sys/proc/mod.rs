@@ -28,7 +28,7 @@ pub use process::{
 pub use stat::ProcPidStatFields;
 pub use text::{find_env_var, find_field, parse_number, parse_numbers, size_field_bytes};
 
-use super::at;
+use crate::at;
 
 /// Size of the first read from a `/proc` file. It is enough for files such as `stat` and `status`, which the
 /// kernel returns in one read. Only command lines and environments can need more.
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn reads_files_larger_than_the_buffer() {
-        let dir = crate::sys::fs::tests::TestTempDir::new();
+        let dir = crate::testing::TestTempDir::new();
         let text: Vec<u8> = (0..5 * INITIAL_READ_BYTES).map(|n| n as u8).collect();
         std::fs::write(dir.0.join("long"), &text).unwrap();
         let mut proc = ProcfsReader::open(&dir.0).unwrap();

@@ -16,8 +16,8 @@ use super::{
     check_errno, close_range, descriptor_limit, exit_now, open_descriptors, set_ids, set_process_group,
 };
 use super::{wait, ChildProcess, ChildWaitOptions, PreparedExecveArgs};
-use crate::sys::descriptors::dup_at_least;
-use crate::sys::namespace::UserNamespaceIdMap;
+use crate::descriptors::dup_at_least;
+use crate::namespace::UserNamespaceIdMap;
 
 /// The first descriptor number after stdin, stdout and stderr.
 const FIRST_NON_STANDARD_FD: i32 = 3;
@@ -281,7 +281,7 @@ impl<'a> PreparedExecPlan<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sys::process::ChildWaitStatus;
+    use crate::process::ChildWaitStatus;
 
     fn start(
         paths: &[&str],
@@ -357,7 +357,7 @@ mod tests {
     #[test]
     fn unlisted_descriptors_are_not_inherited() {
         let file = std::fs::File::open("/dev/null").unwrap();
-        crate::sys::handover::inheritable(std::os::fd::AsFd::as_fd(&file), true).unwrap();
+        crate::handover::inheritable(std::os::fd::AsFd::as_fd(&file), true).unwrap();
         let script = format!("test -e /proc/self/fd/{}", file.as_raw_fd());
         assert_eq!(
             start(&["/bin/sh"], &script, None).unwrap(),

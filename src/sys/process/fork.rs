@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::dispositions::{set_default_action, set_mask, signal_mask};
 use super::parent::{init_child_state, open_self_exit_fd};
 use super::{ChildProcess, NamespaceFlags};
-use crate::sys::pidfd;
+use crate::pidfd;
 
 /// The result of [`fork`], which distinguishes the parent from the child.
 #[derive(Debug)]

@@ -18,14 +18,14 @@ use std::ptr;
 
 mod dispositions;
 mod exec_plan;
-mod fork;
+pub mod fork;
 mod parent;
 mod signal;
-mod spawn;
+pub mod spawn;
 mod vfork;
 
-use super::pidfd;
-pub use super::wait::{wait, ChildWaitOptions, ChildWaitStatus};
+use crate::pidfd;
+pub use crate::wait::{wait, ChildWaitOptions, ChildWaitStatus};
 pub(super) use dispositions::{change_mask, set_default_action, set_mask};
 pub use dispositions::{ignored_signals, reset_signals};
 pub use exec_plan::{continues_path_search, ExecPlan, ExecPlanError};

@@ -6,7 +6,7 @@ use std::os::fd::{BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use super::{check_errno, exit_now, pipe};
-use crate::sys::pidfd;
+use crate::pidfd;
 
 /// In a forked child process, holds the PID of the parent, or 0 if the parent is in another PID namespace.
 static PARENT_PID: AtomicI32 = AtomicI32::new(0);

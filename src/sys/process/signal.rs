@@ -8,7 +8,7 @@ use std::os::fd::AsFd;
 use super::{
     check_errno, exit_now, fork, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
-use crate::sys::namespace;
+use crate::namespace;
 
 /// The values of `SIGRTMIN` and `SIGRTMAX` in glibc (see signal(7)), which most container images use. These
 /// values apply regardless of the libc that this program is linked with. For example, systemd in a container

@@ -42,11 +42,12 @@ pub fn spawn(options: &ProcessSpawnOptions<'_>) -> io::Result<ChildProcess> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::process::{pipe, wait, ChildWaitOptions, ChildWaitStatus};
     use std::fs::File;
     use std::io::Read;
     use std::os::fd::{AsFd, AsRawFd};
+
+    use super::*;
+    use crate::process::{pipe, wait, ChildWaitOptions, ChildWaitStatus};
 
     fn run(program: &str, argv: &[&str]) -> io::Result<(String, ChildWaitStatus)> {
         let (read, write) = pipe()?;

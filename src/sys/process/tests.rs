@@ -62,10 +62,7 @@ fn pidfd_becomes_ready_when_child_exits() {
     };
     if let Some(fd) = &child.pidfd {
         let soon = Instant::now() + Duration::from_secs(10);
-        assert_eq!(
-            super::super::poll::wait(&[fd.as_fd()], Some(soon)).unwrap(),
-            [true]
-        );
+        assert_eq!(crate::poll::wait(&[fd.as_fd()], Some(soon)).unwrap(), [true]);
     }
     wait(Some(child.pid), ChildWaitOptions::default()).unwrap();
 }
@@ -115,7 +112,7 @@ fn init_process_keeps_signals_sent_before_it_is_ready() {
             drop(write);
             let mut buffer = Vec::new();
             File::from(read).read_to_end(&mut buffer)?;
-            let signals = crate::sys::poll::SignalReceiver::new(&[libc::SIGTERM])?.drain()?;
+            let signals = crate::poll::SignalReceiver::new(&[libc::SIGTERM])?.drain()?;
             exit_now(if signals == [libc::SIGTERM] { 0 } else { 3 });
         };
         child.signal(libc::SIGTERM)?;
@@ -190,7 +187,7 @@ fn orphan_exits_even_in_another_pid_namespace() {
 #[test]
 fn detects_parent_death_without_pidfds() {
     let text = orphan_output(NamespaceFlags::USER | NamespaceFlags::PID, || {
-        super::super::seccomp::deny_syscalls(&[libc::SYS_pidfd_open, libc::SYS_clone3], libc::ENOSYS)
+        crate::seccomp::deny_syscalls(&[libc::SYS_pidfd_open, libc::SYS_clone3], libc::ENOSYS)
     });
     assert_eq!(text.unwrap_or_default(), "");
 }

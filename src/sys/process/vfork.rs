@@ -14,8 +14,8 @@ use super::dispositions::set_mask;
 use super::exec_plan::PreparedExecPlan;
 use super::fork::ensure_default_sigchld;
 use super::{check_errno, exit_now, pipe, wait, ChildProcess, ChildWaitOptions};
-use crate::sys::descriptors::set_non_dumpable;
-use crate::sys::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
+use crate::descriptors::set_non_dumpable;
+use crate::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
 
 /// Size of the child's stack mapping. Only the pages that the child touches use memory.
 const CHILD_STACK_BYTES: usize = 256 << 10;

@@ -5,11 +5,12 @@
 //! seccomp.
 
 mod program;
+pub mod refuse_syscalls;
 
 use std::io;
 use std::ptr;
 
-use super::process::check_errno;
+use crate::process::check_errno;
 use program::{allowlist_filter, denylist_filter, ForeignArchPolicy};
 pub use program::{SeccompRule, SyscallArgCondition};
 
@@ -18,7 +19,6 @@ const SECCOMP_SET_MODE_FILTER: u32 = 1;
 
 /// System calls added since Linux 5.1 for which this project has a fallback. Older kernels and some container
 /// runtimes reject them.
-#[cfg(any(test, feature = "test-tools"))]
 pub const RECENT_SYSCALLS: &[(&str, i64)] = &[
     ("openat2", libc::SYS_openat2),
     ("clone3", libc::SYS_clone3),
@@ -97,7 +97,6 @@ pub fn deny_syscalls(syscalls: &[i64], errno: i32) -> io::Result<()> {
 
 /// Makes socket(2) fail for the given domain and protocol in this process and its descendants, as on a kernel
 /// without that protocol.
-#[cfg(any(test, feature = "test-tools"))]
 pub fn deny_sockets(domain: i32, protocol: i32) -> io::Result<()> {
     let conditions = [
         SyscallArgCondition::equals(0, domain as u32),
@@ -188,12 +187,13 @@ fn set_filter(program: &[libc::sock_filter]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::{chown, MetadataExt};
+
     use super::program::tests::errno as answer;
     use super::*;
-    use crate::sys::process::{
+    use crate::process::{
         exit_now, fork, set_ids, wait, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
     };
-    use std::os::unix::fs::{chown, MetadataExt};
 
     /// Runs `f` in a child process, because filters cannot be removed. Returns `true` if `f` returned
     /// `Ok(true)`.
@@ -214,14 +214,14 @@ mod tests {
         assert!(in_child(|| {
             let calls: Vec<i64> = RECENT_SYSCALLS.iter().map(|(_, number)| *number).collect();
             deny_syscalls(&calls, libc::ENOSYS)?;
-            let refused = crate::sys::pidfd::open(1).unwrap_err().raw_os_error() == Some(libc::ENOSYS);
+            let refused = crate::pidfd::open(1).unwrap_err().raw_os_error() == Some(libc::ENOSYS);
             let status = match fork(NamespaceFlags::empty())? {
                 ForkParentOrChild::Child => exit_now(6),
                 ForkParentOrChild::Parent(child) => {
                     wait(Some(child.pid), ChildWaitOptions::default())?.map(|(_, s)| s)
                 }
             };
-            crate::sys::process::close_from(1000)?;
+            crate::process::close_from(1000)?;
             Ok(refused && status == Some(ChildWaitStatus::Exited(6)))
         }));
     }

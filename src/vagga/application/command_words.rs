@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::vagga::config::CommandScriptOrArgv;
+use crate::config::CommandScriptOrArgv;
 
 /// A word of a simple command.
 pub struct SimpleCommandWord {

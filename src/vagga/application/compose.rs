@@ -7,8 +7,8 @@ use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::production_values::ProductionValues;
-use crate::vagga::config::{ProjectConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
+use crate::config::{ProjectConfig, VaggaProject};
+use crate::failure::VaggaError;
 
 /// Returns the Compose files to deploy, or `None` if the project has none. An empty list selects the default files.
 pub fn selected_files<'a>(
@@ -63,7 +63,7 @@ pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedR
     });
     let names = Vec::from_iter(inactive.map(|(name, _)| name.as_str())).join(", ");
     if !names.is_empty() && config.compose.is_none() && config.group.is_none() {
-        crate::report!(
+        common::report!(
             "not deploying {names}; to activate a profile, set `compose: {{profiles: [NAME]}}` in {}",
             values.file.name
         );
@@ -170,5 +170,5 @@ pub fn report_files(values: &ProductionValues) {
             values.file.name
         );
     }
-    crate::report!("{message}");
+    common::report!("{message}");
 }

@@ -8,23 +8,24 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use sys::fs::{for_each_entry, FileKind};
+use sys::path::ConfinedRootDir;
+use sys::process::{pipe, ChildWaitStatus};
+
 use super::missing_values::containers_of_build;
 use super::private_files::{self, PrivateFile, MAX_FILE_BYTES};
 use super::problems::DeploymentProblems;
 use super::production_values::ProductionValues;
-use crate::sys::fs::{for_each_entry, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{pipe, ChildWaitStatus};
-use crate::vagga::config::{SetupStep, VaggaProject};
-use crate::vagga::dockerfile::instruction::DockerfileOperation;
-use crate::vagga::dockerfile::sources::DockerSourceFinder;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::digest::hash_strings;
-use crate::vagga::layers::{has_layers, image_layers, DIFF_DIR};
-use crate::vagga::selection::CompiledFileFilter;
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
-use crate::vagga::to_lithos::shell_quote;
-use crate::vagga::{ids, sandbox};
+use crate::config::{SetupStep, VaggaProject};
+use crate::dockerfile::instruction::DockerfileOperation;
+use crate::dockerfile::sources::DockerSourceFinder;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch::digest::hash_strings;
+use crate::layers::{has_layers, image_layers, DIFF_DIR};
+use crate::selection::CompiledFileFilter;
+use crate::storage::{ContainerImage, ProjectStorage};
+use crate::to_lithos::shell_quote;
+use crate::{ids, sandbox};
 
 /// The file in a layer's or an image's directory that holds a digest of the search's inputs, and its result.
 const RESULT_FILE: &str = "env-file-copies.json";
@@ -231,7 +232,7 @@ fn as_image_owner(
         u8::from(
             search()
                 .and_then(send)
-                .inspect_err(|e| crate::report!("{e}"))
+                .inspect_err(|e| common::report!("{e}"))
                 .is_err(),
         )
     })?;

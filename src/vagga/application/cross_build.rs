@@ -6,12 +6,13 @@
 use std::borrow::Cow;
 use std::process::Stdio;
 
+use common::image::architecture::{self, HOST_ARCHITECTURE};
+
 use super::verwalter::VerwalterInvocation;
-use crate::image::architecture::{self, HOST_ARCHITECTURE};
-use crate::vagga::config::load::load_project_with;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::platform;
+use crate::config::load::load_project_with;
+use crate::config::VaggaProject;
+use crate::failure::{exit, VaggaError};
+use crate::platform;
 
 /// Returns the architecture that `application` needs. Errors are left to the upload, which explains them.
 pub fn query_architecture(verwalter: &VerwalterInvocation, application: &str) -> Option<String> {
@@ -35,7 +36,7 @@ pub fn select<'a>(
         ))
         .with_hint("deploy from a host with the nodes' architecture, such as a CI runner")
     })?;
-    crate::report!("building for the nodes' architecture {target} on this {HOST_ARCHITECTURE} host");
+    common::report!("building for the nodes' architecture {target} on this {HOST_ARCHITECTURE} host");
     platform::select(target);
     // Loading a project substitutes TARGETARCH and similar arguments in its Dockerfiles.
     let mut reloaded = load_project_with(

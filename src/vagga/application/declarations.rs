@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
-use crate::vagga::config::command::RootfsWriteMode;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::network::topology::HOST_GATEWAY;
+use crate::config::command::RootfsWriteMode;
+use crate::config::VaggaProject;
+use crate::network::topology::HOST_GATEWAY;
 
 pub fn apply_limits(process: &mut PlannedReleaseProcess) {
     let Some(declared) = process.declared else { return };

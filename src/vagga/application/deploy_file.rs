@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use common::config::keys::{keys, HasConfigSchema};
+use common::config::number;
+use common::config::problem::ConfigErrorStage;
+use common::config::schema::RELATIVE;
+use common::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
 use serde::{Deserialize, Deserializer};
 
-use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::number;
-use crate::config::problem::ConfigErrorStage;
-use crate::config::schema::RELATIVE;
-use crate::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
-use crate::vagga::config::load::problems_to_failure;
-use crate::vagga::config::{CommandScriptOrArgv, VaggaProject};
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-pub use crate::vagga::DEPLOY_FILE_SUFFIX as SUFFIX;
+use crate::config::load::problems_to_failure;
+use crate::config::{CommandScriptOrArgv, VaggaProject};
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+pub use crate::DEPLOY_FILE_SUFFIX as SUFFIX;
 
 const RELATIVE_PATHS: ConfigValueSchema = ConfigValueSchema::List(&RELATIVE);
 const SIZES: ConfigValueSchema = BTreeMap::<String, String>::KIND;
@@ -203,7 +203,7 @@ impl ApplicationDeployFile {
     /// Replaces the file atomically and keeps its permissions.
     pub fn write(&self, text: &str) -> Result<(), VaggaError> {
         let mode = fs::metadata(&self.path).map_or(0o644, |meta| std::os::unix::fs::MetadataExt::mode(&meta));
-        crate::sys::fs::replace(&self.path, text.as_bytes(), mode & 0o777).with_path("write", &self.path)
+        sys::fs::replace(&self.path, text.as_bytes(), mode & 0o777).with_path("write", &self.path)
     }
 
     /// Returns an error that shows the line of the value at `path`, which consists of keys and list indices.

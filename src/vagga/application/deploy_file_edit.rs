@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::production_values::ValuesByName;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// The lines of each entry of a mapping, without the mapping's indentation.
 type RenderedEntries = BTreeMap<String, Vec<String>>;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use common::application::process::DeployedApplication;
+
 use super::credential_names::{
     accepts_random_value, has_part, has_word, is_database_credential, is_login, is_mail_credential,
     is_third_party,
@@ -10,9 +12,8 @@ use super::passwords::{PasswordLinks, UrlLogin};
 use super::problems::DeploymentProblems;
 use super::production_values::has_secret;
 use super::variables::{DeployedVariable, ValueOrigin};
-use crate::application::process::DeployedApplication;
-use crate::vagga::import::variables::unset_names;
-use crate::vagga::to_lithos::shell_quote;
+use crate::import::variables::unset_names;
+use crate::to_lithos::shell_quote;
 
 /// Services whose clients name their credential after a hosted product, such as `AWS_SECRET_ACCESS_KEY`.
 const SELF_HOSTED_APIS: &str = "MINIO MEILI TYPESENSE";

@@ -3,12 +3,13 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use super::plan::PlannedReleaseProcess;
 use super::production::DeploymentContext;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::{VaggaProject, VaggaVolumeConfig};
-use crate::vagga::network::dns_server::DNS_ADDRESS;
+use crate::config::{VaggaProject, VaggaVolumeConfig};
+use crate::network::dns_server::DNS_ADDRESS;
 
 /// The directories of an image that hold the configuration of common proxies.
 const PROXY_CONFIG_DIRS: [&str; 5] = [

@@ -13,10 +13,10 @@ use super::project_files::DeployedProjectFiles;
 use super::rules::DeploymentRules;
 use super::verwalter::VerwalterInvocation;
 use super::{secret, variables};
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::import::variables::parse_env_file;
-use crate::vagga::to_lithos::parse_environ_file;
+use crate::config::VaggaProject;
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::import::variables::parse_env_file;
+use crate::to_lithos::parse_environ_file;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Environment variables that the export reads, apart from ports.
@@ -68,7 +68,7 @@ pub fn import(
         &previous.cloned().unwrap_or_default(),
     )?;
     if let Some(names) = list(clear.keys()) {
-        crate::report!(
+        common::report!(
             "stored in clear text, because they are empty or needed to build the release: {names}"
         );
     }
@@ -93,7 +93,7 @@ pub fn import(
                 .with_exit(exit::CONFIG)
                 .with_hint(format!("remove these entries there or from {source}")));
         }
-        crate::report!(
+        common::report!(
             "the project reads no environment file, so each value replaces the variable with its name"
         );
         return secret::store(

@@ -4,29 +4,29 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
 
+use common::application::process::{
+    self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
+};
+use common::image::digest::IndexHashAlgorithm;
 use rustc_serialize::hex::ToHex;
 use serde_json::json;
+use sys::namespace::UserNamespaceIdMap;
+use sys::process::ChildWaitStatus;
 
 use super::plan::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::verwalter::{run_with_image_ids, VerwalterInvocation};
 use super::{mounts, project_files, public_service, servers};
-use crate::application::process::{
-    self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
-};
-use crate::image::digest::IndexHashAlgorithm;
-use crate::sys::namespace::UserNamespaceIdMap;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::clean::remove_trees;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::sandbox::hold_termination_signals;
-use crate::vagga::storage::lock::lock_path;
-use crate::vagga::storage::ProjectStorage;
-use crate::vagga::to_lithos::export_cache::CachedImageExport;
-use crate::vagga::to_lithos::release::{ReleaseExportProcess, ReleaseImageExport};
-use crate::vagga::to_lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
+use crate::clean::remove_trees;
+use crate::config::VaggaProject;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids::{self, ContainerIdMaps};
+use crate::sandbox::hold_termination_signals;
+use crate::storage::lock::lock_path;
+use crate::storage::ProjectStorage;
+use crate::to_lithos::export_cache::CachedImageExport;
+use crate::to_lithos::release::{ReleaseExportProcess, ReleaseImageExport};
+use crate::to_lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
 
 /// Exports and uploads `processes`. Returns the exit status of `verwalter deploy`, which also gets `options`.
 pub fn upload(
@@ -142,7 +142,7 @@ impl ApplicationReleaseExport<'_> {
             } else {
                 ""
             };
-            crate::report!("exporting {container}{contents}");
+            common::report!("exporting {container}{contents}");
             let exported = export.write(target, &mut notes);
             hold_termination_signals();
             let exported = exported?;
@@ -176,7 +176,7 @@ impl ApplicationReleaseExport<'_> {
         variables.insert(RULES_VARIABLE.into(), self.context.rules.name().into());
         let text = json!({"images": paths, "base_images": base_images, "variables": variables}).to_string();
         let path = dir.join("release.json");
-        crate::sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
+        sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
         Ok(path.into())
     }
 }

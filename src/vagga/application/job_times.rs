@@ -1,11 +1,12 @@
 //! Applies the deploy file's `timeout` and `time-zone` to the jobs and scheduled commands.
 
+use common::application::process::ReleaseProcessKind;
+use common::application::time_zone;
+use common::config::duration;
+
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
-use crate::application::process::ReleaseProcessKind;
-use crate::application::time_zone;
-use crate::config::duration;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 pub fn apply(
     file: &ApplicationDeployFile,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::PlannedReleaseProcess;
 use super::{ports, servers};
-use crate::vagga::config::CommandScriptOrArgv;
+use crate::config::CommandScriptOrArgv;
 
 const LOOPBACK_HOSTS: [&str; 3] = ["127.0.0.1", "localhost", "[::1]"];
 const ALL_ADDRESSES: &str = "0.0.0.0";
@@ -67,7 +67,7 @@ pub fn rewrite(processes: &mut [PlannedReleaseProcess], is_exempt: impl Fn(&Plan
         }
         if !process.is_on_demand() {
             for change in &rewriter.changes {
-                crate::report!("{}: {change}", process.name);
+                common::report!("{}: {change}", process.name);
             }
         }
     }

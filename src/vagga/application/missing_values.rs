@@ -7,12 +7,12 @@ use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::production_values::{has_secret, ProductionValues, ValuesByName};
 use super::{ciphertext, env_file_import};
-use crate::vagga::build::step::repositories::git_command::read_only_git;
-use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
-use crate::vagga::import::compose::find_template;
-use crate::vagga::import::compose::usage::{VariableNeed, VariableUse};
-use crate::vagga::import::variables::{unset_names, ReferenceForm, UNSET_MARKER};
-use crate::vagga::to_lithos::shell_quote;
+use crate::build::step::repositories::git_command::read_only_git;
+use crate::config::{VaggaContainerConfig, VaggaProject};
+use crate::import::compose::find_template;
+use crate::import::compose::usage::{VariableNeed, VariableUse};
+use crate::import::variables::{unset_names, ReferenceForm, UNSET_MARKER};
+use crate::to_lithos::shell_quote;
 
 /// Returns the container `name` and all containers that its build needs.
 pub fn containers_of_build<'a>(project: &'a VaggaProject, name: &'a str) -> Vec<&'a VaggaContainerConfig> {

@@ -9,9 +9,9 @@ use super::problems::DeploymentProblems;
 use super::production_values::ProductionValues;
 use super::servers;
 use super::variables::{DeployedVariable, ValueOrigin};
-use crate::vagga::config::VaggaVolumeConfig;
-use crate::vagga::import::variables::UNSET_MARKER;
-use crate::vagga::secret_reference;
+use crate::config::VaggaVolumeConfig;
+use crate::import::variables::UNSET_MARKER;
+use crate::secret_reference;
 
 /// Words in the names of tools that are named after the database to which they connect.
 const CLIENT_TOOL_WORDS: &str = "ADMIN BACKUP BACKUPS COMMANDER EXPORTER EXPRESS INIT MIGRATE POSTGREST UI";
@@ -207,7 +207,7 @@ impl<'a> PasswordLinks<'a> {
             None => percent_encode(password),
         };
         if !self.process(client).is_on_demand() {
-            crate::report!(
+            common::report!(
                 "{}: the password in {} follows {} of {}",
                 self.process(client).name,
                 client.name,

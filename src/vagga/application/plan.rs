@@ -3,22 +3,23 @@
 
 use std::collections::BTreeSet;
 
+use common::application::job_schedule;
+use common::application::process::{is_process_name, ReleaseProcess, ReleaseProcessKind};
+
 use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::rules::DeploymentRules;
 use super::servers;
-use crate::application::job_schedule;
-use crate::application::process::{is_process_name, ReleaseProcess, ReleaseProcessKind};
-use crate::vagga::config::command::ImageEntrypointOptions;
-use crate::vagga::config::{
+use crate::config::command::ImageEntrypointOptions;
+use crate::config::{
     references, CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
     ServiceCommandConfig, ServiceGroupConfig, VaggaProject, VaggaVolumeConfig,
 };
-use crate::vagga::failure::VaggaError;
-use crate::vagga::import::compose::declared::DeclaredService;
-use crate::vagga::run::planning::service_mounts::DefaultMountConvention;
-use crate::vagga::storage::AnonymousVolumeOwner;
-use crate::vagga::to_lithos::release_settings::ReleaseSettings;
-use crate::vagga::to_lithos::{is_test_name, shell_quote};
+use crate::failure::VaggaError;
+use crate::import::compose::declared::DeclaredService;
+use crate::run::planning::service_mounts::DefaultMountConvention;
+use crate::storage::AnonymousVolumeOwner;
+use crate::to_lithos::release_settings::ReleaseSettings;
+use crate::to_lithos::{is_test_name, shell_quote};
 
 /// Names of the commands that start the server in a project without a service group of its own.
 const SERVER_COMMANDS: [&str; 4] = ["run", "start", "serve", "dev"];
@@ -290,7 +291,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             let name = &process.name;
             if !config.instances.contains_key(name) && !config.jobs.contains(name) {
                 process.release.kind = ReleaseProcessKind::Job;
-                crate::report!(
+                common::report!(
                     "{name} runs as a job, because it has `restart: \"no\"`; if it never exits, add \
                      `instances: {{{name}: 1}}` to {}",
                     self.file.name

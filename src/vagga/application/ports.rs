@@ -4,8 +4,8 @@ use super::deploy_file::ApplicationDeployConfig;
 use super::plan::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::servers;
-use crate::vagga::config::ProjectConfig;
-use crate::vagga::storage::ImageStartupConfig;
+use crate::config::ProjectConfig;
+use crate::storage::ImageStartupConfig;
 
 pub const COMMON_HTTP_PORTS: [u16; 5] = [80, 8000, 8080, 3000, 5000];
 

@@ -2,8 +2,8 @@
 
 use super::deploy_file::ApplicationDeployFile;
 use super::production_values::has_secret;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::import::variables::UNSET_MARKER;
+use crate::failure::VaggaError;
+use crate::import::variables::UNSET_MARKER;
 
 /// The reasons to refuse a deployment, each with its next step.
 #[derive(Default)]

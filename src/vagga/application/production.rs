@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use common::application::process::DeployedApplication;
+
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::project_files::DeployedProjectFiles;
 use super::rules::DeploymentRules;
 use super::{declarations, loopback, mounts, ports, public_service, readiness, servers};
-use crate::application::process::DeployedApplication;
-use crate::vagga::config::{CommandScriptOrArgv, VaggaProject};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::run::planning::home::FALLBACK_HOME;
-use crate::vagga::storage::ContainerImage;
+use crate::config::{CommandScriptOrArgv, VaggaProject};
+use crate::failure::VaggaError;
+use crate::run::planning::home::FALLBACK_HOME;
+use crate::storage::ContainerImage;
 
 /// The inputs of a deployment, apart from the project's configuration.
 pub struct DeploymentContext<'a> {
@@ -58,7 +59,7 @@ pub fn adapt(
         processes.iter_mut().for_each(declarations::apply_limits);
     } else if context.file.config.rules.is_none() && processes.iter().any(|process| process.is_from_compose())
     {
-        crate::report!(
+        common::report!(
             "{} keeps the rules of vagga 0.11; to apply the Compose file's replicas, limits, aliases and mounts, \
              add `rules: \"0.12\"` to {}", context.file.application, context.file.name
         );

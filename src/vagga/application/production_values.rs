@@ -6,20 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
 use super::project_files::DeployedProjectFiles;
 use super::rules::DeploymentRules;
 use super::{ciphertext, compose, credential_names};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::compose::ProjectVariableSource;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::digest::hash_strings;
-use crate::vagga::import::compose::find_template;
-use crate::vagga::import::compose::usage::{ComposeVariableUsage, ServiceVariableUsage, VariableUse};
-use crate::vagga::import::variables::{parse_env_file, ComposeHostInputs, ReferenceForm};
-use crate::vagga::secret_reference;
+use crate::config::compose::ProjectVariableSource;
+use crate::config::VaggaProject;
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::fetch::digest::hash_strings;
+use crate::import::compose::find_template;
+use crate::import::compose::usage::{ComposeVariableUsage, ServiceVariableUsage, VariableUse};
+use crate::import::variables::{parse_env_file, ComposeHostInputs, ReferenceForm};
+use crate::secret_reference;
 
 pub type ValuesByName = BTreeMap<String, String>;
 

@@ -11,11 +11,11 @@ use super::deploy_file::{self, ApplicationDeployFile};
 use super::plan::PlannedReleaseProcess;
 use super::private_files::is_env_file;
 use super::servers;
-use crate::vagga::build::step::repositories::git_command::read_only_git;
-use crate::vagga::config::volume::TmpfsVolumeOptions;
-use crate::vagga::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::to_lithos::release::ExportedProjectFileSelection;
+use crate::build::step::repositories::git_command::read_only_git;
+use crate::config::volume::TmpfsVolumeOptions;
+use crate::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
+use crate::failure::VaggaError;
+use crate::to_lithos::release::ExportedProjectFileSelection;
 
 const MAX_SUBJECT_CHARS: usize = 100;
 
@@ -289,8 +289,9 @@ pub fn add_writable_dirs(process: &mut PlannedReleaseProcess, writable: &[PathBu
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn files_that_the_tools_write_are_recognized() {

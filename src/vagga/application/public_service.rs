@@ -159,7 +159,7 @@ pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
         let is_public = service.release.is_web || context.is_named_as_public(&service.name);
         let public_port = service.release.port.filter(|_| is_public);
         if let Some(port) = public_port {
-            crate::report!("public service: {}, port {port}", service.name);
+            common::report!("public service: {}, port {port}", service.name);
         }
         let others = ports::published_ports(service)
             .into_iter()
@@ -167,6 +167,6 @@ pub fn report(processes: &[PlannedReleaseProcess], context: &DeploymentContext) 
         private.extend(others.map(|port| format!("{}:{port}", service.name)));
     }
     if !private.is_empty() {
-        crate::report!("not published in production: {}", private.join(", "));
+        common::report!("not published in production: {}", private.join(", "));
     }
 }

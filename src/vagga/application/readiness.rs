@@ -4,9 +4,9 @@
 use super::plan::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::{ports, servers};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::run::planning::service_defaults;
-use crate::vagga::to_lithos::health_checks::readiness_check;
+use crate::failure::VaggaError;
+use crate::run::planning::service_defaults;
+use crate::to_lithos::health_checks::readiness_check;
 
 pub fn assign(service: &mut PlannedReleaseProcess, context: &DeploymentContext) -> Result<(), VaggaError> {
     if service.info.ready.is_some() || service.info.common.pass_tcp_socket.is_some() {

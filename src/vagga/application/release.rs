@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use sys::process::ChildWaitStatus;
+
 use super::copied_env_files::CopiedFileCheck;
 use super::deploy_file::ApplicationDeployFile;
 use super::passwords::PasswordLinks;
@@ -15,13 +17,12 @@ use super::rules::DeploymentRules;
 use super::variables::{self, DeployedContainerEnviron, DeployedEnvironByContainer};
 use super::verwalter::VerwalterInvocation;
 use super::{compose, cross_build, development_secrets, env_file_import, export, missing_values, plan};
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::build;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::layers::{has_layers, image_layers};
-use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::build;
+use crate::config::VaggaProject;
+use crate::failure::{exit, VaggaError};
+use crate::layers::{has_layers, image_layers};
+use crate::options::ContainerRebuildPolicy;
+use crate::storage::{ContainerImage, ProjectStorage};
 
 /// Deploys `application`, and returns the exit status of `verwalter deploy`, which also gets `options`.
 pub fn deploy(

@@ -2,7 +2,7 @@
 
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// Checks the key against the names of the `services` and against the other keys.
 pub fn check(file: &ApplicationDeployFile, services: &[&str]) -> Result<(), VaggaError> {

@@ -1,8 +1,9 @@
 //! Selects the rules by which a project is exported. An upgrade of vagga must not change a deployed application.
 
+use common::application::process::DeployedApplication;
+
 use super::deploy_file::ApplicationDeployFile;
-use crate::application::process::DeployedApplication;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// The version of vagga whose defaults apply to an application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,14 +4,15 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
+use common::config::document::normalize_relative;
+
 use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::production_values::ValuesByName;
 use super::verwalter::VerwalterInvocation;
 use super::{ciphertext, deploy_file_edit, secret_input};
-use crate::config::document::normalize_relative;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::digest::hex;
+use crate::config::VaggaProject;
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::fetch::digest::hex;
 
 /// Gives the secrets `names` one value.
 pub fn set_variables(
@@ -91,9 +92,7 @@ pub(super) fn normalize_path(path: &str) -> Result<String, VaggaError> {
 }
 
 fn generate() -> Result<String, VaggaError> {
-    Ok(hex(
-        &crate::sys::random::bytes::<32>().with_action("generate a secret")?
-    ))
+    Ok(hex(&sys::random::bytes::<32>().with_action("generate a secret")?))
 }
 
 /// Encrypts `plaintexts`. An unchanged value keeps its ciphertext from `previous`, so that no service restarts.
@@ -149,7 +148,7 @@ pub(super) fn store(
     let mut config = file.config.clone();
     change(&mut config);
     deploy_file_edit::save(&file, &config)?;
-    crate::report!(
+    common::report!(
         "wrote {label} to {}; apply it with `vagga --on {application} _deploy`",
         file.name
     );

@@ -6,9 +6,9 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use nix::sys::termios::{tcgetattr, tcsetattr, InputFlags, LocalFlags, SetArg, SpecialCharacterIndices};
+use sys::poll;
 
-use crate::sys::poll;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// The limit of `verwalter app encrypt`.
 const MAX_SECRET_BYTES: usize = 32 << 10;
@@ -33,7 +33,7 @@ pub fn read(label: &str, is_file: bool) -> Result<String, VaggaError> {
         let line_count = value.trim_ascii_end().split(|byte| *byte == b'\n').count();
         keeps_line_ending &= line_count > 1;
         if line_count > 1 {
-            crate::report!("read {line_count} lines");
+            common::report!("read {line_count} lines");
         }
     } else {
         io::stdin()
@@ -72,11 +72,11 @@ fn prompt(label: &str) -> io::Result<Option<Vec<u8>>> {
     hidden.control_chars[SpecialCharacterIndices::VMIN as usize] = 1;
     hidden.control_chars[SpecialCharacterIndices::VTIME as usize] = 0;
     tcsetattr(&terminal, SetArg::TCSANOW, &hidden)?;
-    crate::cli::output::print_stderr(&format!("Value of {label}: "));
+    common::cli::output::print_stderr(&format!("Value of {label}: "));
     let value = read_lines(&terminal);
     // Flushing keeps the rest of an interrupted paste away from the shell.
     tcsetattr(&terminal, SetArg::TCSAFLUSH, &original)?;
-    crate::report!("");
+    common::report!("");
     value
 }
 

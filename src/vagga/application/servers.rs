@@ -5,10 +5,8 @@ use std::collections::BTreeMap;
 
 use super::command_words::{self, SimpleCommandWord};
 use super::plan::PlannedReleaseProcess;
-use crate::vagga::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
-};
-use crate::vagga::to_lithos::{persistent_volumes, shell_quote};
+use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig};
+use crate::to_lithos::{persistent_volumes, shell_quote};
 
 /// Programs that store data and do not run the project's code, with their default ports.
 const DATA_STORES: [(&str, u16); 8] = [

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
 
 /// A running `verwalter app connect`, which logs in when the first process needs the connection.
 pub struct SharedSshConnection {

@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use common::config::suggest;
+
 use super::ciphertext;
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::production_values::{has_secret, project_path, ProductionValues, ValuesByName};
-use crate::config::suggest;
-use crate::vagga::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::import::compose::usage::{VariableNeed, VariableUse};
-use crate::vagga::import::variables::UNSET_MARKER;
-use crate::vagga::secret_reference;
-use crate::vagga::storage::ContainerImage;
-use crate::vagga::to_lithos::{self, persistent_volumes};
+use crate::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
+use crate::failure::{exit, VaggaError};
+use crate::import::compose::usage::{VariableNeed, VariableUse};
+use crate::import::variables::UNSET_MARKER;
+use crate::secret_reference;
+use crate::storage::ContainerImage;
+use crate::to_lithos::{self, persistent_volumes};
 
 /// The source of a production value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -346,7 +347,7 @@ pub fn collect(
                 && values.listed(name).is_some()
                 && !process.is_on_demand()
             {
-                crate::report!(
+                common::report!(
                     "{}: keeps its own {name} from {}; the value in {} only fills ${{{name}}}",
                     process.name,
                     variable.location,

@@ -8,14 +8,15 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use common::application::process::DeployedApplication;
+use common::daemon::executable;
+use sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
+
 use super::shared_connection::SharedSshConnection;
-use crate::application::process::DeployedApplication;
-use crate::daemon::executable;
-use crate::sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
-use crate::vagga::config::VaggaSettings;
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::sandbox;
+use crate::config::VaggaSettings;
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::sandbox;
 
 /// The `verwalter` program, and the options with which it reaches the cluster.
 pub struct VerwalterInvocation {
@@ -58,7 +59,7 @@ impl VerwalterInvocation {
     ) -> Result<VerwalterInvocation, VaggaError> {
         let program = executable::sibling("verwalter")
             .ok()
-            .or_else(|| crate::vagga::host_program::find("verwalter"))
+            .or_else(|| crate::host_program::find("verwalter"))
             .ok_or_else(|| {
                 VaggaError::new(
                     "--on needs the program verwalter, which is neither next to vagga nor in PATH",
@@ -165,7 +166,7 @@ pub fn run_with_image_ids(
             Ok(Some((_, ChildWaitStatus::Exited(code)))) => code,
             Ok(_) => 1,
             Err(e) => {
-                crate::report!("{}: {e}", program.display());
+                common::report!("{}: {e}", program.display());
                 1
             }
         }

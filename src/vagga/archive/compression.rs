@@ -135,9 +135,11 @@ impl<R: BufRead> Read for MultiMemberGzipDecoder<R> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use flate2::write::GzEncoder;
     use std::io::Write;
+
+    use flate2::write::GzEncoder;
+
+    use super::*;
 
     fn member(text: &str) -> Vec<u8> {
         let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());

@@ -7,9 +7,10 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use super::{tar, ArchiveError};
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
 
 const WHITEOUT_PREFIX: &[u8] = b".wh.";
 /// File name of an opaque whiteout, which hides all lower-layer contents of its directory.

@@ -10,13 +10,14 @@ use std::os::unix::fs::{fchown, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use sys::at::fstat;
+use sys::fs::{FileKind, FileTimestamp};
+use sys::mount::clone_tree;
+use sys::path::ConfinedRootDir;
+
 use super::content::{self, COPY_BUFFER_BYTES};
 use super::whiteouts::is_whiteout;
 use super::{ArchiveError, ArchiveUnpackOptions, ArchiveUnpackSummary, UnpackedFileOwnership};
-use crate::sys::at::fstat;
-use crate::sys::fs::{FileKind, FileTimestamp};
-use crate::sys::mount::clone_tree;
-use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of top-level file names recorded in `ArchiveUnpackSummary::top_level_names`.
 const MAX_TOP_LEVEL_NAMES: usize = 64;

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use ::zip::extra_fields::ExtraField;
 use ::zip::read::ZipFile;
 use ::zip::{DateTime, HasZipMetadata, ZipArchive};
+use sys::calendar::UtcDateTime;
 
 use super::writer::{ArchiveEntryMetadata, ArchiveEntryWriter};
 use super::{ArchiveError, ArchiveUnpackSummary};
-use crate::sys::calendar::UtcDateTime;
 
 /// Maximum length of a symlink target (`PATH_MAX`).
 const MAX_LINK_TARGET_BYTES: u64 = 4096;

@@ -14,6 +14,9 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+use sys::path::ConfinedRootDir;
+use sys::seccomp;
+
 use super::distro::DistroPackageManager;
 use super::host_environment;
 use super::input_tracking::BuildInputChangeTiming;
@@ -23,14 +26,12 @@ use super::progress::BuildProgressReporter;
 use super::snapshot::{self, BuildStateSnapshot};
 use super::stack::{self, BuildOverlayLayerStack};
 use super::state::AccumulatedBuildSettings;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::seccomp;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch;
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
-use crate::vagga::version::ContainerVersionHasher;
+use crate::config::VaggaProject;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch;
+use crate::ids::ContainerIdMaps;
+use crate::storage::{ContainerImage, ProjectStorage};
+use crate::version::ContainerVersionHasher;
 
 /// The state of one container build, which is passed to every build step.
 pub struct ImageBuilder<'a> {

@@ -12,16 +12,17 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use common::image::is_python_module;
+use sys::at;
+use sys::fs::{copy_tree, read_xattrs, DirTreeCopyOptions, FileKind, FileStatMetadata, FileTimestamp};
+use sys::path::ConfinedRootDir;
+
 use super::reproducibility::is_copy_time;
 use super::source_mtimes::now;
-use crate::image::is_python_module;
-use crate::sys::at;
-use crate::sys::fs::{copy_tree, read_xattrs, DirTreeCopyOptions, FileKind, FileStatMetadata, FileTimestamp};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::{SetupStep, VaggaContainerConfig};
-use crate::vagga::layers::{image_layers, BuildLayerCache};
-use crate::vagga::storage::metadata::{self, ImageFlag};
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::config::{SetupStep, VaggaContainerConfig};
+use crate::layers::{image_layers, BuildLayerCache};
+use crate::storage::metadata::{self, ImageFlag};
+use crate::storage::{ContainerImage, ProjectStorage};
 
 /// Lists the files of an image whose times differ from its layers. Each path ends with a NUL byte.
 const CHANGED_FILES_LIST: &str = "changed_files";

@@ -5,12 +5,13 @@ use std::ffi::OsString;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use common::config::redact::redact_url_credentials;
+
 use super::builder::{ImageBuilder, NO_BASE_SYSTEM_HINT};
 use super::guest::{self, BuildCommandLauncher, BuildCommandOutput};
 use super::network;
-use crate::config::redact::redact_url_credentials;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::host_integration;
+use crate::failure::VaggaError;
+use crate::host_integration;
 
 /// If this environment variable is set and not empty, error messages for failed commands include the
 /// command's environment.

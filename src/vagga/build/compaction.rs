@@ -9,20 +9,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use sys::fs::{lock, remove_tree};
+use sys::path::ConfinedRootDir;
+use sys::process::ChildWaitStatus;
+
 use super::job::ContainerBuildJob;
 use super::spare;
 use super::step::repositories::tracked::is_tracked;
-use crate::sys::fs::{lock, remove_tree};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::clean::linked_images;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::image::INDEX_FILE;
-use crate::vagga::layers::{self, image_layers, BuildLayerCache};
-use crate::vagga::sandbox;
-use crate::vagga::storage::metadata::{self, ImageFlag, ImageVerification};
-use crate::vagga::storage::{ProjectStorage, COMPACTED_PREFIX};
+use crate::clean::linked_images;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::image::INDEX_FILE;
+use crate::layers::{self, image_layers, BuildLayerCache};
+use crate::sandbox;
+use crate::storage::metadata::{self, ImageFlag, ImageVerification};
+use crate::storage::{ProjectStorage, COMPACTED_PREFIX};
 
 /// Exit code of the restoring process if a layer is missing or modified.
 const EXIT_LAYERS_UNUSABLE: u8 = 2;
@@ -120,7 +121,7 @@ impl ContainerBuildJob<'_> {
             Ok(true) => 0,
             Ok(false) => EXIT_LAYERS_UNUSABLE,
             Err(e) => {
-                crate::report!("{}", e.report());
+                common::report!("{}", e.report());
                 1
             }
         })?;

@@ -4,9 +4,9 @@
 use serde_derive::{Deserialize, Serialize};
 
 use super::builder::ImageBuilder;
-use crate::vagga::build::alpine::system::{AlpinePackageManager, AlpinePackageManagerSnapshot};
-use crate::vagga::build::debian::system::AptPackageManager;
-use crate::vagga::failure::VaggaError;
+use crate::build::alpine::system::{AlpinePackageManager, AlpinePackageManagerSnapshot};
+use crate::build::debian::system::AptPackageManager;
+use crate::failure::VaggaError;
 
 /// A tool or runtime from the image's Linux distribution, such as Python or a compiler, that a build step for
 /// pip, npm or a similar package manager needs. It is independent of the distribution's package names.

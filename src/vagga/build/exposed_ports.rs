@@ -5,11 +5,11 @@
 
 use std::io;
 
-use crate::vagga::config::{ProjectConfig, SetupStep};
-use crate::vagga::dockerfile::instruction::DockerfileOperation;
-use crate::vagga::dockerfile::static_variables::StaticDockerVariables;
-use crate::vagga::expansion::InputExpansionByteBudget;
-use crate::vagga::storage::{metadata, ContainerImage, ImageStartupConfig};
+use crate::config::{ProjectConfig, SetupStep};
+use crate::dockerfile::instruction::DockerfileOperation;
+use crate::dockerfile::static_variables::StaticDockerVariables;
+use crate::expansion::InputExpansionByteBudget;
+use crate::storage::{metadata, ContainerImage, ImageStartupConfig};
 
 impl ImageStartupConfig {
     /// Reads the defaults of `image`, and adds the ports that the project's Dockerfiles expose for it.

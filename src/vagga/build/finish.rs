@@ -4,12 +4,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use super::builder::ImageBuilder;
 use super::{reproducibility, step};
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::VaggaContainerConfig;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::config::VaggaContainerConfig;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Directories that must exist in every image.
 pub const STANDARD_DIRS: [&str; 6] = ["/dev", "/proc", "/run", "/sys", "/tmp", "/work"];

@@ -16,22 +16,22 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use common::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
+use sys::namespace;
+use sys::poll;
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::seccomp;
 
 use super::command::InContainerBuildCommand;
 use super::progress::BuildProgressReporter;
-use crate::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
-use crate::sys::namespace;
-use crate::sys::poll;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use crate::sys::seccomp;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::host_integration;
-use crate::vagga::ids::{lock_mounts, privileges, CommandUidAndGids, ContainerIdMaps};
-use crate::vagga::masking::{self, MaskedProjectDirs};
-use crate::vagga::repository::GitRepositoryMounts;
-use crate::vagga::sandbox;
+use crate::config::VaggaProject;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::host_integration;
+use crate::ids::{lock_mounts, privileges, CommandUidAndGids, ContainerIdMaps};
+use crate::masking::{self, MaskedProjectDirs};
+use crate::repository::GitRepositoryMounts;
+use crate::sandbox;
 
 /// Exit code of the container's init process if the build command could not be started. The error message is
 /// sent through a pipe.
@@ -366,7 +366,7 @@ pub(super) fn make_blocking() {
 /// Finds a program in `root` like execvp(3) does. A name with a slash is used as is, and any other name is
 /// looked up in `search_path`.
 pub(super) fn find_program(
-    root: &crate::sys::path::ConfinedRootDir,
+    root: &sys::path::ConfinedRootDir,
     name: &Path,
     search_path: &str,
 ) -> Result<PathBuf, VaggaError> {
@@ -379,7 +379,7 @@ pub(super) fn find_program(
         .map(|dir| Path::new(dir).join(name))
         .find(|path| {
             root.stat(path)
-                .is_ok_and(|s| s.kind() == crate::sys::fs::FileKind::File && s.mode & 0o111 != 0)
+                .is_ok_and(|s| s.kind() == sys::fs::FileKind::File && s.mode & 0o111 != 0)
         })
         .ok_or_else(|| {
             VaggaError::new(format!(

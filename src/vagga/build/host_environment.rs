@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use super::builder::ImageBuilder;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::host_integration;
-use crate::vagga::network::hosts;
+use crate::config::VaggaProject;
+use crate::failure::VaggaError;
+use crate::host_integration;
+use crate::network::hosts;
 
 impl ImageBuilder<'_> {
     /// Copies the host's `resolv.conf` and `hosts` into the root filesystem being built. Called at the start
@@ -81,9 +82,10 @@ pub(super) fn environ(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::config::{ProjectConfig, VaggaSettings};
     use std::path::PathBuf;
+
+    use super::*;
+    use crate::config::{ProjectConfig, VaggaSettings};
 
     #[test]
     fn passes_only_proxy_variables_from_the_caller() {

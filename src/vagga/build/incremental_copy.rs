@@ -9,16 +9,17 @@ use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use super::builder::ImageBuilder;
-use crate::sys::at;
-use crate::sys::fs::{
+use sys::at;
+use sys::fs::{
     copy_selected, read_xattrs, CopyFilterCallback, CopyFilterDecision, DirTreeCopyOptions, DirTreeCopyStats,
     FileCopyMethod, FileKind, FileStatMetadata,
 };
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::SetupStep;
-use crate::vagga::dockerfile::instruction::DockerfileOperation;
-use crate::vagga::layers;
+use sys::path::ConfinedRootDir;
+
+use super::builder::ImageBuilder;
+use crate::config::SetupStep;
+use crate::dockerfile::instruction::DockerfileOperation;
+use crate::layers;
 
 const COMPARE_BUFFER_BYTES: usize = 64 << 10;
 

@@ -9,12 +9,13 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
+use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+
 use super::builder::ImageBuilder;
 use super::job::ContainerBuildJob;
-use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
-use crate::vagga::config::SetupStep;
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::version::{self, ContainerVersionHash, ContainerVersionHasher};
+use crate::config::SetupStep;
+use crate::ids::ContainerIdMaps;
+use crate::version::{self, ContainerVersionHash, ContainerVersionHasher};
 
 /// Describes whether the project files that a build reads were modified during the build, and which of their
 /// contents the build steps saw.
@@ -201,8 +202,9 @@ fn identity_id_maps() -> ContainerIdMaps {
 
 #[cfg(test)]
 mod tests {
+    use sys::process;
+
     use super::*;
-    use crate::sys::process;
 
     const A: ContainerVersionHash = ContainerVersionHash([1; 64]);
     const B: ContainerVersionHash = ContainerVersionHash([2; 64]);

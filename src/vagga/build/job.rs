@@ -8,6 +8,8 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use nix::sys::stat::{umask, Mode};
+use sys::path::ConfinedRootDir;
+use sys::process::{self, ChildWaitStatus};
 
 use super::builder::ImageBuilder;
 use super::incremental_copy::tolerates_hard_links;
@@ -15,15 +17,13 @@ use super::input_tracking::BuildInputChangeTiming;
 use super::spare::SpareImage;
 use super::timings::BuildTimingLog;
 use super::{changed_files, finish};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitStatus};
-use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::image;
-use crate::vagga::sandbox;
-use crate::vagga::storage::{metadata, ContainerImage, ProjectStorage};
-use crate::vagga::version::ContainerVersionHasher;
+use crate::config::{VaggaContainerConfig, VaggaProject};
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::image;
+use crate::sandbox;
+use crate::storage::{metadata, ContainerImage, ProjectStorage};
+use crate::version::ContainerVersionHasher;
 
 /// Exit code of the builder process if a step fails.
 const EXIT_BUILD_FAILED: u8 = 1;
@@ -114,7 +114,7 @@ impl ContainerBuildJob<'_> {
             Ok(()) => 0,
             Err(_) if sandbox::is_interrupted() => EXIT_BUILD_FAILED,
             Err(e) => {
-                crate::report!("{}", e.report());
+                common::report!("{}", e.report());
                 EXIT_BUILD_FAILED
             }
         }
@@ -214,7 +214,7 @@ impl ContainerBuildJob<'_> {
         if !self.project.settings.index_all_images {
             return Ok(());
         }
-        crate::report!("Indexing container...");
+        common::report!("Indexing container...");
         let root = self.dir.join("root");
         let root = ConfinedRootDir::open(&root).with_path("open", &root)?;
         image::write_index(&root, self.dir).with_path("index", root.path())?;
@@ -224,7 +224,7 @@ impl ContainerBuildJob<'_> {
 
     /// Removes the leftovers of a failed build and creates an empty root directory.
     pub(super) fn prepare(&self) -> Result<BuildTimingLog, VaggaError> {
-        match crate::sys::fs::remove_tree(self.dir) {
+        match sys::fs::remove_tree(self.dir) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
                 return Err(VaggaError::io("remove", self.dir, &e))
             }

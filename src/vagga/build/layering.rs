@@ -4,19 +4,20 @@
 use std::io;
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::builder::ImageBuilder;
 use super::distro::RequiredDistroTool;
 use super::job::ContainerBuildJob;
 use super::mounts::{self, BuildMountSource, BuildTimeMount};
 use super::stack::{BuildOverlayLayerStack, OverlayLowerLayerFds};
 use super::{reproducibility, snapshot, tools};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::SetupStep;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::layers::BuildLayerCacheKey;
-use crate::vagga::masking;
-use crate::vagga::storage::metadata::ImageFlag;
-use crate::vagga::storage::ContainerImage;
+use crate::config::SetupStep;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::layers::BuildLayerCacheKey;
+use crate::masking;
+use crate::storage::metadata::ImageFlag;
+use crate::storage::ContainerImage;
 
 impl ImageBuilder<'_> {
     /// Returns the number of completed steps, including steps restored from cached layers.

@@ -7,22 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
+use sys::fs::{FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
+
 use super::step::DockerfileInstructionStep;
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::{
-    ContainerCommandConfig, ServiceGroupConfig, SetupStep, VaggaProject, VaggaVolumeConfig,
-};
-use crate::vagga::dockerfile::context::literal_rule;
-use crate::vagga::dockerfile::instruction::{
-    DockerfileCommandForm, DockerfileCopyInstruction, DockerfileOperation,
-};
-use crate::vagga::dockerfile::sources::normalize;
-use crate::vagga::dockerfile::words;
-use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::selection::{walk, DockerignoreFile, FilteredDirWalkError};
-use crate::vagga::storage::{metadata, ProjectStorage};
-use crate::vagga::version::{self, ContainerVersionHasher, VersionHashInputSink};
+use crate::config::{ContainerCommandConfig, ServiceGroupConfig, SetupStep, VaggaProject, VaggaVolumeConfig};
+use crate::dockerfile::context::literal_rule;
+use crate::dockerfile::instruction::{DockerfileCommandForm, DockerfileCopyInstruction, DockerfileOperation};
+use crate::dockerfile::sources::normalize;
+use crate::dockerfile::words;
+use crate::ids::{self, ContainerIdMaps};
+use crate::selection::{walk, DockerignoreFile, FilteredDirWalkError};
+use crate::storage::{metadata, ProjectStorage};
+use crate::version::{self, ContainerVersionHasher, VersionHashInputSink};
 
 /// The file in an image's directory that lists the digests. Each line also has the directory's inode number, so that
 /// it does not apply to a copy of the image.

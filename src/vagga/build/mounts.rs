@@ -9,12 +9,12 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
 
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch;
-use crate::vagga::host_integration;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch;
+use crate::host_integration;
 
 /// A mount that lasts for the rest of a build. It is recorded so that it can be repeated when the root
 /// filesystem is remounted.

@@ -5,9 +5,10 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
-use crate::sys::loopback;
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use sys::loopback;
+use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Creates the network namespace and returns a file descriptor that keeps it alive.
 ///

@@ -10,11 +10,12 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use common::cli::output::{print_stderr_colored, replace_line};
+use common::cli::units::{duration, seconds, size};
+use common::config::problem::sanitize_for_terminal;
+use sys::tty;
+
 use super::output_tail::BuildStepOutputTail;
-use crate::cli::output::{print_stderr_colored, replace_line};
-use crate::cli::units::{duration, seconds, size};
-use crate::config::problem::sanitize_for_terminal;
-use crate::sys::tty;
 
 /// Minimum time between redraws of the live status line.
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
@@ -101,7 +102,7 @@ impl BuildProgressReporter {
             log.step_offset = log.file.stream_position().unwrap_or_default();
         }
         match (self.verbose, self.terminal) {
-            (true, _) => crate::report!("{}", self.prefix()),
+            (true, _) => common::report!("{}", self.prefix()),
             (false, true) => self.draw(""),
             (false, false) => {}
         }
@@ -110,7 +111,7 @@ impl BuildProgressReporter {
     /// Prints the title and duration of the finished step.
     pub fn finish_step(&mut self) {
         self.clear();
-        crate::report!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
+        common::report!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
     }
 
     /// Reports that the current step failed, and prints its output unless that was already shown.
@@ -120,7 +121,7 @@ impl BuildProgressReporter {
         if self.verbose || self.step == 0 {
             return;
         }
-        crate::report!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
+        common::report!("{}  {}", self.prefix(), duration(self.step_start.elapsed()));
         let Some(log) = &self.log else { return };
         let opened = File::open(&log.path).and_then(|mut file| {
             file.seek(SeekFrom::Start(log.step_offset))?;
@@ -194,7 +195,7 @@ impl BuildProgressReporter {
             let last = self.recent_output.last_line();
             let colon = if last.is_empty() { "" } else { ": " };
             let time = duration(self.step_start.elapsed());
-            crate::report!("{}  still running after {time}{colon}{last}", self.prefix());
+            common::report!("{}  still running after {time}{colon}{last}", self.prefix());
             return;
         }
         // The command may be waiting at a prompt. Also show the preceding lines, which may list the choices.
@@ -228,7 +229,7 @@ impl BuildProgressReporter {
     /// Prints a message immediately.
     pub fn note(&mut self, text: &str) {
         self.clear();
-        crate::report!("{text}");
+        common::report!("{text}");
     }
 
     /// Queues a `warning: …` line, which is printed after the last step. Duplicates are ignored.
@@ -246,7 +247,7 @@ impl BuildProgressReporter {
 
     fn print_warnings(&mut self) {
         let warnings = std::mem::take(&mut self.warnings);
-        warnings.iter().for_each(|text| crate::report!("{text}"));
+        warnings.iter().for_each(|text| common::report!("{text}"));
     }
 
     /// Removes the live status line.

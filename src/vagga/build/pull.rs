@@ -10,23 +10,24 @@ use std::fs::File;
 use std::io::{Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use common::config::document::symlink_escape_message;
+use common::image::architecture;
+use sys::path::{is_escape_error, ConfinedRootDir};
+use sys::process::ChildWaitStatus;
+
 use super::job::ContainerBuildJob;
 use super::progress::BuildProgressReporter;
 use super::reproducibility;
-use crate::config::document::symlink_escape_message;
-use crate::image::architecture;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::archive::{
+use crate::archive::{
     decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions, UnpackedFileOwnership,
 };
-use crate::vagga::config::settings::UnsignedImagePolicy;
-use crate::vagga::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::{self, digest};
-use crate::vagga::image::manifest::{self, PackedImageManifest};
-use crate::vagga::sandbox;
-use crate::vagga::version::ContainerVersionHash;
+use crate::config::settings::UnsignedImagePolicy;
+use crate::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch::{self, digest};
+use crate::image::manifest::{self, PackedImageManifest};
+use crate::sandbox;
+use crate::version::ContainerVersionHash;
 
 /// Substitutes the container name and short version hash into an `image-cache-url` template.
 pub(super) fn expand_url_template(template: &str, container: &str, short_hash: &str) -> String {
@@ -110,9 +111,9 @@ impl ContainerBuildJob<'_> {
         let status = sandbox::run(self.ids, || match self.unpack_image(url, &version.short()) {
             Ok(()) => 0,
             Err(e) => {
-                crate::report!("cannot use the prebuilt image: {e}; building the container locally");
+                common::report!("cannot use the prebuilt image: {e}; building the container locally");
                 // Remove the partial image, so that it is not mistaken for an unfinished build.
-                if let Err(e) = crate::sys::fs::remove_tree(self.dir) {
+                if let Err(e) = sys::fs::remove_tree(self.dir) {
                     log::warn!(
                         "cannot remove {:?}: {e}; remove it later with `vagga _clean --tmp`",
                         self.dir
@@ -211,7 +212,7 @@ impl ContainerBuildJob<'_> {
             .and_then(|writer| unpack_tar(decompress_ahead(archive)?, writer))
             .map_err(|e| VaggaError::new(e.to_string()))?;
         for name in ["image.part", "image.asc"] {
-            crate::sys::fs::remove_tree(&self.dir.join(name)).with_path("remove", name)?;
+            sys::fs::remove_tree(&self.dir.join(name)).with_path("remove", name)?;
         }
         let mut steps = self.config.setup.iter();
         if steps.any(|step| matches!(step, SetupStep::Copy(copy) if copy.preserve_times)) {
@@ -282,8 +283,9 @@ impl PrebuiltImageFetcher<'_> {
 
 #[cfg(test)]
 mod tests {
+    use sys::fs::LockedTempDir;
+
     use super::*;
-    use crate::sys::fs::LockedTempDir;
 
     #[test]
     fn template_is_filled_in() {
@@ -296,7 +298,7 @@ mod tests {
     #[test]
     fn selects_verification_method_from_config() {
         let project = LockedTempDir::new(&std::env::temp_dir(), "vagga-pull").unwrap();
-        let mut config = crate::vagga::config::samples::container();
+        let mut config = crate::config::samples::container();
         let mut settings = VaggaSettings::default();
         let method_for = |config: &VaggaContainerConfig, settings: &VaggaSettings, url: &str| {
             PrebuiltImageVerifyMethod::for_url(config, settings, project.path(), url).map_err(|e| {

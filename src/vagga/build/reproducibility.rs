@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 
 use blake2::{Blake2b512, Digest as _};
 use nix::fcntl::OFlag;
+use sys::at;
+use sys::fs::{walk, DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
+use sys::path::ConfinedRootDir;
 
 use super::step::files::copy::FIXED_TIME;
-use crate::sys::at;
-use crate::sys::fs::{walk, DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::digest::hex;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch::digest::hex;
 
 /// Files with host-specific or time-dependent content that programs recreate when needed: apk's log,
 /// ldconfig's auxiliary cache (which contains inode numbers) and random seeds.
@@ -182,11 +182,12 @@ pub fn pyc_source_path(path: &Path) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::MetadataExt;
     use std::time::{Duration, SystemTime};
+
+    use super::*;
+    use crate::storage::tests::StorageTestDir;
 
     const EPOCH: i64 = 1_000_000_000;
 

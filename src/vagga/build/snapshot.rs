@@ -17,8 +17,8 @@ use super::mounts::{BuildMountSource, BuildTimeMount};
 use super::state::{AccumulatedBuildSettings, DockerfileBuildTimeSettings, UsedPackageManagers};
 use super::step::python::pip::DetectedPipTool;
 use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::storage::ImageStartupConfig;
+use crate::failure::VaggaError;
+use crate::storage::ImageStartupConfig;
 
 /// The builder's in-memory state after a build step. It is stored with the step's cached image layer, so that
 /// a later build can resume from that layer.

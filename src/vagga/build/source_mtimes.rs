@@ -14,15 +14,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use common::image::is_python_module;
+use sys::fs::{walk, DirWalkEvent, FileKind, FileTimestamp};
+use sys::path::ConfinedRootDir;
+
 use super::builder::ImageBuilder;
 use super::command::InContainerBuildCommand;
 use super::mounts::{BuildMountSource, BuildTimeMount};
 use super::reproducibility::{self, DOCKERFILE_COPY_TIME};
 use super::step::files::copy::FIXED_TIME;
-use crate::image::is_python_module;
-use crate::sys::fs::{walk, DirWalkEvent, FileKind, FileTimestamp};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Top-level directories of the build's root filesystem that are mounts and not part of the image. The
 /// timestamps of their files must not be changed.
@@ -167,9 +168,10 @@ pub(super) fn now() -> FileTimestamp {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
+
+    use super::*;
+    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn package_caches_are_not_build_output_caches() {

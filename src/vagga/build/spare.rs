@@ -10,13 +10,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::vagga::clean::remove_trees;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::layers::{image_layers, BuildLayerId};
-use crate::vagga::storage::metadata::{self, ImageFlag, ImageVerification};
-use crate::vagga::storage::ProjectStorage;
-use crate::vagga::version::ContainerVersionHash;
+use crate::clean::remove_trees;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::layers::{image_layers, BuildLayerId};
+use crate::storage::metadata::{self, ImageFlag, ImageVerification};
+use crate::storage::ProjectStorage;
+use crate::version::ContainerVersionHash;
 
 /// One spare is enough for a build. The second one replaces an image that a running service holds.
 const MAX_SPARES: usize = 2;
@@ -80,7 +80,7 @@ impl SpareImage {
                 fs::rename(taken.join(&name), build_dir.join(&name))?;
             }
         }
-        crate::sys::fs::remove_tree(&taken)?;
+        sys::fs::remove_tree(&taken)?;
         Ok(is_reused.then_some(has_non_root_owner))
     }
 }

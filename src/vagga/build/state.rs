@@ -9,8 +9,8 @@ use super::distro::{DistroPackageManager, RequiredDistroTool};
 use super::step::node::npm::DetectedNpmTool;
 use super::step::python::pip::DetectedPipTool;
 use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::storage::ImageStartupConfig;
+use crate::failure::VaggaError;
+use crate::storage::ImageStartupConfig;
 
 /// State that is shared between the steps of a build. If a container is based on another container's image,
 /// the state is reconstructed by calling `BuildStep::replay` for each of that container's steps.

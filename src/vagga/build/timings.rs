@@ -54,7 +54,7 @@ impl BuildTimingLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
+    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn writes_one_line_per_phase() {

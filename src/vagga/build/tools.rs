@@ -27,8 +27,8 @@ use super::builder::ImageBuilder;
 use super::distro::{DistroPackageManagerSnapshot, RequiredDistroTool};
 use super::mounts::BuildTimeMount;
 use super::snapshot;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::layers::BuildLayerCacheKey;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::layers::BuildLayerCacheKey;
 
 /// The changes to the builder's state, other than files, that result from installing a layer of toolchain
 /// packages.
@@ -143,7 +143,7 @@ fn layer_key(
     }
     let system_json = serde_json::to_vec(&system).unwrap_or_default();
     let features = format!("{features:?}");
-    Ok(Some(crate::vagga::layers::tools_key(
+    Ok(Some(crate::layers::tools_key(
         &stack.ids(),
         &system_json,
         &features,

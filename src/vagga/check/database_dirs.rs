@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::paths::volumes;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::{ProjectConfig, SetupStep, VaggaVolumeConfig};
-use crate::vagga::dockerfile::instruction::DockerfileOperation;
-use crate::vagga::dockerfile::sources::{normalize, DockerSourceFinder};
+use crate::config::{ProjectConfig, SetupStep, VaggaVolumeConfig};
+use crate::dockerfile::instruction::DockerfileOperation;
+use crate::dockerfile::sources::{normalize, DockerSourceFinder};
 
 /// The data directories of the PostgreSQL, MySQL, MariaDB and MongoDB images.
 const DATA_DIRS: [&str; 3] = ["/var/lib/postgresql", "/var/lib/mysql", "/data/db"];

@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::{networks, paths};
-use crate::vagga::config::dockerfile_expansion;
-use crate::vagga::config::references::{
+use crate::config::dockerfile_expansion;
+use crate::config::references::{
     build_references, processes, source_container, volumes, ConfigKeyPath, ConfigProblemSeverity,
     ConfigValidationProblem,
 };
-use crate::vagga::config::{
+use crate::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, SetupStep,
     VaggaContainerConfig,
 };
-use crate::vagga::docopt::DocoptSpec;
-use crate::vagga::program::CMDLINE_PLACEHOLDER;
+use crate::docopt::DocoptSpec;
+use crate::program::CMDLINE_PLACEHOLDER;
 
 /// Runs all lints. `is_complete` means that `config` is the whole configuration, so unreferenced containers
 /// can be reported as unused.

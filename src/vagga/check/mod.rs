@@ -14,15 +14,16 @@ use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::config::compose::ProjectVariableSource;
-use super::config::load::{self, InvalidConfigFile, LoadedProjectConfig};
-use super::config::lookup::{self, ProjectConfigFiles};
-use super::config::references::{self, ConfigProblemSeverity, ConfigValidationProblem};
-use super::config::{dockerfile_expansion, settings_files, DefinitionFilesByName, VaggaSettings};
-use super::failure::VaggaError;
-use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
-use crate::config::source::FILE_START;
-use crate::config::YamlDocument;
+use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
+use common::config::source::FILE_START;
+use common::config::YamlDocument;
+
+use crate::config::compose::ProjectVariableSource;
+use crate::config::load::{self, InvalidConfigFile, LoadedProjectConfig};
+use crate::config::lookup::{self, ProjectConfigFiles};
+use crate::config::references::{self, ConfigProblemSeverity, ConfigValidationProblem};
+use crate::config::{dockerfile_expansion, settings_files, DefinitionFilesByName, VaggaSettings};
+use crate::failure::VaggaError;
 
 /// The result of `vagga _check`: the formatted problems and their counts.
 #[derive(Debug, Default)]

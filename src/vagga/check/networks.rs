@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::vagga::config::references::{ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem};
-use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
-use crate::vagga::run::supervision::background::can_run_in_background;
+use crate::config::references::{ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem};
+use crate::config::{ProjectCommandConfig, ProjectConfig};
+use crate::run::supervision::background::can_run_in_background;
 
 /// Adds one finding for each command whose prerequisites are not all in the same network.
 pub fn lint_networks(config: &ProjectConfig, findings: &mut Vec<ConfigValidationProblem>) {

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use crate::config::document::symlink_escape_message;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::config::references::{ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem};
-use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
+use common::config::document::symlink_escape_message;
+use sys::path::{is_escape_error, ConfinedRootDir};
+
+use crate::config::references::{ConfigKeyPath, ConfigProblemSeverity, ConfigValidationProblem};
+use crate::config::{ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
 
 pub fn lint_paths(config: &ProjectConfig, root: &Path, findings: &mut Vec<ConfigValidationProblem>) {
     let Ok(project_root) = ConfinedRootDir::open(root) else {

@@ -1,7 +1,8 @@
 //! Tests that check complete configuration files and compare the reported lines.
 
-use super::*;
 use std::fs;
+
+use super::*;
 
 fn check(files: &[(&str, &str)]) -> (ProjectCheckReport, Vec<String>) {
     let dir = std::env::temp_dir().join(format!(

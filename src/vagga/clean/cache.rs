@@ -10,11 +10,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use sys::fs::lock;
+
 use super::remove::StorageCleaner;
 use super::select::StorageDirEntry;
 use super::{io_failure, list_entries, VaggaError};
-use crate::sys::fs::lock;
-use crate::vagga::storage::lock::archive_lock;
+use crate::storage::lock::archive_lock;
 
 /// Minimum time since the last use when `--at-least` is not given.
 pub const DEFAULT_MIN_IDLE_TIME: Duration = Duration::from_secs(30 * 86400);
@@ -113,7 +114,7 @@ fn is_idle(path: &Path, age: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
+    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn removes_idle_files_with_their_locks_and_skips_locked_ones() {

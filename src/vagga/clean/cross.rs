@@ -7,7 +7,7 @@ use super::{
     clean_project, list_entries, remove_unused, select, ProjectStorage, StorageCleaner,
     StorageCleanupCategory, StorageCleanupOptions, VaggaError, VaggaProject,
 };
-use crate::vagga::storage::cross::existing_dirs;
+use crate::storage::cross::existing_dirs;
 
 /// Returns the cache directories of cross builds.
 pub(super) fn cache_dirs(project: &VaggaProject, storage: Option<&ProjectStorage>) -> Vec<PathBuf> {

@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use sys::fs::FileLock;
+
 use super::remove::{remove_while_locked, try_lock_candidate, StorageCleaner};
 use super::select::{self, entries, PathRemovalCandidate};
 use super::{io_failure, list_entries, other_project_storage, usage, VaggaError, EXIT_REMOVAL_FAILED};
-use crate::sys::fs::FileLock;
-use crate::vagga::storage::{is_project_dir, ProjectStorage};
+use crate::storage::{is_project_dir, ProjectStorage};
 
 /// Files in `.vagga` that users write by hand.
 const USER_FILES: [&str; 3] = ["vagga.yaml", "local.yaml", "settings.yaml"];

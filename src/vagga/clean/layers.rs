@@ -8,14 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use common::cli::units::size;
+use sys::fs::lock;
+
 use super::remove::StorageCleaner;
 use super::select::PathRemovalCandidate;
 use super::usage::linked_images;
 use super::{io_failure, list_entries, VaggaError};
-use crate::cli::units::size;
-use crate::sys::fs::lock;
-use crate::vagga::layers::{inventory, select_for_pruning, LayerCachePrunePolicy, MARKER_FILE, UNSHARED_DIR};
-use crate::vagga::storage::{ProjectStorage, COMPACTED_PREFIX};
+use crate::layers::{inventory, select_for_pruning, LayerCachePrunePolicy, MARKER_FILE, UNSHARED_DIR};
+use crate::storage::{ProjectStorage, COMPACTED_PREFIX};
 
 /// Time for which unused layers are kept, so that they are still cached when the user returns to another Git
 /// branch.
@@ -144,7 +145,7 @@ fn try_remove_idle(storage: &ProjectStorage) -> Result<(), VaggaError> {
         storage,
         selected.iter().map(|key| candidate(&dir.join(key))).collect(),
     )?;
-    crate::report!(
+    common::report!(
         "Removed {} cached layers ({}) that were unused for a week.",
         selected.len(),
         size(bytes)

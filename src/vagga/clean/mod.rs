@@ -25,13 +25,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::config::VaggaProject;
-use super::failure::{exit, VaggaError};
-use super::layers::LayerCachePrunePolicy;
-use super::storage::volume_seed::remove_unused_records;
-use super::storage::{foreign_owner, shared_cache, ProjectStorage};
+use crate::config::VaggaProject;
+use crate::failure::{exit, VaggaError};
+use crate::layers::LayerCachePrunePolicy;
+use crate::storage::volume_seed::remove_unused_records;
+use crate::storage::{foreign_owner, shared_cache, ProjectStorage};
 
-pub use crate::config::duration::parse as parse_age;
+pub use common::config::duration::parse as parse_age;
 pub use layers::{remove_idle as remove_idle_layers, remove_outdated as remove_outdated_layers};
 pub use remove::remove_trees;
 use remove::StorageCleaner;

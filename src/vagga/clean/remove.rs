@@ -10,17 +10,18 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use super::select::PathRemovalCandidate;
-use super::{io_failure, VaggaError, EXIT_REMOVAL_FAILED};
-use crate::cli::output::{print, replace_line};
-use crate::sys::fs::{lock, remove_tree, FileLock};
-use crate::sys::process::{
+use common::cli::output::{print, replace_line};
+use sys::fs::{lock, remove_tree, FileLock};
+use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
-use crate::sys::tty;
-use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
-use crate::vagga::storage::ProjectStorage;
+use sys::tty;
+
+use super::select::PathRemovalCandidate;
+use super::{io_failure, VaggaError, EXIT_REMOVAL_FAILED};
+use crate::ids::{self, ContainerIdMaps};
+use crate::sandbox::{hint_for, ContainerSetupStage};
+use crate::storage::ProjectStorage;
 
 /// Name prefix of directories that are being removed. If this process is killed during a removal, `vagga
 /// _clean --tmp` deletes them later.
@@ -78,7 +79,7 @@ impl StorageCleaner {
             return;
         }
         for path in paths {
-            crate::report!("Removed {path:?}");
+            common::report!("Removed {path:?}");
         }
     }
 
@@ -93,7 +94,7 @@ impl StorageCleaner {
         }
         if let (false, false, Some(first)) = (self.dry_run, self.quiet, files.first()) {
             let dir = first.parent().unwrap_or(first);
-            crate::report!("Removed {} files from {dir:?}", files.len());
+            common::report!("Removed {} files from {dir:?}", files.len());
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::vagga::storage::COMPACTED_PREFIX;
+use crate::storage::COMPACTED_PREFIX;
 
 /// Number of hex digits of the version hash in an image directory's name.
 const SHORT_HASH_LEN: usize = 8;
@@ -192,7 +192,7 @@ pub fn transient(entries: &[StorageDirEntry], is_running: &dyn Fn(i32) -> bool) 
 pub fn volumes(entries: &[StorageDirEntry], keep: &dyn Fn(&str) -> bool) -> Vec<PathRemovalCandidate> {
     entries
         .iter()
-        .filter(|e| e.name() != crate::vagga::storage::volume_protection::GIT_MARKER)
+        .filter(|e| e.name() != crate::storage::volume_protection::GIT_MARKER)
         .filter(|e| e.is_dir && !keep(e.name().strip_prefix(".tmp.").unwrap_or(e.name())))
         .map(|e| {
             let name = e.name();

@@ -6,11 +6,12 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use sys::fs::lock;
+
 use super::select::{CurrentContainerVersion, StorageDirEntry};
 use super::*;
-use crate::sys::fs::lock;
-use crate::vagga::config::VaggaSettings;
-use crate::vagga::storage::tests::{project, StorageTestDir};
+use crate::config::VaggaSettings;
+use crate::storage::tests::{project, StorageTestDir};
 
 fn dirs(names: &[&str]) -> Vec<StorageDirEntry> {
     names
@@ -107,7 +108,7 @@ fn removes_home_caches_of_deleted_containers() {
     let mut p = project(&t, VaggaSettings::default());
     p.config
         .containers
-        .insert("py.3".into(), crate::vagga::config::samples::container());
+        .insert("py.3".into(), crate::config::samples::container());
     let caches = ProjectStorage::open(&p).unwrap().home_caches();
     for name in ["py.3.0", "py.3.1000", "gone.0"] {
         fs::create_dir_all(caches.join(name)).unwrap();
@@ -210,7 +211,7 @@ fn removes_old_images_and_failed_builds() {
 fn keeps_images_and_builds_that_are_in_use() {
     let t = StorageTestDir::new("clean");
     let (p, s) = built_project(&t, VaggaSettings::default());
-    let image = crate::vagga::storage::ContainerImage {
+    let image = crate::storage::ContainerImage {
         name: "a".to_string(),
         dir: s.roots().join("a.00000001"),
     };
@@ -295,7 +296,7 @@ fn global_removes_only_project_directories() {
 fn removes_images_with_outdated_version_hash() {
     let t = StorageTestDir::new("clean");
     let (mut p, s) = built_project(&t, VaggaSettings::default());
-    let container = crate::vagga::config::samples::container();
+    let container = crate::config::samples::container();
     p.config.containers.insert("a".to_string(), container);
     let Some(CurrentContainerVersion::Version(current)) = usage::current_versions(&p, &s).remove("a") else {
         panic!("the version of an empty container can always be computed");

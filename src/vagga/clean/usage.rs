@@ -8,15 +8,16 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use sys::process;
+
 use super::select::CurrentContainerVersion;
-use crate::sys::process;
-use crate::vagga::config::{
+use crate::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaContainerConfig,
     VaggaProject, VaggaVolumeConfig,
 };
-use crate::vagga::ids;
-use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
-use crate::vagga::version::{VersionHashCache, VersionHashError};
+use crate::ids;
+use crate::storage::{AnonymousVolumeOwner, ProjectStorage};
+use crate::version::{VersionHashCache, VersionHashError};
 
 /// Returns the directory names of the images that symlinks in `.vagga` point to.
 pub fn linked_images(storage: &ProjectStorage) -> io::Result<BTreeSet<OsString>> {

@@ -1,15 +1,16 @@
 //! Parses the arguments of project-defined commands and generates their help.
 
+use common::cli::{PositionalArg, PositionalArgArity};
+
 use super::parser::{VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::table::{self, VaggaCliOptionSpec, DETACH, EXCLUDE, KEEP_RUNNING, ONLY, RUNNING, SUPERVISE, WAIT};
 use super::{compose_hints, globals};
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceGroupConfig};
-use crate::vagga::docopt::{DocoptSpec, DocoptValuesOrHelp};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::run::supervision::supervise::select_services;
-use crate::vagga::run::{UpOptions, UserCommandArguments};
+use crate::config::{CommandScriptOrArgv, ProjectCommandConfig, ServiceGroupConfig};
+use crate::docopt::{DocoptSpec, DocoptValuesOrHelp};
+use crate::failure::VaggaError;
+use crate::options::ContainerRebuildPolicy;
+use crate::run::supervision::supervise::select_services;
+use crate::run::{UpOptions, UserCommandArguments};
 
 const SERVICES: &[PositionalArg] = &[PositionalArg {
     name: "service",
@@ -233,8 +234,8 @@ pub fn usage_error(text: String) -> VaggaError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::samples::{command, group};
-    use crate::vagga::config::ContainerCommandConfig;
+    use crate::config::samples::{command, group};
+    use crate::config::ContainerCommandConfig;
 
     fn words(line: &str) -> Vec<String> {
         line.split_whitespace().map(String::from).collect()

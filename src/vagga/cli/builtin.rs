@@ -1,15 +1,16 @@
 //! Defines built-in commands and runs them.
 
+use common::cli::{CliSubcommandSpec, PositionalArg};
+
 use super::arguments::usage_error;
 use super::commands;
 use super::dispatch;
 use super::output;
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
 use super::table::{VaggaCliOptionId, VaggaCliOptionSpec};
-use crate::cli::{CliSubcommandSpec, PositionalArg};
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::options::VaggaGlobalOptions;
+use crate::config::VaggaProject;
+use crate::failure::VaggaError;
+use crate::options::VaggaGlobalOptions;
 
 /// The built-in commands whose result depends on the variables of a Compose file.
 const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 6] = [

@@ -7,6 +7,8 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use sys::path::ConfinedRootDir;
+
 use super::builtin::BuiltinCommand;
 use super::commands;
 use super::globals;
@@ -14,17 +16,16 @@ use super::import;
 use super::invocation;
 use super::listing;
 use super::output;
-use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
+use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, GLOBAL_GRAMMAR};
 use super::run::{self, RequestedProjectCommand};
 use super::table::{RUN_MULTI, TOOL, VERSION};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::compose::ProjectVariableSource;
-use crate::vagga::config::load::{load_project_with, load_without_config};
-use crate::vagga::config::{load_orphaned_project, lookup, owner, VaggaProject};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::log;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::run::running_groups::RunningServiceGroups;
+use crate::config::compose::ProjectVariableSource;
+use crate::config::load::{load_project_with, load_without_config};
+use crate::config::{load_orphaned_project, lookup, owner, VaggaProject};
+use crate::failure::{exit, VaggaError};
+use crate::log;
+use crate::options::VaggaGlobalOptions;
+use crate::run::running_groups::RunningServiceGroups;
 
 /// Runs vagga with the process's arguments, environment and current directory, and returns the exit code.
 pub fn main() -> u8 {
@@ -100,7 +101,7 @@ fn run_via_symlink(name: &str, args: Vec<OsString>) -> Result<u8, VaggaError> {
     run::run_commands(&project, VaggaGlobalOptions::default(), vec![requested])
 }
 
-fn symlink_name(command: &crate::vagga::config::ProjectCommandConfig) -> Option<&str> {
+fn symlink_name(command: &crate::config::ProjectCommandConfig) -> Option<&str> {
     command.common().symlink_name.as_deref()
 }
 
@@ -108,7 +109,7 @@ fn symlink_name(command: &crate::vagga::config::ProjectCommandConfig) -> Option<
 /// symlink.
 fn run_command_line(args: Vec<OsString>) -> Result<u8, VaggaError> {
     let outcome = match invocation::utf8_args(args.into_iter()) {
-        Ok(args) => VaggaCommandLineGrammar::GLOBAL.parse(&args),
+        Ok(args) => GLOBAL_GRAMMAR.parse(&args),
         Err(failure) => return project().and(Err(failure)),
     };
     match outcome {
@@ -122,7 +123,7 @@ fn run_command_line(args: Vec<OsString>) -> Result<u8, VaggaError> {
 /// Returns the text of `--help`. The built-in commands are listed before the options because more readers
 /// look for them.
 fn help() -> String {
-    let text = VaggaCommandLineGrammar::GLOBAL.help();
+    let text = GLOBAL_GRAMMAR.help();
     let (introduction, options) = text.split_at(text.find("\nPositional arguments:").unwrap_or(text.len()));
     [
         introduction,
@@ -154,8 +155,7 @@ fn run_parsed(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
         };
     };
     if !multi_commands.is_empty() {
-        let text =
-            VaggaCommandLineGrammar::GLOBAL.usage_error(&format!("Unexpected argument {command_name}"));
+        let text = GLOBAL_GRAMMAR.usage_error(&format!("Unexpected argument {command_name}"));
         return project().and(Err(super::arguments::usage_error(text)));
     }
     let is_not_overridden = |builtin: &&BuiltinCommand| {

@@ -5,7 +5,7 @@ use super::table::{
     CONTAINERS_ONLY, ENV, ENV_FILE, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD,
     NO_PREREQUISITES, NO_VERSION_CHECK, ON, USE_ENV, VERBOSE,
 };
-use crate::vagga::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
+use crate::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
 
 /// Extracts the global options from a parsed command line.
 pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {

@@ -6,11 +6,11 @@ use std::path::Path;
 use super::output;
 use super::parser::ParsedVaggaArgs;
 use super::table::{flag, VaggaCliOptionSpec};
-use crate::vagga::check::database_dirs;
-use crate::vagga::config::lookup;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::import::{self, GeneratedVaggaConfig, ImportableProjectFile};
-use crate::vagga::storage::volume_protection::hide_from_docker;
+use crate::check::database_dirs;
+use crate::config::lookup;
+use crate::failure::VaggaError;
+use crate::import::{self, GeneratedVaggaConfig, ImportableProjectFile};
+use crate::storage::volume_protection::hide_from_docker;
 
 /// The flag that prints the generated file instead of writing it.
 pub const STDOUT: VaggaCliOptionSpec = flag(

@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::vagga::failure::{exit, VaggaError};
+use crate::failure::{exit, VaggaError};
 
 /// Returns the name of the symlink through which vagga was invoked, if any.
 ///
@@ -37,9 +37,10 @@ pub fn utf8_args(args: impl Iterator<Item = std::ffi::OsString>) -> Result<Vec<S
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::ffi::OsString;
     use std::os::unix::ffi::OsStringExt;
+
+    use super::*;
 
     #[test]
     fn distinguishes_vagga_from_command_symlinks() {

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::PathBuf;
 
+use common::config::problem;
+
 use super::commands;
 use super::names;
-use crate::config::problem;
-use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
+use crate::config::{ProjectCommandConfig, ProjectConfig};
 
 /// Heading for commands that have no `group`.
 const UNGROUPED_HEADING: &str = "Available commands";
@@ -142,7 +143,7 @@ pub fn containers(config: &ProjectConfig) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::samples::{command, config};
+    use crate::config::samples::{command, config};
 
     fn described(text: &str, aliases: &[&str], group: Option<&str>) -> ProjectCommandConfig {
         let mut c = command();

@@ -1,10 +1,11 @@
 //! Generates the vagga(1) man page from the definitions of vagga's options and built-in commands. View it
 //! with `vagga _man | man -l -`.
 
+use common::cli::manual::{self, flag};
+use common::cli::ManPageContent;
+
 use super::commands;
 use super::table::{KEEP_RUNNING, TOOL};
-use crate::cli::manual::{self, flag};
-use crate::cli::ManPageContent;
 
 /// The parts of the man page that are not generated from the definitions of options and built-in commands.
 pub const MANUAL: ManPageContent = ManPageContent {
@@ -83,11 +84,11 @@ pub fn page() -> String {
 /// Returns Markdown table rows for the command-line reference in the manual. The rows describe built-in
 /// commands and their options. `names` is a space-separated list of command names. The special value `before`
 /// selects the global options, which precede the command name.
-#[cfg(any(test, feature = "internals"))]
 pub fn reference(names: &str) -> String {
+    use common::cli::reference::{option, rows};
+
     use super::builtin::BuiltinCommand;
     use super::table::GLOBAL;
-    use crate::cli::reference::{option, rows};
     let rows = |name| BuiltinCommand::find(name).map(|builtin| rows(&builtin.command(), GLOBAL));
     match names {
         "before" => GLOBAL.iter().map(option).collect(),
@@ -97,9 +98,10 @@ pub fn reference(names: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use common::cli::manual::escape;
+
     use super::super::table::GLOBAL;
     use super::*;
-    use crate::cli::manual::escape;
 
     #[test]
     fn man_page_lists_every_option_and_builtin() {

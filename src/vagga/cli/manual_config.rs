@@ -3,15 +3,16 @@
 
 use std::fmt::Write;
 
-use crate::cli::manual::escape;
-use crate::config::keys::HasConfigSchema;
-use crate::config::reference;
-use crate::config::schema::{
+use common::cli::manual::escape;
+use common::config::keys::HasConfigSchema;
+use common::config::reference;
+use common::config::schema::{
     ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
     YamlMappingKeyConstraint, YamlTagSchema,
 };
-use crate::vagga::config::schema::CONFIG;
-use crate::vagga::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaVolumeConfig};
+
+use crate::config::schema::CONFIG;
+use crate::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaVolumeConfig};
 
 const INTRODUCTION: &str = r#".SH NAME
 vagga.yaml \- containers and commands of a project

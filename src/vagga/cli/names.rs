@@ -1,9 +1,10 @@
 //! Resolves command names and aliases, and suggests corrections for mistyped names.
 
+use common::config::suggest;
+
 use super::{commands, compose_hints};
-use crate::config::suggest;
-use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
-use crate::vagga::failure::VaggaError;
+use crate::config::{ProjectCommandConfig, ProjectConfig};
+use crate::failure::VaggaError;
 
 /// Returns the aliases to list for a command. Omits hidden aliases and aliases that resolve to another
 /// command.
@@ -69,7 +70,7 @@ pub fn check_container(config: &ProjectConfig, name: &str) -> Result<(), VaggaEr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::samples::{command, config};
+    use crate::config::samples::{command, config};
 
     fn with_aliases(aliases: &[&str]) -> ProjectCommandConfig {
         let mut c = command();

@@ -2,13 +2,13 @@
 
 use super::prerequisites::ProjectCommandInvocation;
 use super::run::{check_use_env, run_commands, RequestedProjectCommand};
-use crate::vagga::config::{ProjectCommandConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::run::one_off::{self, ConfiguredService, OneOffCommand};
-use crate::vagga::run::running_groups::RunningServiceGroups;
-use crate::vagga::run::UserCommandArguments;
-use crate::vagga::storage::{base_group_name, ProjectStorage};
+use crate::config::{ProjectCommandConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::options::VaggaGlobalOptions;
+use crate::run::one_off::{self, ConfiguredService, OneOffCommand};
+use crate::run::running_groups::RunningServiceGroups;
+use crate::run::UserCommandArguments;
+use crate::storage::{base_group_name, ProjectStorage};
 
 /// Runs `command` with the settings of the service `name`, which has the form `[GROUP/]SERVICE`.
 pub fn run(

@@ -1,7 +1,8 @@
 //! Prints to stdout and stderr without panicking. A closed pipe is not treated as an error.
 
-use crate::cli::output;
-use crate::vagga::failure::{exit, VaggaError, VaggaErrorFormat};
+use common::cli::output;
+
+use crate::failure::{exit, VaggaError, VaggaErrorFormat};
 
 /// Prints `text` to stdout and returns exit code 0.
 ///

@@ -3,39 +3,36 @@
 use super::table::{VaggaCliOptionId, GLOBAL, GLOBAL_POSITIONALS};
 
 /// The grammar of a vagga command line.
-pub type VaggaCommandLineGrammar<'a> = crate::cli::CommandLineGrammar<'a, VaggaCliOptionId>;
+pub type VaggaCommandLineGrammar<'a> = common::cli::CommandLineGrammar<'a, VaggaCliOptionId>;
 /// The options and positional arguments of a parsed vagga command line.
-pub type ParsedVaggaArgs = crate::cli::ParsedArgs<VaggaCliOptionId>;
+pub type ParsedVaggaArgs = common::cli::ParsedArgs<VaggaCliOptionId>;
 /// The result of parsing a vagga command line.
-pub type VaggaCliParseResult = crate::cli::CliParseResult<VaggaCliOptionId>;
+pub type VaggaCliParseResult = common::cli::CliParseResult<VaggaCliOptionId>;
 
-impl VaggaCommandLineGrammar<'static> {
-    /// The grammar of the top-level `vagga` command line.
-    pub const GLOBAL: VaggaCommandLineGrammar<'static> = VaggaCommandLineGrammar {
+/// The grammar of the top-level `vagga` command line.
+pub const GLOBAL_GRAMMAR: VaggaCommandLineGrammar<'static> = VaggaCommandLineGrammar {
         program: "vagga",
         about: "Runs a project's commands in rootless containers, which it builds on demand. Without a command, vagga lists the commands in vagga.yaml. For options and examples of a built-in command, run `vagga COMMAND --help`.",
         flags: GLOBAL,
         positionals: GLOBAL_POSITIONALS,
         stop_at_first_positional: true,
         keep_double_dash: true,
-    };
-}
+};
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::cli::builtin::BuiltinCommand;
-    use crate::vagga::cli::table::{
-        ENV, EXCLUDE, ISOLATE_NETWORK, NO_BUILD, ONLY, RUN_MULTI, SUPERVISE, USE_ENV,
-    };
     use proptest::prelude::*;
+
+    use super::*;
+    use crate::cli::builtin::BuiltinCommand;
+    use crate::cli::table::{ENV, EXCLUDE, ISOLATE_NETWORK, NO_BUILD, ONLY, RUN_MULTI, SUPERVISE, USE_ENV};
 
     fn words(line: &str) -> Vec<String> {
         line.split_whitespace().map(String::from).collect()
     }
 
     fn global(line: &str) -> ParsedVaggaArgs {
-        match VaggaCommandLineGrammar::GLOBAL.parse(&words(line)) {
+        match GLOBAL_GRAMMAR.parse(&words(line)) {
             VaggaCliParseResult::Success(parsed) => parsed,
             other => panic!("{line}: {other:?}"),
         }
@@ -76,9 +73,7 @@ mod tests {
         assert!(p.has(ISOLATE_NETWORK.key) && p.positionals.is_empty());
         assert_eq!(global("-m").options, []);
         assert_eq!(global("-m a -- b").positionals, ["--", "b"]);
-        assert!(
-            parse_error(&VaggaCommandLineGrammar::GLOBAL, "-m --no-build").contains("requires an argument")
-        );
+        assert!(parse_error(&GLOBAL_GRAMMAR, "-m --no-build").contains("requires an argument"));
     }
 
     #[test]
@@ -96,7 +91,7 @@ mod tests {
             ),
             ("--no-biuld", "hint: Did you mean --no-build?\n"),
         ] {
-            let text = parse_error(&VaggaCommandLineGrammar::GLOBAL, line);
+            let text = parse_error(&GLOBAL_GRAMMAR, line);
             assert!(
                 text.starts_with("Usage:\n  vagga [OPTIONS] [COMMAND] [ARGS ...]\n"),
                 "{text}"
@@ -121,14 +116,13 @@ mod tests {
 
     #[test]
     fn help_lists_every_option() {
-        let VaggaCliParseResult::Help(text) = VaggaCommandLineGrammar::GLOBAL.parse(&words("--no-build -h"))
-        else {
+        let VaggaCliParseResult::Help(text) = GLOBAL_GRAMMAR.parse(&words("--no-build -h")) else {
             panic!()
         };
         for name in GLOBAL.iter().flat_map(|f| f.names) {
             assert!(text.contains(name), "{name}");
         }
-        assert_eq!(text, VaggaCommandLineGrammar::GLOBAL.help());
+        assert_eq!(text, GLOBAL_GRAMMAR.help());
         assert!(
             text.contains("\nPositional arguments:\n  command               A project command or"),
             "{text}"
@@ -178,8 +172,8 @@ mod tests {
     proptest! {
         #[test]
         fn never_panics(args in proptest::collection::vec("(-{0,3}[a-zA-Zé=]{0,3}|--env(=.?)?|.{0,5})", 0..6)) {
-            let _ = VaggaCommandLineGrammar::GLOBAL.parse(&args);
-            for b in crate::vagga::cli::commands::ALL {
+            let _ = GLOBAL_GRAMMAR.parse(&args);
+            for b in crate::cli::commands::ALL {
                 let _ = b.parse(&args);
             }
         }

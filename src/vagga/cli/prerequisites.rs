@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::names;
-use crate::vagga::config::references;
-use crate::vagga::config::{
+use crate::config::references;
+use crate::config::{
     ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaVolumeConfig,
 };
-use crate::vagga::failure::VaggaError;
-use crate::vagga::run::UserCommandArguments;
+use crate::failure::VaggaError;
+use crate::run::UserCommandArguments;
 
 /// A project command to run, with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]

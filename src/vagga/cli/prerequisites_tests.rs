@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 
 use super::prerequisites::*;
-use crate::vagga::config::samples::{command, config, container, group};
-use crate::vagga::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions};
-use crate::vagga::config::{ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
-use crate::vagga::run::UserCommandArguments;
+use crate::config::samples::{command, config, container, group};
+use crate::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions};
+use crate::config::{ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaVolumeConfig};
+use crate::run::UserCommandArguments;
 
 fn with_prerequisites(list: &[&str]) -> ContainerCommandConfig {
     let mut c = command();
@@ -156,7 +156,7 @@ fn missing_volumes_are_initialized_first() {
     ];
     c.containers.insert(
         "c".into(),
-        crate::vagga::config::VaggaContainerConfig {
+        crate::config::VaggaContainerConfig {
             volumes: volumes.into(),
             ..container()
         },

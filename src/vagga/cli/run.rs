@@ -4,23 +4,24 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
+use common::config::problem::sanitize_for_terminal;
+
 use super::arguments::{self, ProjectCommandCliAction};
 use super::names;
 use super::output;
 use super::prerequisites::{self, ProjectCommandInvocation};
 use super::{task_images, watch};
-use crate::config::problem::sanitize_for_terminal;
-use crate::vagga::build;
-use crate::vagga::config::{references, ProjectCommandConfig, VaggaProject};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
-use crate::vagga::run;
-use crate::vagga::run::setup::persistent;
-use crate::vagga::run::setup::spawner::NetworkToJoin;
-use crate::vagga::run::supervision::background::{
+use crate::build;
+use crate::config::{references, ProjectCommandConfig, VaggaProject};
+use crate::failure::{exit, VaggaError};
+use crate::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
+use crate::run;
+use crate::run::setup::persistent;
+use crate::run::setup::spawner::NetworkToJoin;
+use crate::run::supervision::background::{
     can_run_in_background, BackgroundServiceGroupHandle, BackgroundServicesStartResult, PrerequisiteServices,
 };
-use crate::vagga::storage::ProjectStorage;
+use crate::storage::ProjectStorage;
 
 /// A project command as it appears on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]

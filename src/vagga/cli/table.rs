@@ -1,9 +1,12 @@
 //! The table of vagga's options and built-in commands. The parser, help, listings, shell completion and man
 //! page are generated from it.
 
+use common::cli::{
+    CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind,
+};
+
 use super::commands::ALL;
 use super::manual::MANUAL;
-use crate::cli::{CliProgramSpec, CliSubcommandSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 /// Identifies a command-line option by its first name. Only [`flag`] creates these IDs, so code can look up
 /// only options that exist.
@@ -20,7 +23,7 @@ pub const RUNNING: ShellCompletionKind = ShellCompletionKind::Dynamic("group or 
 pub const COMMANDS: ShellCompletionKind = ShellCompletionKind::Dynamic("command");
 
 /// A command-line option of vagga.
-pub type VaggaCliOptionSpec = crate::cli::CliOption<VaggaCliOptionId>;
+pub type VaggaCliOptionSpec = common::cli::CliOption<VaggaCliOptionId>;
 
 /// Creates an option that takes no value.
 pub const fn flag(names: &'static [&'static str], help: &'static str) -> VaggaCliOptionSpec {

@@ -2,12 +2,12 @@
 
 use super::prerequisites::{self, ProjectCommandInvocation};
 use super::run::ensure_containers;
-use crate::vagga::build::mounted_sources::ServiceInputs;
-use crate::vagga::config::{ProjectCommandConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::run::planning::volumes::DefaultMountConvention;
-use crate::vagga::storage::ProjectStorage;
+use crate::build::mounted_sources::ServiceInputs;
+use crate::config::{ProjectCommandConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::options::ContainerRebuildPolicy;
+use crate::run::planning::volumes::DefaultMountConvention;
+use crate::storage::ProjectStorage;
 
 pub fn ensure(
     project: &VaggaProject,

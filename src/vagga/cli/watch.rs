@@ -5,15 +5,15 @@ use std::os::fd::BorrowedFd;
 
 use super::prerequisites::{selected_services, ProjectCommandInvocation};
 use super::run::{run_commands, RequestedProjectCommand};
-use crate::vagga::config::{ContainerCommandConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::run::attach::FileChangeHandler;
-use crate::vagga::run::keep_running::{self, group_config};
-use crate::vagga::run::setup::registry::RegisteredServiceGroup;
-use crate::vagga::run::supervision::background::PrerequisiteServices;
-use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
-use crate::vagga::run::watch::{sync, SourceWatcher};
+use crate::config::{ContainerCommandConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::options::VaggaGlobalOptions;
+use crate::run::attach::FileChangeHandler;
+use crate::run::keep_running::{self, group_config};
+use crate::run::setup::registry::RegisteredServiceGroup;
+use crate::run::supervision::background::PrerequisiteServices;
+use crate::run::supervision::control::ServiceGroupControlRequest;
+use crate::run::watch::{sync, SourceWatcher};
 
 /// Starts to watch the project if `task` has `--watch`.
 pub fn prepare(
@@ -32,7 +32,7 @@ pub fn prepare(
                 .with_hint("add `develop.watch` to a Compose service, or `watch` to a service in vagga.yaml"),
         ),
         (false, true) if !task.arguments.up.no_deps => {
-            crate::report!(
+            common::report!(
                 "vagga: to apply your edits while the services run, use `vagga {} --watch`",
                 task.name
             );
@@ -98,14 +98,14 @@ impl<'a> WatchSession<'a> {
                 sync::apply(self.project, service, pid, changes),
                 &changes.rule.target,
             ) {
-                (Ok(()), Some(target)) => crate::report!("vagga: {name}: updated {}", target.display()),
+                (Ok(()), Some(target)) => common::report!("vagga: {name}: updated {}", target.display()),
                 (Ok(()), None) => {}
-                (Err(failure), _) => crate::report!("vagga: {name}: {failure}"),
+                (Err(failure), _) => common::report!("vagga: {name}: {failure}"),
             }
             to_restart.extend(changes.rule.restart.then_some(name));
         }
         for name in to_restart {
-            crate::report!("vagga: restarting {name}");
+            common::report!("vagga: restarting {name}");
             group.call(&ServiceGroupControlRequest::Restart(name.into()))?;
         }
         Ok(to_rebuild)
@@ -147,7 +147,7 @@ impl FileChangeHandler for WatchSession<'_> {
             }
             match self.rebuild(group.name(), &services) {
                 Err(interruption) if interruption.exit > 128 => return Err(interruption),
-                Err(failure) => crate::report!("vagga: {}", failure.report()),
+                Err(failure) => common::report!("vagga: {}", failure.report()),
                 // In later rounds, a service that exits at once would cause endless rebuilds.
                 Ok(_) if is_first_round => services
                     .iter()

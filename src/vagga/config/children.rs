@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use common::daemon::http_check::HttpCheckTarget;
+use sys::process::signal_by_name;
+
 use super::command::{
     CommandScriptOrArgv, ContainerCommandConfig, Pid1Mode, ServiceCommandConfig, ServiceGroupConfig,
     ServiceReadinessCheck, ServiceRestartPolicy,
 };
-use crate::daemon::http_check::HttpCheckTarget;
-use crate::sys::process::signal_by_name;
 
 /// A configuration error that prevents a service group from running.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -187,10 +188,11 @@ fn find_dependency_cycle(children: &BTreeMap<String, ServiceCommandConfig>) -> O
 
 #[cfg(test)]
 mod tests {
+    use common::config::load_text;
+
     use super::*;
-    use crate::config::load_text;
-    use crate::vagga::config::schema::CONFIG;
-    use crate::vagga::config::{ProjectCommandConfig, ProjectConfig};
+    use crate::config::schema::CONFIG;
+    use crate::config::{ProjectCommandConfig, ProjectConfig};
 
     fn error_messages(children: &str) -> Vec<String> {
         let text = format!("commands: {{g: !Supervise {{children: {{{children}}}}}}}");

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use common::config::keys::{keys, split, HasConfigSchema};
+use common::config::schema::{
+    ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema, YamlTagSchema, ABSOLUTE,
+    RELATIVE,
+};
+use common::daemon::http_check::HttpCheckTarget;
 use serde_derive::{Deserialize, Serialize};
 
 use super::range::ConfiguredIdRange;
 use super::volume::VaggaVolumeConfig;
-use crate::config::keys::{keys, split, HasConfigSchema};
-use crate::config::schema::{
-    ConfigKeyDefault, ConfigKeySchema, ConfigStructSchema, ConfigValueSchema, YamlTagSchema, ABSOLUTE,
-    RELATIVE,
-};
-use crate::daemon::http_check::HttpCheckTarget;
 
 keys! {
     /// A command. The tag selects its kind.
@@ -405,7 +405,7 @@ mod duration_as_millis {
     use serde::{Deserialize, Deserializer, Serializer};
 
     pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_u64(crate::sys::time::millis(*duration))
+        serializer.serialize_u64(sys::time::millis(*duration))
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
@@ -420,7 +420,7 @@ mod optional_millis {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
     pub fn serialize<S: Serializer>(duration: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
-        duration.map(crate::sys::time::millis).serialize(serializer)
+        duration.map(sys::time::millis).serialize(serializer)
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {

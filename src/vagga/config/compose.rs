@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use common::config::keys::keys;
+use common::config::YamlDocument;
+use sys::path::ConfinedRootDir;
+
 use super::{VaggaProject, VaggaSettings};
-use crate::config::keys::keys;
-use crate::config::YamlDocument;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::import::compose;
-use crate::vagga::import::variables::{ComposeHostInputs, InterpolationContext};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::import::compose;
+use crate::import::variables::{ComposeHostInputs, InterpolationContext};
 
 keys! {
     /// The Docker Compose files of a project.
@@ -115,7 +116,7 @@ impl VaggaProject {
         }
         if let count @ 1.. = self.compose.notes.len() {
             let noun = if count == 1 { "difference" } else { "differences" };
-            crate::report!("this project has {count} {noun} from Docker Compose; see `vagga _check`");
+            common::report!("this project has {count} {noun} from Docker Compose; see `vagga _check`");
         }
     }
 }

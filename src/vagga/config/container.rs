@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use common::config::keys::keys;
+use common::config::schema::{ConfigKeyDefault, ConfigValueSchema, ABSOLUTE, RELATIVE};
+
 use super::range::ConfiguredIdRange;
 use super::steps::SetupStep;
 use super::volume::VaggaVolumeConfig;
-use crate::config::keys::keys;
-use crate::config::schema::{ConfigKeyDefault, ConfigValueSchema, ABSOLUTE, RELATIVE};
 
 /// The default range of user and group IDs in a container, 0 to 65535.
 const DEFAULT_ID_RANGE: ConfigKeyDefault = ConfigKeyDefault::Ids(65536);

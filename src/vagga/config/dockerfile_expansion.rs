@@ -7,16 +7,15 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use sys::path::{is_escape_error, ConfinedRootDir};
+
 use super::steps::{BaseContainerStep, DockerfileInstructionStep, DockerfileStep, SetupStep};
 use super::{ProjectConfig, VaggaContainerConfig};
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::dockerfile::context::{self, DockerBuildContext};
-use crate::vagga::dockerfile::instruction::DockerfileOperation;
-use crate::vagga::dockerfile::mount::DockerfileMountKind;
-use crate::vagga::dockerfile::stage::{
-    self, DockerfileBuildPlan, DockerfileBuildRequest, LocatedDockerInstruction,
-};
-use crate::vagga::oci::OciPlatform;
+use crate::dockerfile::context::{self, DockerBuildContext};
+use crate::dockerfile::instruction::DockerfileOperation;
+use crate::dockerfile::mount::DockerfileMountKind;
+use crate::dockerfile::stage::{self, DockerfileBuildPlan, DockerfileBuildRequest, LocatedDockerInstruction};
+use crate::oci::OciPlatform;
 
 /// Separates the file name from the stage name in the name of a generated container.
 const STAGE_SEPARATOR: char = '@';

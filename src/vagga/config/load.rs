@@ -5,19 +5,20 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use common::config::document::{normalize_relative, read_inside, read_limited, symlink_escape_message};
+use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
+use common::config::source::FILE_START;
+use common::config::YamlDocument;
+use sys::path::{is_escape_error, ConfinedRootDir};
+
 use super::compose::{outdated_import_warning, ProjectVariableSource};
 use super::lookup::{self, ProjectConfigFiles};
 use super::schema::CONFIG;
 use super::{dockerfile_expansion, references, salvage, settings_files, version, ProjectConfig};
-use crate::config::document::{normalize_relative, read_inside, read_limited, symlink_escape_message};
-use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
-use crate::config::source::FILE_START;
-use crate::config::YamlDocument;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::config::{VaggaProject, VaggaSettings};
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::import::variables::ComposeHostInputs;
-use crate::vagga::import::{compose, GeneratedVaggaConfig};
+use crate::config::{VaggaProject, VaggaSettings};
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::import::variables::ComposeHostInputs;
+use crate::import::{compose, GeneratedVaggaConfig};
 
 /// Maximum number of configuration files that can be included through the `mixins` key.
 const MAX_MIXINS: usize = 200;

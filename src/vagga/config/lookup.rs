@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::vagga::failure::{exit, VaggaError};
+use crate::failure::{exit, VaggaError};
 
 /// Main configuration files in order of preference. Only the first one that exists is used.
 const MAIN_FILES: [&str; 2] = [".vagga/vagga.yaml", "vagga.yaml"];

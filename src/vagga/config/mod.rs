@@ -30,8 +30,8 @@ pub mod volume;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::schema::{ConfigValueSchema, YamlMappingKeyConstraint};
+use common::config::keys::{keys, HasConfigSchema};
+use common::config::schema::{ConfigValueSchema, YamlMappingKeyConstraint};
 
 pub use command::{
     CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ServiceCommandConfig,
@@ -104,6 +104,6 @@ impl ProjectConfig {
 pub fn load_project(
     cwd: &std::path::Path,
     env: &dyn Fn(&str) -> Option<String>,
-) -> Result<VaggaProject, crate::vagga::failure::VaggaError> {
+) -> Result<VaggaProject, crate::failure::VaggaError> {
     load::load_project_with(cwd, env, compose::ProjectVariableSource::default())
 }

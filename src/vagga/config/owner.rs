@@ -6,10 +6,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use sys::fs::read_small;
+use sys::namespace::UserNamespaceIdMap;
+
 use super::VaggaProject;
-use crate::sys::fs::read_small;
-use crate::sys::namespace::UserNamespaceIdMap;
-use crate::vagga::failure::{exit, VaggaError};
+use crate::failure::{exit, VaggaError};
 
 /// Checks that the calling user owns the project directory. For root, also checks the configuration files.
 ///

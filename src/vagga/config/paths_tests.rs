@@ -6,12 +6,13 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
+use common::config::load_text;
+use common::config::schema::{ConfigKeyDefault, ConfigKeySchema, YamlMappingKeyConstraint, YamlTagSchema};
+use sys::fs::LockedTempDir;
+
 use super::*;
-use crate::config::load_text;
-use crate::config::schema::{ConfigKeyDefault, ConfigKeySchema, YamlMappingKeyConstraint, YamlTagSchema};
-use crate::sys::fs::LockedTempDir;
-use crate::vagga::version::fixture::{owner_as_root_maps, storage_in};
-use crate::vagga::version::version;
+use crate::version::fixture::{owner_as_root_maps, storage_in};
+use crate::version::version;
 
 /// File names that build steps look for in a directory.
 const STEP_INPUT_FILES: [&str; 11] = [
@@ -193,9 +194,7 @@ fn no_step_follows_symlinks_out_of_project() {
     }
     // `vagga _check` must report each key that refers to a file outside the project, and name the key's
     // container.
-    let text = crate::vagga::check::check_project(&project, &|_| None)
-        .unwrap()
-        .text;
+    let text = crate::check::check_project(&project, &|_| None).unwrap().text;
     let lines: Vec<&str> = text
         .lines()
         .filter(|line| line.contains("points outside"))
@@ -291,9 +290,7 @@ fn non_step_paths_are_container_paths_or_checked() {
     symlink("../outside", project.join("dir")).unwrap();
     symlink("../outside/file", project.join("file")).unwrap();
     fs::write(project.join("vagga.yaml"), SYMLINK_CONFIG).unwrap();
-    let text = crate::vagga::check::check_project(&project, &|_| None)
-        .unwrap()
-        .text;
+    let text = crate::check::check_project(&project, &|_| None).unwrap().text;
     assert_eq!(text.matches("points outside").count(), 5, "{text}");
 }
 

@@ -3,12 +3,13 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use common::config::document::symlink_escape_message;
+use sys::path::{is_escape_error, ConfinedRootDir};
+
 use super::compose::ProjectVariableSource;
 use super::{DefinitionFilesByName, ProjectConfig, VaggaSettings};
-use crate::config::document::symlink_escape_message;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::import::GeneratedVaggaConfig;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::import::GeneratedVaggaConfig;
 
 /// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
 const MAX_FILE_BYTES: u64 = 256 << 20;
@@ -86,8 +87,9 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
+    use sys::fs::LockedTempDir;
+
     use super::*;
-    use crate::sys::fs::LockedTempDir;
 
     #[test]
     fn reads_only_regular_files_inside_project() {

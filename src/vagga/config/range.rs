@@ -1,9 +1,8 @@
 //! Ranges of user and group IDs, as written in `uids:` and `gids:`.
 
+use common::config::keys::HasConfigSchema;
+use common::config::ConfigValueSchema;
 use serde_derive::{Deserialize, Serialize};
-
-use crate::config::keys::HasConfigSchema;
-use crate::config::ConfigValueSchema;
 
 /// A half-open range of IDs, `start..end`. Written as `N` or `A-B` (inclusive) in YAML.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

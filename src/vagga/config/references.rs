@@ -8,7 +8,7 @@ use super::{
     children, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
     VaggaContainerConfig, VaggaVolumeConfig,
 };
-use crate::vagga::failure::{exit, VaggaError};
+use crate::failure::{exit, VaggaError};
 
 /// The severity of a configuration finding, from most to least severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

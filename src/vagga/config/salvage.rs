@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use common::config::keys::HasConfigSchema;
+use common::config::{ConfigPathConstraint, ConfigValueSchema, YamlDocument};
 use serde::de::DeserializeOwned;
 
 use super::command::{CapsuleCommandConfig, CommandScriptOrArgv, CommonCommandOptions, ProjectCommandConfig};
 use super::compose::ComposeSourceConfig;
 use super::schema::CONFIG;
 use super::{ProjectConfig, VaggaContainerConfig};
-use crate::config::keys::HasConfigSchema;
-use crate::config::{ConfigPathConstraint, ConfigValueSchema, YamlDocument};
 
 /// Returns the valid parts of `document`. Invalid commands and containers are replaced by empty placeholders
 /// with the same names.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::vagga::config::command::CommonCommandOptions;
-use crate::vagga::config::{
+use crate::config::command::CommonCommandOptions;
+use crate::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
     VaggaContainerConfig,
 };
@@ -43,10 +43,7 @@ pub fn command() -> ContainerCommandConfig {
 /// Returns a `!Supervise` command (service group) with the given services.
 pub fn group<const N: usize>(children: [(&str, ContainerCommandConfig); N]) -> ServiceGroupConfig {
     let child = |(n, c): (&str, ContainerCommandConfig)| {
-        (
-            n.to_string(),
-            crate::vagga::config::ServiceCommandConfig::Command(c),
-        )
+        (n.to_string(), crate::config::ServiceCommandConfig::Command(c))
     };
     ServiceGroupConfig {
         common: CommonCommandOptions::default(),

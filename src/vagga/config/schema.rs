@@ -1,9 +1,10 @@
 //! Schemas against which `vagga.yaml` and the settings files are validated. They are derived from the keys
 //! that the configuration types declare.
 
-use crate::config::keys::HasConfigSchema;
-use crate::config::ConfigValueSchema;
-use crate::vagga::config::ProjectConfig;
+use common::config::keys::HasConfigSchema;
+use common::config::ConfigValueSchema;
+
+use crate::config::ProjectConfig;
 
 pub use super::settings::USER_SETTINGS;
 
@@ -12,13 +13,14 @@ pub const CONFIG: ConfigValueSchema = ProjectConfig::KIND;
 
 #[cfg(test)]
 mod tests {
-    use super::super::settings::{PROJECT_SETTINGS, SITE_SETTINGS};
-    use super::*;
-    use crate::config::schema::{
+    use common::config::schema::{
         ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, YamlMappingKeyConstraint, YamlTagSchema,
     };
-    use crate::config::{load_text, YamlDocument};
-    use crate::vagga::config::{
+    use common::config::{load_text, YamlDocument};
+
+    use super::super::settings::{PROJECT_SETTINGS, SITE_SETTINGS};
+    use super::*;
+    use crate::config::{
         ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaSettings, VaggaVolumeConfig,
     };
 

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::config::keys::{keys, split, without_defaults};
-use crate::config::schema::{
+use common::config::keys::{keys, split, without_defaults};
+use common::config::schema::{
     optional, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
     YamlMappingKeyConstraint,
 };
-use crate::config::value::{ConfigDecodeError, ValidatedConfigValue};
-use crate::vagga::archive::DEFAULT_MAX_UNPACKED_BYTES;
+use common::config::value::{ConfigDecodeError, ValidatedConfigValue};
+
+use crate::archive::DEFAULT_MAX_UNPACKED_BYTES;
 
 /// Default for the `source_date_epoch` setting, to which file timestamps in images are clamped: 2026-01-01.
 /// The date is recent so that most packaged files keep their timestamps, and fixed so that builds are

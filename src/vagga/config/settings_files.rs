@@ -3,13 +3,14 @@
 
 use std::path::{Path, PathBuf};
 
+use common::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
+use common::config::{ValidatedConfigValue, YamlDocument};
+
 use super::load::problems_to_failure;
 use super::lookup::warn_about_yml_files;
 use super::settings::{MergedRawSettings, KEY_GROUPS, PROJECT_SETTINGS, USER_SETTINGS};
 use super::VaggaSettings;
-use crate::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
-use crate::config::{ValidatedConfigValue, YamlDocument};
-use crate::vagga::failure::{exit, VaggaError};
+use crate::failure::{exit, VaggaError};
 
 /// The user's settings files, relative to `$HOME`.
 const USER_FILES: [&str; 3] = [

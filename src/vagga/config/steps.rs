@@ -4,10 +4,8 @@
 //! only file in `config` that may do so. Loading a configuration reads the fields of a step and never calls
 //! its `BuildStep` methods. `tests/module_layers.rs` checks both rules.
 
-use crate::vagga::build::step::containers::sub_config::SubConfigFileLocation;
-pub use crate::vagga::build::step::{
-    BaseContainerStep, DockerfileInstructionStep, DockerfileStep, SetupStep,
-};
+use crate::build::step::containers::sub_config::SubConfigFileLocation;
+pub use crate::build::step::{BaseContainerStep, DockerfileInstructionStep, DockerfileStep, SetupStep};
 
 impl SetupStep {
     /// Returns the name of the container whose image the step needs.

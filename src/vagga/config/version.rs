@@ -87,8 +87,9 @@ fn components(version: &str) -> impl Iterator<Item = VersionStringComponent<'_>>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn orders_versions_as_documented() {

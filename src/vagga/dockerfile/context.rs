@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
-use crate::config::keys::keys;
-use crate::config::schema::RELATIVE;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::selection::DockerignoreFile;
+use common::config::keys::keys;
+use common::config::schema::RELATIVE;
+use sys::path::{is_escape_error, ConfinedRootDir};
+
+use crate::selection::DockerignoreFile;
 
 /// Maximum size of a Dockerfile or `.dockerignore` file.
 const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -1,15 +1,15 @@
 //! Parses Dockerfile instructions. Variables are left unexpanded until the instruction runs, because base
 //! images can define variables too.
 
+use common::config::duration;
 use serde_derive::{Deserialize, Serialize};
 
 use super::flag_value::DockerfileFlagValue;
 use super::lexer::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
 use super::mount::{parse_mount, DockerfileRunMount};
 use super::words;
-use crate::config::duration;
-use crate::vagga::expansion::InputExpansionByteBudget;
-use crate::vagga::storage::ImageHealthCheck;
+use crate::expansion::InputExpansionByteBudget;
+use crate::storage::ImageHealthCheck;
 
 /// A parsed Dockerfile instruction. Instructions that affect neither files nor commands, such as `LABEL`,
 /// are not represented.

@@ -4,13 +4,12 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
 
+use sys::fs::FileKind;
+use sys::path::{is_escape_error, ConfinedRootDir};
+
 use super::context::DockerBuildContext;
-use crate::sys::fs::FileKind;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::selection::{
-    compile_path_glob, walk, CompiledFileFilter, DockerignoreFile, FilteredDirWalkError,
-};
-use crate::vagga::DEPLOY_FILE_SUFFIX;
+use crate::selection::{compile_path_glob, walk, CompiledFileFilter, DockerignoreFile, FilteredDirWalkError};
+use crate::DEPLOY_FILE_SUFFIX;
 
 static DEPLOY_FILES: LazyLock<DockerignoreFile> =
     LazyLock::new(|| DockerignoreFile::without_defaults(&format!("*{DEPLOY_FILE_SUFFIX}")));

@@ -11,7 +11,7 @@ use super::instruction::{parse, DockerfileOperation};
 use super::lexer::{self, DockerfileSyntaxError};
 use super::static_variables::StaticDockerVariables;
 use super::words;
-use crate::vagga::expansion::InputExpansionByteBudget;
+use crate::expansion::InputExpansionByteBudget;
 
 /// Maximum number of stages in a Dockerfile. This bounds the recursion depth when stages copy files from one
 /// another.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::instruction::DockerfileOperation;
 use super::mount::DockerfileMountKind;
 use super::words;
-use crate::vagga::expansion::InputExpansionByteBudget;
+use crate::expansion::InputExpansionByteBudget;
 
 /// The variable values that can be determined from the Dockerfile alone. Variables defined by base images are
 /// not known yet.

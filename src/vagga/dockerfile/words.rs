@@ -3,7 +3,7 @@
 
 use regex::Regex;
 
-use crate::vagga::expansion::{nest, InputExpansionByteBudget};
+use crate::expansion::{nest, InputExpansionByteBudget};
 
 /// A callback that returns the value of a variable, or `None` if it is not set.
 pub type DockerVariableLookup<'a> = &'a mut dyn FnMut(&str) -> Option<String>;

@@ -1,8 +1,8 @@
 //! Builds a docopt parser from the `options` key of a command in `vagga.yaml`.
 
 use super::{BuiltinOptionSet, DocoptSpec};
-use crate::vagga::config::ProjectCommandConfig;
-use crate::vagga::failure::VaggaError;
+use crate::config::ProjectCommandConfig;
+use crate::failure::VaggaError;
 
 impl DocoptSpec {
     /// Parses the docopt text in the `options` key of `command`, if the key is set. An invalid text is an

@@ -1,10 +1,10 @@
 //! Splits command-line arguments into options and positional words, using `getopts`.
 
+use common::config::suggest;
 use getopts::{Fail, HasArg, Matches, Occur, Options};
 
 use super::element::{DocoptElement, DocoptElementKind, DocoptElementTable};
 use super::matcher::ProvidedDocoptOptions;
-use crate::config::suggest;
 
 /// Command-line arguments separated into options and positional words.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,12 +9,12 @@ use nix::sys::statvfs::{statvfs, FsFlags};
 
 use super::networks::HostNetworkSupport;
 use super::probe::{probe_container, probe_overlay, NamespaceProbeResult};
-use crate::vagga::config::range::default_ranges;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch::ca_bundle;
-use crate::vagga::host_program;
-use crate::vagga::ids::{self, CallingUser, ContainerIdMaps, IdMapHelperPrograms, IdMapWarning};
-use crate::vagga::sandbox::restrictions::{read_proc_number, read_proc_text, HostUserNamespaceRestrictions};
+use crate::config::range::default_ranges;
+use crate::failure::VaggaError;
+use crate::fetch::ca_bundle;
+use crate::host_program;
+use crate::ids::{self, CallingUser, ContainerIdMaps, IdMapHelperPrograms, IdMapWarning};
+use crate::sandbox::restrictions::{read_proc_number, read_proc_text, HostUserNamespaceRestrictions};
 
 /// All information about the host that `_doctor` evaluates.
 #[derive(Debug, Clone, PartialEq)]
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn detects_git_alternates() {
-        let temp = crate::sys::fs::tests::TestTempDir::new();
+        let temp = sys::testing::TestTempDir::new();
         let info = temp.0.join(".git/objects/info");
         fs::create_dir_all(&info).unwrap();
         assert_eq!(git_alternates(&temp.0), None);

@@ -1,12 +1,13 @@
 //! Turns host facts into `_doctor` findings, with one pure function per line of output.
 
+use common::cli::units;
+
 use super::facts::{HostCgroupMode, HostDiagnosticReadings, StorageSpaceAndFeatures};
 use super::networks;
 use super::probe::NamespaceProbeResult;
 use super::{DoctorCheckResult, DoctorCheckStatus};
-use crate::cli::units;
-use crate::vagga::ids;
-use crate::vagga::sandbox::hints::{self, ContainerSetupStage};
+use crate::ids;
+use crate::sandbox::hints::{self, ContainerSetupStage};
 
 /// First kernel version that allows unprivileged overlay mounts. On older kernels, vagga copies files
 /// instead.
@@ -357,11 +358,12 @@ fn check_installed(
 
 #[cfg(test)]
 mod tests {
+    use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+
     use super::*;
-    use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
-    use crate::vagga::failure::VaggaError;
-    use crate::vagga::ids::{ContainerIdMaps, IdMapHelperPrograms};
-    use crate::vagga::sandbox::restrictions::HostUserNamespaceRestrictions;
+    use crate::failure::VaggaError;
+    use crate::ids::{ContainerIdMaps, IdMapHelperPrograms};
+    use crate::sandbox::restrictions::HostUserNamespaceRestrictions;
 
     fn healthy() -> HostDiagnosticReadings {
         let map = UserNamespaceIdMap(vec![UidGidMapRange {

@@ -13,9 +13,10 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
-use super::failure::{exit, VaggaError};
-use super::sandbox::ContainerSetupStage;
-use crate::cli::output::print;
+use common::cli::output::print;
+
+use crate::failure::{exit, VaggaError};
+use crate::sandbox::ContainerSetupStage;
 
 /// The outcome of a `_doctor` check, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +80,7 @@ pub fn overlay_support() -> Result<bool, VaggaError> {
     let setup_error = |reason: String| {
         VaggaError::new(format!("cannot set up a container: {reason}")).with_exit(exit::USAGE)
     };
-    let result = probe::probe_container(&super::ids::maximal_maps().map_err(|f| setup_error(f.message))?);
+    let result = probe::probe_container(&crate::ids::maximal_maps().map_err(|f| setup_error(f.message))?);
     if let Err(errno) = result.clone {
         return Err(setup_error(format!(
             "cannot create Linux namespaces: {}; run `vagga _doctor` to find the cause",

@@ -6,21 +6,21 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::sys::netlink::nftables::{
+use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,
 };
-use crate::sys::netlink::{NetlinkSocket, NetworkDeviceKind};
-use crate::vagga::host_program;
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::network::gateway::NetworkGateway;
-use crate::vagga::network::legacy;
-use crate::vagga::sandbox::hints::{self, ContainerSetupStage};
-use crate::vagga::sandbox::restrictions::{read_proc_number, HostUserNamespaceRestrictions};
+use sys::netlink::{NetlinkSocket, NetworkDeviceKind};
 
 use super::findings::finding;
 use super::probe::{probe_networks, NamespaceProbeResult};
 use super::{DoctorCheckResult, DoctorCheckStatus};
+use crate::host_program;
+use crate::ids::ContainerIdMaps;
+use crate::network::gateway::NetworkGateway;
+use crate::network::legacy;
+use crate::sandbox::hints::{self, ContainerSetupStage};
+use crate::sandbox::restrictions::{read_proc_number, HostUserNamespaceRestrictions};
 
 /// Name of the bridge and the nftables tables that the network test creates. They are destroyed together with
 /// the test's temporary network namespace.
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn probe_reaches_every_stage() {
-        let maps = crate::vagga::ids::maximal_maps().unwrap();
+        let maps = crate::ids::maximal_maps().unwrap();
         let probe = probe_networks(&maps);
         assert_eq!(probe.clone, Ok(()));
         assert_eq!(

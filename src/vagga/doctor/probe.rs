@@ -8,12 +8,12 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use nix::mount::{mount, MsFlags};
+use sys::netlink;
+use sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
 use super::networks;
-use crate::sys::netlink;
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::sandbox::ContainerSetupStage;
+use crate::ids::ContainerIdMaps;
+use crate::sandbox::ContainerSetupStage;
 
 /// The result of each step of a probe, which is a child process that tests namespaces and mounts for `vagga
 /// _doctor`.
@@ -66,7 +66,7 @@ pub fn probe_overlay(maps: &ContainerIdMaps, dir: &Path) -> Option<i32> {
         &dir,
         &[ContainerSetupStage::Ids, ContainerSetupStage::Overlay],
     );
-    if let Err(e) = crate::vagga::clean::remove_trees(std::slice::from_ref(&dir)) {
+    if let Err(e) = crate::clean::remove_trees(std::slice::from_ref(&dir)) {
         log::warn!("{}", e.message);
     }
     let found = outcome

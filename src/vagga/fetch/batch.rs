@@ -5,12 +5,13 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use sys::process::{
+    self, exit_now, fork, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
+};
+
 use super::client::DownloadClient;
 use super::digest::sha256_of;
 use super::{DownloadProgressCallback, FileFetchError};
-use crate::sys::process::{
-    self, exit_now, fork, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
-};
 
 /// Number of parallel download processes.
 const WORKERS: usize = 4;

@@ -30,7 +30,7 @@ use std::fmt;
 
 use ureq::http::StatusCode;
 
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// An error from fetching a file. It is displayed as one line that names the file.
 #[derive(Debug, Clone, PartialEq, Eq)]

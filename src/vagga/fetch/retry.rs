@@ -3,12 +3,12 @@
 use std::thread;
 use std::time::Duration;
 
+use common::cli::units;
+use sys::calendar;
 use ureq::http::header::RETRY_AFTER;
 use ureq::http::{HeaderMap, StatusCode};
 
 use super::FileFetchError;
-use crate::cli::units;
-use crate::sys::calendar;
 
 /// Maximum number of attempts to start or resume a download.
 const MAX_ATTEMPTS: u32 = 4;

@@ -10,7 +10,7 @@ use ureq::{config::Config, Agent, Proxy, ProxyProtocol};
 use super::forward_proxy;
 use super::resolver;
 use super::urls::is_https;
-use crate::vagga::proxies;
+use crate::proxies;
 
 /// The source of the proxy settings for downloads.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
+use common::config::document::symlink_escape_message;
 use sha2::{Digest, Sha256};
+use sys::fs::{lock_waiting, FileLock};
+use sys::path::{is_escape_error, ConfinedRootDir};
 
 use super::client::{CompletedDownload, DownloadClient};
 use super::digest::{hex, sha256_of};
 use super::{DownloadProgressCallback, FileFetchError};
-use crate::config::document::symlink_escape_message;
-use crate::sys::fs::{lock_waiting, FileLock};
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
 
 /// Number of hex digits in a SHA-256 digest.
 const DIGEST_LEN: usize = 64;
@@ -315,7 +315,7 @@ pub fn cache_name(url: &str, sha256: Option<&str>) -> String {
 /// Locks `TARGET.lock`, waiting for any concurrent download of the same file.
 fn lock_for(target: &Path) -> Result<FileLock, FileFetchError> {
     let path = with_suffix(target, ".lock");
-    let on_wait = || crate::report!("Another process is downloading {}. Waiting...", target.display());
+    let on_wait = || common::report!("Another process is downloading {}. Waiting...", target.display());
     lock_waiting(&path, on_wait)
         .map_err(|e| FileFetchError::Other(format!("cannot lock {}: {e}", path.display())))
 }

@@ -7,11 +7,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::sys::capability;
-use crate::sys::fs::read_small;
-use crate::sys::hostnames;
-use crate::sys::namespace::UserNamespaceIdMap;
-use crate::sys::user::{parse_getsubids, parse_passwd, parse_subids};
+use sys::capability;
+use sys::fs::read_small;
+use sys::hostnames;
+use sys::namespace::UserNamespaceIdMap;
+use sys::user::{parse_getsubids, parse_passwd, parse_subids};
 
 /// Directory to search for `newuidmap` and `newgidmap` if they are not in `PATH`.
 const FALLBACK_HELPER_DIR: &str = "/usr/bin";

@@ -18,9 +18,10 @@ mod ranges;
 use std::cell::RefCell;
 use std::fmt;
 
-use super::config::range::ConfiguredIdRange;
-use super::failure::VaggaError;
-use crate::sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+
+use crate::config::range::ConfiguredIdRange;
+use crate::failure::VaggaError;
 
 pub use caller::{CallingUser, IdMapHelperPrograms, SubordinateIdFile};
 pub use mounts::{lock_mounts, start_with_locked_mounts};
@@ -56,7 +57,7 @@ pub struct ContainerIdMaps {
 
 impl ContainerIdMaps {
     /// Returns `true` if only ID 0 is mapped, so that `chown(2)` and `setuid(2)` to other IDs cannot work.
-    /// See [`crate::sys::seccomp::fake_ownership`].
+    /// See [`sys::seccomp::fake_ownership`].
     pub fn is_single_id(&self) -> bool {
         self.method == IdMapWriteMethod::SingleId
     }
@@ -66,7 +67,7 @@ impl ContainerIdMaps {
         self.uid.0.iter().any(|line| line.outside == 0)
     }
 
-    /// Returns the supplementary groups to pass to [`set_ids`](crate::sys::process::set_ids) for `user`, or
+    /// Returns the supplementary groups to pass to [`set_ids`](sys::process::set_ids) for `user`, or
     /// `None` to keep the current groups.
     ///
     /// UID 0 in the container is the user who runs vagga. That user keeps their host groups unless

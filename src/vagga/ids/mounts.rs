@@ -2,9 +2,10 @@
 
 use std::io;
 
+use sys::process::{ChildProcess, ExecPlan, ExecPlanError};
+use sys::{capability, descriptors, mount};
+
 use super::ContainerIdMaps;
-use crate::sys::process::{ChildProcess, ExecPlan, ExecPlanError};
-use crate::sys::{capability, descriptors, mount};
 
 /// Starts a program whose mounts are locked as by `lock_mounts`.
 ///

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
 
 /// Returns the method that a process in an outer user namespace uses to write the UID and GID maps of a
 /// nested namespace. Such a process may map all IDs of its own namespace, so it does not need `newuidmap` or

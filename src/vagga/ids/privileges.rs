@@ -6,12 +6,13 @@ use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::{capability, descriptors, keyring, seccomp};
+
 use super::nested::swap_with_root;
 use super::ContainerIdMaps;
-use crate::sys::namespace::{self, IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use crate::sys::{capability, descriptors, keyring, seccomp};
-use crate::vagga::failure::{exit, VaggaError};
+use crate::failure::{exit, VaggaError};
 
 /// The user and group IDs that a command runs with.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

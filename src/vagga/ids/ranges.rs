@@ -1,9 +1,10 @@
 //! ID range arithmetic: assigns requested IDs to available IDs in order and without overlaps.
 
+use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
+use sys::user::parse_subids;
+
 use super::{fail, CallingUser, SubordinateIdFile, SubordinateIdKind, VaggaError};
-use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
-use crate::sys::user::parse_subids;
-use crate::vagga::config::range::ConfiguredIdRange;
+use crate::config::range::ConfiguredIdRange;
 
 /// Subordinate ID range to suggest in hints. It is large enough for the default `uids`, and no distribution
 /// assigns it to real users.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use proptest::prelude::*;
 
 use super::*;
-use crate::vagga::failure::exit;
+use crate::failure::exit;
 
 fn alice(subuid: &str, subgid: &str) -> CallingUser {
     CallingUser {

@@ -12,19 +12,20 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use common::cli::units;
+use sys::path::ConfinedRootDir;
+use sys::process::ChildWaitStatus;
+
 use super::digest::{IndexHashAlgorithm, DIGEST_BYTES};
 use super::ids::ImageFileIdMaps;
 use super::index::{ImageIndex, ImageIndexFileNode};
 use super::linker::{FileBlockDigestList, HardLinkAttemptResult, HardLinkableImageDir, ImageHardLinker};
 use super::verify::read_index;
 use super::{write_index, INDEX_FILE};
-use crate::cli::units;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::storage::{is_project_dir, ProjectStorage};
-use crate::vagga::version;
+use crate::config::VaggaProject;
+use crate::failure::{exit, VaggaError};
+use crate::storage::{is_project_dir, ProjectStorage};
+use crate::version;
 
 /// Maximum number of versions per container that a new image is compared with.
 const MAX_CANDIDATE_VERSIONS: usize = 3;
@@ -180,11 +181,11 @@ fn report_result(result: io::Result<ImageHardLinker>, from: &str) -> u8 {
     match result {
         Ok(linker) => {
             let size = units::size(linker.bytes);
-            crate::report!("Found and linked {} ({size}) identical files{from}", linker.files);
+            common::report!("Found and linked {} ({size}) identical files{from}", linker.files);
             0
         }
         Err(e) => {
-            crate::report!(
+            common::report!(
                 "cannot hard-link identical files: {e}; the images still work, but use more disk space"
             );
             1
@@ -213,7 +214,7 @@ fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
     if usable {
         return Ok(());
     }
-    crate::report!("Indexing container {dir:?}...");
+    common::report!("Indexing container {dir:?}...");
     let status = ImageFileIdMaps::for_image(dir)?.run(|| {
         let root = ConfinedRootDir::open(dir).and_then(|dir| dir.subroot("root"));
         match root.and_then(|root| write_index(&root, dir)) {
@@ -221,7 +222,7 @@ fn ensure_index(dir: &Path) -> Result<(), VaggaError> {
             // The image was deleted concurrently.
             Err(e) if e.kind() == io::ErrorKind::NotFound && !dir.exists() => 0,
             Err(e) => {
-                crate::report!("{}", VaggaError::io("index", dir, &e).report());
+                common::report!("{}", VaggaError::io("index", dir, &e).report());
                 1
             }
         }
@@ -356,8 +357,9 @@ fn file_key(path: &Path, node: &ImageIndexFileNode) -> [u8; DIGEST_BYTES] {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     #[test]
     fn candidates_are_ranked_and_limited() {

@@ -4,11 +4,12 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::sys::namespace::UserNamespaceIdMap;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::sandbox;
+use sys::namespace::UserNamespaceIdMap;
+use sys::process::ChildWaitStatus;
+
+use crate::failure::VaggaError;
+use crate::ids::{self, ContainerIdMaps};
+use crate::sandbox;
 
 /// Size limit for a UID or GID map file that is stored with an image. The kernel accepts at most 340 lines in
 /// a map.

@@ -10,10 +10,11 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use sys::at;
+use sys::fs::{xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
+use sys::path::{ConfinedRootDir, ParentDirAndName};
+
 use super::digest::{self, IndexHashAlgorithm, DIGEST_BYTES};
-use crate::sys::at;
-use crate::sys::fs::{xattr, DirWalkEntry, DirWalkEvent, FileKind, FileStatMetadata};
-use crate::sys::path::{ConfinedRootDir, ParentDirAndName};
 
 /// An open image that is the source or target of hard links.
 #[derive(Debug)]
@@ -218,11 +219,12 @@ fn is_skippable(e: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::time::{Duration, SystemTime};
+
+    use super::*;
+    use crate::storage::tests::StorageTestDir;
 
     fn image(t: &StorageTestDir, name: &str, content: &str) -> HardLinkableImageDir {
         let root = t.0.join(name).join("root/etc");

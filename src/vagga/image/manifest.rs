@@ -7,9 +7,10 @@
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use crate::image::architecture::HOST_ARCHITECTURE;
-use crate::vagga::platform;
-use crate::vagga::signature::{verify, OpenPgpKeyring, OpenPgpVerifier};
+use common::image::architecture::HOST_ARCHITECTURE;
+
+use crate::platform;
+use crate::signature::{verify, OpenPgpKeyring, OpenPgpVerifier};
 
 /// The first line of every manifest.
 const HEADER: &str = "vagga image 1";

@@ -15,10 +15,10 @@ pub mod verify;
 
 use std::path::Path;
 
-use crate::sys::path::ConfinedRootDir;
 use digest::IndexHashAlgorithm;
+use sys::path::ConfinedRootDir;
 
-pub use crate::image::{digest, index};
+pub use common::image::{digest, index};
 pub use ids::ImageFileIdMaps;
 
 /// Name of the file in an image's directory that lists the image's files and their digests.
@@ -28,5 +28,5 @@ pub const INDEX_FILE: &str = "index.ds1";
 /// user namespace with the container's UID and GID maps, so that the recorded owners are correct.
 pub fn write_index(root: &ConfinedRootDir, dir: &Path) -> std::io::Result<()> {
     let text = scan::scan(root, IndexHashAlgorithm::Blake2b, index::BLOCK_SIZE_BYTES)?;
-    crate::sys::fs::replace(&dir.join(INDEX_FILE), text.as_bytes(), 0o644)
+    sys::fs::replace(&dir.join(INDEX_FILE), text.as_bytes(), 0o644)
 }

@@ -14,15 +14,16 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use sys::at;
+use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::path::ConfinedRootDir;
+use sys::process::ChildWaitStatus;
 use tar::{Builder, EntryType, Header};
 
 use super::ids::ImageFileIdMaps;
-use crate::sys::at;
-use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::failure::{with_next_step, VaggaError};
-use crate::vagga::storage::{metadata::read_environ, ContainerImage};
+use crate::failure::{with_next_step, VaggaError};
+use crate::storage::metadata::read_environ;
+use crate::storage::ContainerImage;
 
 /// Size of the name field in a tar header.
 const HEADER_NAME_BYTES: usize = 100;
@@ -65,7 +66,7 @@ pub fn pack(
         .with_hint(format!("rebuild it with `vagga _build --force {}`", image.name)));
     }
     if read_environ(&image.dir).is_ok_and(|environ| !environ.is_empty()) {
-        crate::report!(
+        common::report!(
             "warning: the archive does not include the environment variables that container {:?} inherits \
              from its OCI image; if programs need them, set them wherever the archive is used",
             image.name
@@ -79,11 +80,11 @@ pub fn pack(
             Err(e) => {
                 let message = format!("cannot pack {:?}: {e}", image.root());
                 if e.kind() == io::ErrorKind::StorageFull {
-                    crate::report!(
+                    common::report!(
                         "{message}; free some space where the archive is written, or write it elsewhere"
                     );
                 } else {
-                    crate::report!("{}", with_next_step(&message));
+                    common::report!("{}", with_next_step(&message));
                 }
                 1
             }
@@ -404,12 +405,13 @@ impl Read for ExactSizeFileReader {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
     use std::path::Path;
+
+    use super::*;
+    use crate::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
+    use crate::storage::tests::StorageTestDir;
 
     fn create_sample_tree(dir: &Path) {
         let deep = dir.join("n".repeat(90)).join("m".repeat(90));
@@ -475,7 +477,7 @@ mod tests {
             fs::remove_file(&path).unwrap();
             assert!(packed.starts_with(magic), "{compression:?}");
             let mut unpacked = Vec::new();
-            let mut reader = crate::vagga::archive::decompress(io::Cursor::new(packed)).unwrap();
+            let mut reader = crate::archive::decompress(io::Cursor::new(packed)).unwrap();
             reader.read_to_end(&mut unpacked).unwrap();
             assert_eq!(unpacked, plain);
         }

@@ -6,14 +6,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use common::image::architecture::HOST_ARCHITECTURE;
+use sys::fs::lock_waiting;
+
 use super::manifest::PackedImageManifest;
 use super::pack::{pack, PackedImageCompression};
-use crate::image::architecture::HOST_ARCHITECTURE;
-use crate::sys::fs::lock_waiting;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch::digest::sha256_of;
-use crate::vagga::storage::ContainerImage;
-use crate::vagga::version;
+use crate::failure::VaggaError;
+use crate::fetch::digest::sha256_of;
+use crate::storage::ContainerImage;
+use crate::version;
 
 /// File name of the temporary archive in the image's directory.
 const ARCHIVE_FILE: &str = "image.tar.xz";
@@ -49,7 +50,7 @@ pub fn require_script(setting: Option<&str>) -> Result<&str, VaggaError> {
 pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), VaggaError> {
     let path = image.dir.join(ARCHIVE_FILE);
     let manifest_path = with_suffix(&path, ".manifest");
-    let on_wait = || crate::report!("Another process is pushing {:?}. Waiting...", image.name);
+    let on_wait = || common::report!("Another process is pushing {:?}. Waiting...", image.name);
     let lock = lock_waiting(&path, on_wait).map_err(|e| fail(format!("cannot lock {path:?}: {e}")))?;
     // The cleanup guard is dropped before the lock is released, so it cannot delete the archive of another
     // process.
@@ -62,7 +63,7 @@ pub fn push(image: &ContainerImage, script: &str, epoch: i64) -> Result<(), Vagg
     lock.file()
         .set_len(0)
         .map_err(|e| fail(format!("cannot write {path:?}: {e}")))?;
-    crate::report!(
+    common::report!(
         "Packing and compressing the image of {}, this may take a while...",
         image.name
     );

@@ -9,13 +9,13 @@ use std::os::unix::ffi::OsStrExt;
 
 use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest as _};
+use sys::at;
+use sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
+use sys::path::ConfinedRootDir;
 
 use super::digest::{self, IndexHashAlgorithm};
 use super::index::ImageIndexWriter;
-use crate::sys::at;
-use crate::sys::fs::{walk, xattr, DirWalkEntry, DirWalkEvent, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::fetch::digest::hex;
+use crate::fetch::digest::hex;
 
 /// Returns the serialized index of everything under `root`, with digests computed by `hash`.
 ///
@@ -98,11 +98,12 @@ impl ImageIndexScanner {
 
 #[cfg(test)]
 mod tests {
-    use super::super::index::{ImageIndex, BLOCK_SIZE_BYTES};
-    use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{symlink, PermissionsExt};
+
+    use super::super::index::{ImageIndex, BLOCK_SIZE_BYTES};
+    use super::*;
+    use crate::storage::tests::StorageTestDir;
 
     /// Creates the example directory tree from the documentation of the image index format.
     fn example(t: &StorageTestDir) -> ConfinedRootDir {

@@ -10,14 +10,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use sys::path::ConfinedRootDir;
+use sys::process::ChildWaitStatus;
+
 use super::ids::ImageFileIdMaps;
 use super::index::ImageIndex;
 use super::scan::scan;
 use super::INDEX_FILE;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use crate::failure::{exit, VaggaError};
+use crate::storage::{ContainerImage, ProjectStorage};
 
 /// Size limit for reading an index.
 const MAX_INDEX_BYTES: u64 = 256 << 20;
@@ -194,7 +195,7 @@ fn report(
     let mut text = format!("Checking container: {:?}\n", image.dir).into_bytes();
     let code = match compared {
         Err(reason) => {
-            crate::report!("cannot read {:?}: {reason}", image.root());
+            common::report!("cannot read {:?}: {reason}", image.root());
             return exit::SETUP;
         }
         Ok(difference) if difference == ImageIndexDiff::default() => {
@@ -213,7 +214,7 @@ fn report(
     };
     match out.write_all(&text) {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => {
-            crate::report!(
+            common::report!(
                 "{}",
                 VaggaError::new(format!("cannot write to stdout: {e}")).report()
             );
@@ -242,10 +243,11 @@ fn fail(message: String) -> VaggaError {
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsStr;
+
     use super::super::digest::IndexHashAlgorithm;
     use super::super::index::ImageIndexWriter;
     use super::*;
-    use std::ffi::OsStr;
 
     fn index(attributes: Option<&str>, files: &[(&str, u64)]) -> ImageIndex {
         let mut w = ImageIndexWriter::new(IndexHashAlgorithm::Sha512, 1 << 20);

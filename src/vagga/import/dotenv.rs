@@ -150,7 +150,7 @@ fn unescape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::import::variables::InterpolationContext;
+    use crate::import::variables::InterpolationContext;
 
     fn read(text: &str) -> Vec<(usize, String, Option<String>)> {
         let mut variables = InterpolationContext::default();

@@ -1,7 +1,7 @@
 //! Interpolation of `${NAME}` references in Compose files and `.env` files.
 
 use super::variables::{InterpolationScope, ReferenceForm, VariableReference};
-use crate::vagga::expansion::nest;
+use crate::expansion::nest;
 
 /// Limits the search for a colon after each reference, which would otherwise take quadratic time.
 const MAX_PORT_MAPPING_BYTES: usize = 128;
@@ -189,7 +189,7 @@ impl<'a> InterpolationParser<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::import::variables::InterpolationContext;
+    use crate::import::variables::InterpolationContext;
 
     fn variables() -> InterpolationContext {
         let values = [("A", "one"), ("EMPTY", ""), ("B", "two")].map(|(k, v)| (k.into(), v.into()));

@@ -15,9 +15,10 @@ mod words;
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use sys::path::{is_escape_error, ConfinedRootDir};
+
+use crate::failure::{exit, VaggaError};
+use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 use variables::ComposeHostInputs;
 
 /// Size limit for an imported file.

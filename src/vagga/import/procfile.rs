@@ -1,11 +1,12 @@
 //! Translates a Procfile into a service group with one service per line. The services run in the container
 //! for the project's language.
 
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::variables::InterpolationContext;
-use crate::vagga::import::{dotenv, language, read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
-use crate::vagga::run::planning::environ_file;
-use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use sys::path::ConfinedRootDir;
+
+use crate::import::variables::InterpolationContext;
+use crate::import::{dotenv, language, read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
+use crate::run::planning::environ_file;
+use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// The value of `PORT` for the first process in a Procfile, and the increment for each further process.
 /// Foreman uses the same values.

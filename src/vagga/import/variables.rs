@@ -4,9 +4,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use sys::path::ConfinedRootDir;
+
 use super::{dotenv, read_project_file, ConfigImportWarning};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::expansion::InputExpansionByteBudget;
+use crate::expansion::InputExpansionByteBudget;
 
 /// Encloses the name of a variable that has no value in a deployment. Alone, it is the value of an optional
 /// variable.

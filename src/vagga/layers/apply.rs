@@ -9,11 +9,11 @@ use std::ffi::OsStr;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{
+use sys::fs::{
     copy_selected, supports_reflink, CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind,
     FileStatMetadata,
 };
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
 
 pub(super) const OPAQUE_XATTR: &str = "user.overlay.opaque";
 
@@ -107,10 +107,11 @@ pub(super) fn is_opaque(diff: &ConfinedRootDir, path: &Path) -> io::Result<bool>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+    use super::*;
+    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn upper_layers_replace_merge_and_hide() {

@@ -7,9 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
-
-use crate::sys::fs::{for_each_entry, FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
+use sys::fs::{for_each_entry, FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
 
 /// The fingerprint and total size of a layer's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,9 +63,10 @@ fn hash_entry(hasher: &mut Blake2b512, path: &[u8], stat: &FileStatMetadata) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
+
+    use super::*;
+    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn detects_edits_but_ignores_new_hard_links() {

@@ -7,14 +7,13 @@ use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_derive::Serialize;
+use sys::path::ConfinedRootDir;
 
 use super::image_layers;
 use super::key::{replaced_key, BuildLayerCacheKey};
 use super::marker::BuildLayerMetadata;
 use super::store::{self, MARKER_FILE};
-use crate::sys::path::ConfinedRootDir;
-
-use crate::vagga::storage::{ProjectStorage, COMPACTED_PREFIX};
+use crate::storage::{ProjectStorage, COMPACTED_PREFIX};
 
 /// Summary of one cached layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

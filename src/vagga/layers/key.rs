@@ -11,13 +11,13 @@ use std::fmt;
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 
-use crate::vagga::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::version::ContainerVersionHasher;
+use crate::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
+use crate::ids::ContainerIdMaps;
+use crate::version::ContainerVersionHasher;
 
 /// Prefix hashed into layer cache keys. It must not change between releases, or every layer would be rebuilt.
 /// If the output of a build step changes, increase that step's
-/// [`BuildStep::revision`](crate::vagga::build::step::BuildStep::revision) instead.
+/// [`BuildStep::revision`](crate::build::step::BuildStep::revision) instead.
 const KEY_FORMAT_TAG: &str = "vagga layer 1, 0.9.0";
 
 /// Number of hex digits in a layer key.
@@ -147,7 +147,7 @@ fn root_key(context: CommonLayerKeyFields, before: &ContainerVersionHasher) -> B
     ];
     let mut hasher = LayerCacheKeyHasher::default()
         .field(KEY_FORMAT_TAG)
-        .field(crate::vagga::platform::target())
+        .field(crate::platform::target())
         .field(ids.uid.to_string())
         .field(ids.gid.to_string())
         .field([u8::from(ids.is_single_id())])
@@ -260,10 +260,11 @@ pub fn replaced_key(id: &super::BuildLayerId) -> BuildLayerCacheKey {
 
 #[cfg(test)]
 mod tests {
+    use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+
     use super::*;
-    use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
-    use crate::vagga::build::step::{BaseContainerStep as Base, ShStep};
-    use crate::vagga::version::VersionHashInputSink;
+    use crate::build::step::{BaseContainerStep as Base, ShStep};
+    use crate::version::VersionHashInputSink;
 
     fn ids(outside: u32) -> ContainerIdMaps {
         let map = UserNamespaceIdMap(vec![UidGidMapRange {
@@ -286,7 +287,7 @@ mod tests {
     ) -> LayerCacheKeyChain {
         let container = VaggaContainerConfig {
             setup: setup.to_vec(),
-            ..crate::vagga::config::samples::container()
+            ..crate::config::samples::container()
         };
         let mut digest = ContainerVersionHasher::new();
         let mut boundaries = vec![digest.clone()];

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use common::cli::columns::aligned_table;
+use common::cli::columns::ColumnAlignment::{Left, Right};
+use common::cli::units::{duration, size};
+
 use super::inventory::CachedBuildLayerSummary;
-use crate::cli::columns::aligned_table;
-use crate::cli::columns::ColumnAlignment::{Left, Right};
-use crate::cli::units::{duration, size};
 
 /// Number of hex digits of a layer's cache key that are shown to the user.
 const SHORT_KEY_LENGTH: usize = 12;

@@ -5,9 +5,10 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::path::Path;
 
+use sys::fs::{FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
+
 use super::apply::{is_opaque, is_whiteout};
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
 
 /// The same directory in each layer that contributes to it, lowest first.
 pub type MergedDir = [ConfinedRootDir];

@@ -6,11 +6,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use sys::fs::{lock, FileKind, FileLock, FileStatMetadata, FileTimestamp};
+use sys::path::ConfinedRootDir;
+
 use super::content::BuildLayerFingerprint;
 use super::key::{replaced_key, BuildLayerCacheKey};
 use super::marker::{BuildLayerId, BuildLayerMetadata};
-use crate::sys::fs::{lock, FileKind, FileLock, FileStatMetadata, FileTimestamp};
-use crate::sys::path::ConfinedRootDir;
 
 /// Name of the metadata file in a layer's directory.
 pub const MARKER_FILE: &str = "layer.json";
@@ -328,9 +329,10 @@ fn remove_leftovers(root: &ConfinedRootDir) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
+
+    use super::*;
+    use crate::storage::tests::StorageTestDir;
 
     const KEY: &str = "0123456789abcdef0123456789abcdef";
 

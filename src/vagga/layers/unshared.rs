@@ -7,11 +7,12 @@
 use std::collections::HashMap;
 use std::io::{self, Write};
 
+use sys::fs::{copy_tree, for_each_entry, lock, DirTreeCopyOptions, FileKind};
+use sys::path::ConfinedRootDir;
+use sys::proc::boot_id;
+
 use super::apply::{is_opaque, OPAQUE_XATTR};
 use super::{BuildLayerFingerprint, DIFF_DIR};
-use crate::sys::fs::{copy_tree, for_each_entry, lock, DirTreeCopyOptions, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::proc::boot_id;
 
 /// Name of the copy in the directory of a layer.
 pub const UNSHARED_DIR: &str = "unshared";

@@ -9,12 +9,11 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::fd::AsFd;
 
+use sys::at;
+use sys::fs::{copy_tree, read_xattrs, DirTreeCopyOptions, FileCopyMethod, FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
+
 use super::merged::{lookup, merged_subdir, visible_entry, MergedDir};
-use crate::sys::at;
-use crate::sys::fs::{
-    copy_tree, read_xattrs, DirTreeCopyOptions, FileCopyMethod, FileKind, FileStatMetadata,
-};
-use crate::sys::path::ConfinedRootDir;
 
 /// Limits the recursion, which keeps one descriptor open per layer and level.
 const MAX_DEPTH: usize = 100;

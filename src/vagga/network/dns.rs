@@ -4,9 +4,10 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use sys::listeners::{self, ListenerOwnerCheckResult};
+use sys::proc::ProcfsReader;
+
 use super::steps::HOST_ADDRESS;
-use crate::sys::listeners::{self, ListenerOwnerCheckResult};
-use crate::sys::proc::ProcfsReader;
 
 /// The stub listener of systemd-resolved. It serves local programs and drops queries from other sources.
 const RESOLVED_STUB: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);

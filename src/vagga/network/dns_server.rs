@@ -10,14 +10,15 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
+use sys::fd_passing::FdPassingSocket;
+use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::{handover, poll};
+
 use super::dns_message::DnsQuery;
 use super::forward::enter_bridge;
 use super::helper_process::NetworkHelperProcess;
 use super::setup::{exit_helper, receive_from_helper, ServiceGroupNamespaces, DONE};
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::sys::{handover, poll};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 pub const DNS_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 const PORT: u16 = 53;

@@ -10,9 +10,9 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 
-use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use crate::sys::process::{self, ForkParentOrChild, NamespaceFlags};
-use crate::sys::{connect, descriptors, listen, namespace, stream};
+use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use sys::process::{self, ForkParentOrChild, NamespaceFlags};
+use sys::{connect, descriptors, listen, namespace, stream};
 
 use super::helper_process::NetworkHelperProcess;
 use super::namespaces::JoinableNetworkNamespaces;
@@ -62,7 +62,7 @@ impl PublishedPorts {
                 let keep = Vec::from_iter(self.0.iter().map(|(listener, _)| listener.as_fd()));
                 let result = enter_bridge(bridge, &keep).and_then(|()| PortRelayEventLoop::new(self)?.run());
                 if let Err(e) = result {
-                    crate::report!(
+                    common::report!(
                         "vagga: port forwarding to the services has stopped: {e}; restart the \
                          service group to make its published ports reachable again"
                     );
@@ -322,9 +322,10 @@ impl PortRelayEventLoop {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::Ipv4Addr;
     use std::thread;
+
+    use super::*;
 
     /// Starts a port forwarder in a thread. Returns the listener that it forwards connections to, and the
     /// address on which the forwarder listens.

@@ -14,25 +14,24 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use common::cli::output::print;
 use nix::sys::statfs::{fstatfs, FsType};
-
-use crate::cli::output::print;
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::netlink::nftables::{
+use sys::fd_passing::FdPassingSocket;
+use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,
 };
-use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkRoute};
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::ids;
-use crate::vagga::sandbox::namespaces_refused;
+use sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkRoute};
+use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
 use super::steps::{
     GatewaySetupStep, FILTER_TABLE, GATEWAY_SUBNET, GUEST_ADDRESS, GUEST_DEVICE, HOST_ADDRESS, HOST_DEVICE,
     IP_FORWARD,
 };
 use super::{dns, format_rules, install_rules};
+use crate::failure::{exit, VaggaError};
+use crate::ids;
+use crate::sandbox::namespaces_refused;
 
 /// Magic number of the namespace file system (`linux/magic.h`).
 const NSFS_MAGIC: FsType = FsType(0x6e73_6673);

@@ -1,6 +1,6 @@
 //! Ties a helper process to the lifetime of a service group's network.
 
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions};
+use sys::process::{self, ChildProcess, ChildWaitOptions};
 
 /// A child process that is killed and reaped when this value is dropped.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::sys::netlink::nftables::{
+use sys::netlink::nftables::{
     NetfilterHook, NftablesMatchCondition, NftablesRule, NftablesTable, NftablesVerdict,
 };
 
@@ -161,9 +161,11 @@ fn one_line(text: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::netlink::nftables::{NftablesChain, NftablesFamily};
     use std::net::Ipv4Addr;
+
+    use sys::netlink::nftables::{NftablesChain, NftablesFamily};
+
+    use super::*;
 
     fn table(chains: Vec<NftablesChain>) -> NftablesTable {
         NftablesTable {

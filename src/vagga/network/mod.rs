@@ -22,8 +22,8 @@ pub mod topology;
 
 use std::io;
 
-use crate::sys::netlink::nftables::{NftablesFamily, NftablesTable};
-use crate::sys::netlink::NetlinkSocket;
+use sys::netlink::nftables::{NftablesFamily, NftablesTable};
+use sys::netlink::NetlinkSocket;
 
 /// Installs `table` in the current network namespace with nf_tables, falling back to ip_tables. An error
 /// names the missing kernel feature.

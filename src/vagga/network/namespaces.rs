@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use crate::sys::namespace::UserNamespaceIdMap;
+use sys::namespace::UserNamespaceIdMap;
 
 /// Existing user, network and UTS namespaces in which a container is started.
 #[derive(Debug)]

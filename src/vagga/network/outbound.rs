@@ -11,18 +11,19 @@ use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use sys::fd_passing::FdPassingSocket;
+use sys::netlink::nftables::NetfilterHook;
+use sys::process::{self, ChildWaitOptions, ExecPlan, ForkParentOrChild, NamespaceFlags};
+use sys::time::MonotonicTime;
+use sys::{handover, namespace};
+
 use super::helper_process::NetworkHelperProcess;
 use super::install_rules;
 use super::setup::{
     exit_helper, masquerade_services, receive_from_helper, table, ServiceGroupNamespaces, DONE,
 };
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::netlink::nftables::NetfilterHook;
-use crate::sys::process::{self, ChildWaitOptions, ExecPlan, ForkParentOrChild, NamespaceFlags};
-use crate::sys::time::MonotonicTime;
-use crate::sys::{handover, namespace};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::host_program;
+use crate::failure::VaggaError;
+use crate::host_program;
 
 /// The subnet of the tap device. slirp4netns derives the next three addresses from it.
 const SUBNET: &str = "172.23.1.0/24";

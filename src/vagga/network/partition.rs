@@ -13,16 +13,16 @@ use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use crate::sys::namespace;
-use crate::sys::netlink::nftables::{
+use sys::namespace;
+use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,
 };
-use crate::sys::process::NamespaceFlags;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
+use sys::process::NamespaceFlags;
 
 use super::{install_rules, NAMESPACES_DIR, NETWORK_TABLE_FILE};
+use crate::failure::{exit, VaggaError};
+use crate::program::{EnvironmentVariableMap, ProgramInvocation};
 
 /// Name of the packet filter tables that hold the partition rules.
 const PARTITION_TABLE: &str = "vagga_partition";

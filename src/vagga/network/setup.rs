@@ -17,17 +17,14 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::namespace::{self, UserNamespaceIdMap};
-use crate::sys::netlink::nftables::{
+use sys::fd_passing::FdPassingSocket;
+use sys::namespace::{self, UserNamespaceIdMap};
+use sys::netlink::nftables::{
     NetfilterHook, NftablesChain, NftablesFamily, NftablesMatchCondition, NftablesRule, NftablesTable,
     NftablesVerdict,
 };
-use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind, NetworkRoute};
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::ids::{self, method_inside, translate_to_namespace, ContainerIdMaps};
-use crate::vagga::sandbox::namespaces_refused;
+use sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind, NetworkRoute};
+use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
 use super::dns_server::{ServiceDnsServer, DNS_ADDRESS};
 use super::gateway::GatewayNamespaces;
@@ -38,6 +35,9 @@ use super::topology::{
     GatewayUplink, ServiceNetworkTopology, BRIDGE_ADDRESS, BRIDGE_DEVICE, SERVICE_DEVICE, SUBNET_PREFIX_LEN,
 };
 use super::{fall_back_to_ip_tables, install_rules};
+use crate::failure::{exit, VaggaError};
+use crate::ids::{self, method_inside, translate_to_namespace, ContainerIdMaps};
+use crate::sandbox::namespaces_refused;
 
 /// Maximum time to wait until a network device can carry packets.
 const LINK_UP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -9,9 +9,8 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{mount, umount2, MntFlags, MsFlags};
-
-use crate::sys::netlink::nftables::{NftablesFamily, NftablesTable};
-use crate::sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind};
+use sys::netlink::nftables::{NftablesFamily, NftablesTable};
+use sys::netlink::{CidrAddress, Ipv4DeviceSetting, NetlinkSocket, NetworkDeviceKind};
 
 use super::{format_rules, install_rules, legacy, uses_ip_tables};
 

@@ -4,9 +4,9 @@
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::vagga::config::command::ServiceNetworkConfig;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::network::hosts::{self, is_hostname, with_trailing_newline};
+use crate::config::command::ServiceNetworkConfig;
+use crate::failure::VaggaError;
+use crate::network::hosts::{self, is_hostname, with_trailing_newline};
 
 /// Address of the bridge, which is the default gateway of the services.
 pub const BRIDGE_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 0, 254);
@@ -261,9 +261,10 @@ pub fn listen_address(public_ports: &[u16], host_port: u16) -> SocketAddr {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::failure::exit;
     use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::failure::exit;
 
     fn network(ip: &str, ports: &[(u16, u16)]) -> ServiceNetworkConfig {
         ServiceNetworkConfig {

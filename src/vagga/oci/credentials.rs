@@ -13,7 +13,7 @@ use serde_derive::Deserialize;
 
 use super::credential_helper;
 use super::reference::RegistryImageRef;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// Maximum size of a credentials file.
 const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use sha2::{Digest as _, Sha256};
 
-use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch::digest::{hex, sha256_of};
+use crate::failure::VaggaError;
+use crate::fetch::digest::{hex, sha256_of};
 
 const ALGORITHM: &str = "sha256:";
 const HEX_LENGTH: usize = 64;

@@ -9,19 +9,19 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use common::image::architecture;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
+use sys::fs::remove_tree;
+use sys::path::ConfinedRootDir;
+use sys::process::ChildWaitStatus;
 
 use super::image::{OciManifest, OciRootFs, OciRuntimeDefaults, REF_NAME_ANNOTATION};
 use super::{OciDescriptor, OciDigest, OciImageConfig, OciImageIndex, OciPlatform};
-use crate::image::architecture;
-use crate::sys::fs::remove_tree;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::failure::{with_next_step, VaggaError};
-use crate::vagga::image::{pack, ImageFileIdMaps};
-use crate::vagga::layers::{image_layers, BuildLayerCache};
-use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
+use crate::failure::{with_next_step, VaggaError};
+use crate::image::{pack, ImageFileIdMaps};
+use crate::layers::{image_layers, BuildLayerCache};
+use crate::storage::{ContainerImage, ImageStartupConfig};
 
 const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG_MEDIA_TYPE: &str = "application/vnd.oci.image.config.v1+json";
@@ -97,7 +97,7 @@ impl OciExportParams<'_> {
                     "cannot export {:?} to the temporary directory {dir:?}: {e}",
                     self.image.name
                 );
-                crate::report!("{}", with_next_step(&message));
+                common::report!("{}", with_next_step(&message));
                 1
             }
         })?;

@@ -8,11 +8,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use serde_derive::Deserialize;
+use sys::fs::read_small;
 
 use super::login::path_from_env;
 use super::reference::{has_registry_host, RegistryImageRef, DOCKER_HUB, OFFICIAL_IMAGE_PREFIX};
-use crate::sys::fs::read_small;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// The system-wide registries.conf(5).
 const SYSTEM_REGISTRIES_CONF: &str = "/etc/containers/registries.conf";
@@ -309,8 +309,9 @@ fn parse_daemon_mirrors(text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use sys::fs::LockedTempDir;
+
     use super::*;
-    use crate::sys::fs::LockedTempDir;
 
     /// Loads a configuration from `files` in a temporary directory, ignoring the system-wide files.
     fn load_config(files: &[(&str, &str)]) -> HostRegistryConfig {

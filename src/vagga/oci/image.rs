@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::{OciDigest, MAX_LAYERS};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::storage::{ImageHealthCheck, ImageStartupConfig};
+use crate::failure::VaggaError;
+use crate::storage::{ImageHealthCheck, ImageStartupConfig};
 
 /// The `Accept` header for manifest requests: the media types of image manifests and image indexes.
 pub const MANIFEST_ACCEPT_HEADER: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
@@ -65,7 +65,7 @@ impl OciPlatform {
 
     /// Returns the platform of new images.
     pub fn target() -> OciPlatform {
-        OciPlatform::linux(crate::vagga::platform::target())
+        OciPlatform::linux(crate::platform::target())
     }
 
     /// Returns the Linux platform for an `architecture` as `uname -m` prints it.

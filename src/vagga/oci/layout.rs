@@ -6,6 +6,7 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use serde_derive::Deserialize;
+use sys::path::ConfinedRootDir;
 
 use super::image::{
     self, LocalOciImage, OciImageConfig, OciImageIndex, OciManifestOrIndex, OciPlatform,
@@ -13,8 +14,7 @@ use super::image::{
 };
 use super::reference::matches_archive_name;
 use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// A directory in OCI image layout, or an unpacked `docker save` archive. Symlinks in the directory cannot
 /// escape from it.

@@ -5,14 +5,14 @@
 use std::path::PathBuf;
 
 use serde_derive::Deserialize;
+use sys::fs::read_small;
+use sys::namespace::UserNamespaceIdMap;
 
 use super::challenge::RegistryAuthChallenge;
 use super::credentials::{self, RegistryCredentials};
 use super::reference::{is_loopback, RegistryImageRef};
 use super::MAX_DOCUMENT_BYTES;
-use crate::sys::fs::read_small;
-use crate::sys::namespace::UserNamespaceIdMap;
-use crate::vagga::fetch::{self, DownloadClient, FileFetchError};
+use crate::fetch::{self, DownloadClient, FileFetchError};
 
 /// The `client_id` that vagga sends to token servers.
 const CLIENT_ID: &str = "vagga";

@@ -1,7 +1,7 @@
 //! Parses image references, which are either `HOST[:PORT]/PATH[:TAG][@sha256:…]` or a file.
 
 use super::OciDigest;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// The tag that is used if a reference has none.
 const DEFAULT_TAG: &str = "latest";

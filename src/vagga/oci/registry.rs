@@ -3,17 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use sys::fs::LockedTempDir;
+
 use super::image::{
     LocalOciImage, OciImageConfig, OciManifest, OciManifestOrIndex, OciPlatform, MANIFEST_ACCEPT_HEADER,
 };
 use super::login::RegistryAuthenticator;
 use super::reference::{is_loopback, RegistryImageRef};
 use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
-use crate::sys::fs::LockedTempDir;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch::{
-    self, BatchFileDownloadRequest, DownloadClient, FallbackProxies, ProxySettingsSource,
-};
+use crate::failure::VaggaError;
+use crate::fetch::{self, BatchFileDownloadRequest, DownloadClient, FallbackProxies, ProxySettingsSource};
 
 /// System directories that contain one subdirectory of TLS certificates per registry.
 const CERTIFICATE_DIRS: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];

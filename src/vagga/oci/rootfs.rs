@@ -5,14 +5,14 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use sha2::{Digest as _, Sha256};
+use sys::path::ConfinedRootDir;
 
 use super::{LocalOciImage, OciDigest, OciLayerFile};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::archive::{
+use crate::archive::{
     decompress, decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
     OciLayerWhiteouts, UnpackedFileOwnership,
 };
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// Statistics about an unpacked image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -58,7 +58,7 @@ fn unpack_layer(
     root: &ConfinedRootDir,
     (owners, limit): (UnpackedFileOwnership, u64),
     n: usize,
-) -> Result<crate::vagga::archive::ArchiveUnpackSummary, VaggaError> {
+) -> Result<crate::archive::ArchiveUnpackSummary, VaggaError> {
     let options = ArchiveUnpackOptions {
         owners,
         is_layer: true,

@@ -13,12 +13,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use common::container::dev::GENERATED_FILES_DIR;
+use common::container::{BindMountSource, MountOperation};
 use nix::fcntl::OFlag;
+use sys::path::ConfinedRootDir;
 
 use super::{bind, dir, path, read};
-use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::{BindMountSource, MountOperation};
-use crate::sys::path::ConfinedRootDir;
 
 /// Path of the alternates file within an object directory.
 const ALTERNATES_FILE: &str = "info/alternates";
@@ -146,8 +146,9 @@ fn read_alternates(objects: &Path) -> Vec<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn alternates_are_followed_unless_a_container_could_have_written_them() {
@@ -177,7 +178,7 @@ mod tests {
         std::thread::sleep(Duration::from_millis(20));
         fs::create_dir(tree.join(".vagga")).unwrap();
         if fs::metadata(tree.join(".vagga")).unwrap().created().is_err() {
-            return crate::skip::skip("the file system does not record creation times");
+            return sys::testing::skip("the file system does not record creation times");
         }
         let alternates = GitAlternates::detect(&tree.join(".git"), &tree).unwrap();
         let has_list: Vec<bool> = alternates.0.iter().map(|store| store.has_alternates).collect();

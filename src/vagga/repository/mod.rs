@@ -15,12 +15,12 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use common::container::dev::GENERATED_FILES_DIR;
+use common::container::plan::FileOwnerOverride;
+use common::container::{BindMountSource, MountOperation};
 use nix::fcntl::OFlag;
+use sys::path::ConfinedRootDir;
 
-use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{BindMountSource, MountOperation};
-use crate::sys::path::ConfinedRootDir;
 use alternates::GitAlternates;
 
 /// The project's mount point inside a container.
@@ -240,8 +240,9 @@ fn bind(source: BindMountSource, target: &Path, write: bool) -> MountOperation {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     /// Creates a repository in `dir` under a temporary directory, and a project `tree` whose `.git` file
     /// points to `git_dir`.

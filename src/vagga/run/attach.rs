@@ -3,16 +3,17 @@
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, BorrowedFd};
 
+use common::cli::output::print_colored;
+use sys::poll::{self, SignalReceiver};
+
 use super::keep_running::{check_start, last_lines};
 use super::setup::registry::RegisteredServiceGroup;
 use super::supervision::control::{self, ServiceGroupControlRequest};
 use super::supervision::line_prefix::ServiceLinePrefixer;
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::UpOptions;
-use crate::cli::output::print_colored;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::vagga::config::ServiceGroupConfig;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::config::ServiceGroupConfig;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 const ACTION: &str = "wait for the output of the services";
 const STOP_SIGNALS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGHUP];
@@ -167,7 +168,7 @@ impl AttachedServices<'_> {
             .iter()
             .filter(|status| decisive.contains(&status.name) && status.pid.is_none());
         if let Some(first) = exited.max_by_key(|status| status.exit_code) {
-            crate::report!("vagga: {}: {}", first.name, first.state);
+            common::report!("vagga: {}: {}", first.name, first.state);
             let name = self.options.exit_code_from.as_ref().unwrap_or(&first.name);
             let stopped = self
                 .group
@@ -190,7 +191,7 @@ impl AttachedServices<'_> {
     /// Stops the services, or the whole group if no other service is running.
     fn stop(&self) -> Result<(), VaggaError> {
         let Self { group, services, .. } = self;
-        crate::report!("vagga: stopping {}", services.join(", "));
+        common::report!("vagga: stopping {}", services.join(", "));
         if group
             .service_statuses()?
             .iter()

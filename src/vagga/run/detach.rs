@@ -7,11 +7,12 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::AsFd;
 
+use common::cli::output::print_stderr_colored;
+use sys::descriptors;
+use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+
 use super::supervision::control_socket::ServiceGroupControlSocket;
-use crate::cli::output::print_stderr_colored;
-use crate::sys::descriptors;
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
 
 /// Ends the supervisor's messages. Network helpers inherit the pipe, so it may never reach the end of file.
 const SETUP_DONE: u8 = 0;
@@ -32,7 +33,7 @@ pub fn spawn(supervise: impl FnOnce() -> Result<u8, VaggaError>) -> Result<Optio
             .with_action(ACTION)
             .and_then(|()| supervise())
             .unwrap_or_else(|failure| {
-                crate::report!("vagga: {}", failure.report());
+                common::report!("vagga: {}", failure.report());
                 failure.exit
             });
         process::exit_now(code.into())

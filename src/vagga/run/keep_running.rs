@@ -16,10 +16,10 @@ use super::supervision::control::{
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::supervision::supervise::require_services;
 use super::{detach, outdated_volumes, run_with_control_socket, sharing, UserCommandArguments};
-use crate::vagga::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::storage::ProjectStorage;
+use crate::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
+use crate::failure::{exit, VaggaError};
+use crate::options::VaggaGlobalOptions;
+use crate::storage::ProjectStorage;
 
 /// Number of output lines shown for a service that failed to start.
 const FAILURE_LOG_LINES: usize = 10;
@@ -117,7 +117,7 @@ pub fn run(
     if running.is_none() {
         desired.renew_volumes()?;
     } else if !args.detach {
-        crate::report!(
+        common::report!(
             "vagga: {name:?} is already running; attaching to {}",
             services.join(", ")
         );
@@ -175,7 +175,7 @@ fn start_detached(
             .filter(|name| previous_pid(name).is_none()),
     );
     if !stopped.is_empty() {
-        crate::report!("vagga: starting {}", stopped.join(", "));
+        common::report!("vagga: starting {}", stopped.join(", "));
     }
     let request = ServiceGroupControlRequest::Start {
         services: services.to_vec(),
@@ -191,9 +191,9 @@ fn start_detached(
             .zip(status.pid)
             .is_some_and(|(old, new)| old != new)
         {
-            crate::report!("vagga: restarted {}", status.name);
+            common::report!("vagga: restarted {}", status.name);
         }
-        crate::report!("vagga: {}: {}", status.name, status.state);
+        common::report!("vagga: {}: {}", status.name, status.state);
     }
     Ok(0)
 }
@@ -236,7 +236,7 @@ fn stop_outdated_group(
             "stop the group with `vagga _stop {name}`, and start it again"
         )));
     }
-    crate::report!("vagga: {reason}; restarting the group");
+    common::report!("vagga: {reason}; restarting the group");
     let statuses = group.service_statuses()?;
     group.call(&ServiceGroupControlRequest::End)?;
     Ok(statuses
@@ -279,7 +279,7 @@ pub(super) fn check_start(
         .filter(|status| response.failed.contains(&status.name))
     {
         for line in last_lines(group, vec![status.name.clone()], FAILURE_LOG_LINES)? {
-            crate::report!("{} | {}", line.child, line.text);
+            common::report!("{} | {}", line.child, line.text);
         }
         problems.push(format!("{}: {}", status.name, status.state));
     }

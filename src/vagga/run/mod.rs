@@ -24,17 +24,16 @@ pub mod watch;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use crate::cli::output::print_colored;
+use common::cli::output::print_colored;
 
-use super::config::command::{
+use crate::config::command::{
     CommandScriptOrArgv, CommonCommandOptions, ContainerCommandConfig, Pid1Mode, RootfsWriteMode,
     ServiceRestartPolicy,
 };
-use super::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
-use super::failure::VaggaError;
-use super::options::VaggaGlobalOptions;
-use super::storage::ProjectStorage;
-
+use crate::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::options::VaggaGlobalOptions;
+use crate::storage::ProjectStorage;
 use planning::inotify;
 use planning::spec::{check_external_volumes, InvocationWideSettings};
 use setup::spawner::NetworkToJoin;

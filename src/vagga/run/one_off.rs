@@ -12,13 +12,13 @@ use super::setup::registry::RegisteredServiceGroup;
 use super::supervision::background::{request_network, PrerequisiteServices};
 use super::supervision::service_starter::ServiceGroupPlanner;
 use super::supervision::single;
-use crate::vagga::config::command::{CommonCommandOptions, RootfsWriteMode};
-use crate::vagga::config::{
+use crate::config::command::{CommonCommandOptions, RootfsWriteMode};
+use crate::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig, VaggaProject,
 };
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::storage::{base_group_name, ProjectStorage};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::options::VaggaGlobalOptions;
+use crate::storage::{base_group_name, ProjectStorage};
 
 /// A service and the group that defines it.
 pub struct ConfiguredService<'a> {

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use super::planning::image_volumes;
 use super::setup::storage_path::ConfinedStoragePath;
-use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig, VaggaProject, VaggaVolumeConfig};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::storage::volume_seed::{recorded_volumes, VolumeSeedRecord};
-use crate::vagga::storage::{AnonymousVolumeOwner, ContainerImage, ProjectStorage};
-use crate::vagga::{ids, sandbox};
+use crate::config::{ContainerCommandConfig, ServiceCommandConfig, VaggaProject, VaggaVolumeConfig};
+use crate::failure::VaggaError;
+use crate::storage::volume_seed::{recorded_volumes, VolumeSeedRecord};
+use crate::storage::{AnonymousVolumeOwner, ContainerImage, ProjectStorage};
+use crate::{ids, sandbox};
 
 /// Logs a warning for each outdated volume of `services`. A volume that cannot be checked is skipped.
 /// Fails only if a signal interrupts the check.

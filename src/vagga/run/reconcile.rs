@@ -9,12 +9,12 @@ use super::supervision::control::ServiceGroupControlRequest;
 use super::supervision::supervise::select_services;
 use super::supervision::update::GroupUpdate;
 use super::UserCommandArguments;
-use crate::vagga::clean;
-use crate::vagga::config::{ServiceGroupConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::network::gateway::NetworkGateway;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::storage::AnonymousVolumeOwner;
+use crate::clean;
+use crate::config::{ServiceGroupConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::network::gateway::NetworkGateway;
+use crate::options::VaggaGlobalOptions;
+use crate::storage::AnonymousVolumeOwner;
 
 /// The state that one `vagga GROUP` command requests.
 pub struct DesiredGroup<'a> {
@@ -94,7 +94,7 @@ impl DesiredGroup<'_> {
         }
         for status in group.service_statuses()? {
             if status.pid.is_some() && services.get(&status.name) == Some(&true) {
-                crate::report!("vagga: recreating {}", status.name);
+                common::report!("vagga: recreating {}", status.name);
             }
         }
         if self.args.up.renew_anonymous_volumes {
@@ -140,7 +140,7 @@ impl DesiredGroup<'_> {
             if status.is_unselected {
                 removed.push(name);
             } else if self.args.up.remove_orphans {
-                crate::report!("vagga: removing the orphan service {name}");
+                common::report!("vagga: removing the orphan service {name}");
                 group.call(&ServiceGroupControlRequest::Stop(name.clone()))?;
                 removed.push(name);
             } else {

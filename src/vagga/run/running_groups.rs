@@ -6,15 +6,16 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::Duration;
 
+use common::config::suggest;
+
 use super::planning::conflicts::ServiceGroupRecord;
 use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use super::supervision::control::{
     self, ServiceGroupControlRequest, ServiceGroupControlResponse, ServiceStatusResponse,
 };
-use crate::config::suggest;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::storage::ProjectStorage;
+use crate::config::VaggaProject;
+use crate::failure::VaggaError;
+use crate::storage::ProjectStorage;
 
 /// Time to wait for an exiting vagga process to release the lock on its file in the registry of running
 /// service groups.

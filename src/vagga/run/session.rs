@@ -6,13 +6,13 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use common::container::plan::FileOwnerOverride;
+use common::container::{BindMountSource, MountOperation};
 use serde_derive::{Deserialize, Serialize};
+use sys::path::ConfinedRootDir;
 
 use super::planning::spec::VaggaProcessSpec;
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{BindMountSource, MountOperation};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::program::EnvironmentVariableMap;
+use crate::program::EnvironmentVariableMap;
 
 const SESSION_DIR: &str = "/dev/.session";
 const SETTINGS_FILE: &str = "/dev/.session/command.json";

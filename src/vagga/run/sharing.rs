@@ -13,10 +13,10 @@ use super::supervision::background::{self, BackgroundServicesStartResult, Prereq
 use super::supervision::control_socket::ServiceGroupControlSocket;
 use super::supervision::supervise::select_services;
 use super::UserCommandArguments;
-use crate::vagga::config::{CommandScriptOrArgv, ServiceGroupConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
+use crate::config::{CommandScriptOrArgv, ServiceGroupConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::options::VaggaGlobalOptions;
+use crate::storage::{AnonymousVolumeOwner, ProjectStorage};
 
 /// Number of times to retry connecting to a registered service group, which may have just exited.
 const MAX_CONNECT_RETRIES: u32 = 25;

@@ -6,12 +6,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::time::{Duration, Instant};
 
+use sys::poll::{self, SignalReceiver};
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::tty;
+
 use super::namespaces_refused;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use crate::sys::tty;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::ids::ContainerIdMaps;
+use crate::failure::VaggaError;
+use crate::ids::ContainerIdMaps;
 
 /// Exit code of a child process whose setup failed.
 const EXIT_SETUP_FAILED: i32 = 124;
@@ -173,7 +174,7 @@ fn interruption(signal: i32) -> VaggaError {
     let code = u8::try_from(signal).unwrap_or_default();
     if tty::is_terminal(io::stderr().as_fd()) {
         // Finish the current terminal line, which holds the build's progress message or the echoed `^C`.
-        crate::report!("");
+        common::report!("");
     }
     let message = match signal {
         libc::SIGINT => "interrupted".to_string(),
@@ -205,7 +206,7 @@ fn child_main(ready: OwnedFd, work: impl FnOnce() -> u8) -> i32 {
         .and_then(|()| process::set_parent_death_signal(libc::SIGKILL))
         .and_then(|()| redirect_stdio());
     if let Err(e) = result {
-        crate::report!(
+        common::report!(
             "cannot set up vagga's worker process in its user namespace: {e}; run `vagga _doctor` \
              to check this host"
         );

@@ -6,7 +6,7 @@ pub mod restrictions;
 
 use std::io;
 
-use super::failure::VaggaError;
+use crate::failure::VaggaError;
 
 pub use child::{hold_termination_signals, is_interrupted, run, DEFAULT_GRACE_PERIOD};
 pub use hints::ContainerSetupStage;

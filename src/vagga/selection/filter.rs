@@ -1,6 +1,6 @@
 //! The configuration keys that select the files of a build step.
 
-use crate::config::keys::keys;
+use common::config::keys::keys;
 
 keys! {
     /// Selects the files that a step uses.

@@ -12,8 +12,7 @@ mod walk;
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
-
-use crate::sys::fs::{FileKind, FileStatMetadata};
+use sys::fs::{FileKind, FileStatMetadata};
 
 pub use dockerignore::DockerignoreFile;
 use dockerignore::DockerignoreMatcher;

@@ -181,12 +181,13 @@ proptest::proptest! {
 /// Walks a tree that is deep enough to exceed the limits on stack size, open descriptors and path length.
 #[test]
 fn very_deep_trees_are_walked() {
-    use crate::sys::at;
-    use crate::sys::path::ConfinedRootDir;
-    use nix::fcntl::OFlag;
     use std::ffi::OsStr;
     use std::os::fd::AsFd;
     use std::path::Path;
+
+    use nix::fcntl::OFlag;
+    use sys::at;
+    use sys::path::ConfinedRootDir;
 
     const DEPTH: usize = 5000;
     let dir = std::env::temp_dir().join(format!("vagga-deep-{}", std::process::id()));
@@ -223,5 +224,5 @@ fn very_deep_trees_are_walked() {
     };
     assert_eq!(count(&innermost), everything);
     assert_eq!(count(&rules(&["/none"])), (1, 0));
-    crate::sys::fs::remove_tree(&dir).unwrap();
+    sys::fs::remove_tree(&dir).unwrap();
 }

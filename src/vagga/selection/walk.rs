@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::vec;
 
 use nix::fcntl::OFlag;
+use sys::at;
+use sys::fs::{DirTraversalStack, FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
 
 use super::{is_transient, CompiledFileFilter};
-use crate::sys::at;
-use crate::sys::fs::{DirTraversalStack, FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
 
 /// Flags for opening a directory in order to list it.
 const OPEN_DIR_FLAGS: OFlag = OFlag::O_RDONLY.union(OFlag::O_DIRECTORY).union(OFlag::O_NOFOLLOW);

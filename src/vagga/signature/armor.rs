@@ -126,8 +126,9 @@ pub fn dearmor(bytes: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn message(text: &str) -> String {
         format!("{BEGIN_MESSAGE}\nHash: SHA256\n\n{text}\n{BEGIN_SIGNATURE}\n\nabcd\n=x\n{END_SIGNATURE}\n")

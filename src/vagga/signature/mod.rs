@@ -340,8 +340,9 @@ fn write(path: &Path, bytes: &[u8]) -> Result<(), SignatureVerifyError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn parses_missing_keys_from_sqv_output() {

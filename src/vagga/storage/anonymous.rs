@@ -100,8 +100,9 @@ pub fn base_group_name(group: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::BTreeSet;
+
+    use super::*;
 
     fn name(group: &str, service: &str, path: &str) -> String {
         AnonymousVolumeOwner::service(group, service).volume_name(Path::new(path))

@@ -81,10 +81,11 @@ fn link_in_cache(path: &Path) -> VaggaError {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
     use super::super::tests::{project, StorageTestDir};
     use super::*;
-    use crate::vagga::config::VaggaSettings;
-    use std::os::unix::fs::symlink;
+    use crate::config::VaggaSettings;
 
     #[test]
     fn rejects_symlinks_that_containers_could_have_created() {

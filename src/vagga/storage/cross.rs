@@ -6,9 +6,10 @@
 
 use std::path::{Path, PathBuf};
 
+use common::image::architecture;
+
 use super::{ensure_internal_dir, is_real_dir, ProjectStorage, VaggaError};
-use crate::image::architecture;
-use crate::vagga::platform::{self, CROSS_DIR_PREFIX};
+use crate::platform::{self, CROSS_DIR_PREFIX};
 
 /// Returns the existing directories for other architectures in a storage or cache directory.
 pub fn existing_dirs(parent: &Path) -> Vec<PathBuf> {

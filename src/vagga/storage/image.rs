@@ -6,8 +6,9 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
 
+use sys::fs::{lock, try_lock_file, FileLock};
+
 use super::{check_container_name, fail, is_real_dir, ProjectStorage, VaggaError};
-use crate::sys::fs::{lock, try_lock_file, FileLock};
 
 /// Name prefix of the images in `.roots` that have only metadata and layers. See `build::compaction`.
 pub const COMPACTED_PREFIX: &str = ".compacted.";
@@ -148,7 +149,7 @@ fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
 mod tests {
     use super::super::tests::{project, StorageTestDir};
     use super::*;
-    use crate::vagga::config::VaggaSettings;
+    use crate::config::VaggaSettings;
 
     fn image(s: &ProjectStorage, name: &str, short: &str) -> ContainerImage {
         let dir = s.image_dir(name, short);

@@ -143,9 +143,10 @@ pub(super) fn same_dir(a: &Path, b: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
     use super::super::tests::StorageTestDir;
     use super::*;
-    use std::os::unix::fs::symlink;
 
     #[test]
     fn directory_belongs_to_back_linked_project_while_in_use() {

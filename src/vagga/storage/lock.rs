@@ -4,9 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use common::cli::units;
+use sys::fs::{lock, lock_waiting, FileLock};
+
 use super::{fail, path_failure, ProjectStorage, VaggaError};
-use crate::cli::units;
-use crate::sys::fs::{lock, lock_waiting, FileLock};
 
 /// A wait for the build lock is reported to the user if it takes at least this long.
 const LONG_WAIT: Duration = Duration::from_secs(6);
@@ -31,7 +32,7 @@ impl ProjectStorage {
         }
         let start = Instant::now();
         let guard = lock_waiting(&path, || {
-            crate::report!(
+            common::report!(
                 "Another process is building this container ({}). Waiting...",
                 dir.display()
             );
@@ -39,7 +40,7 @@ impl ProjectStorage {
         .map_err(lock_error)?;
         let waited = start.elapsed();
         if waited >= LONG_WAIT {
-            crate::report!("Waited {} for the build lock.", units::seconds(waited.as_secs()));
+            common::report!("Waited {} for the build lock.", units::seconds(waited.as_secs()));
         }
         Ok(guard)
     }
@@ -62,7 +63,7 @@ pub fn archive_lock(dir: &Path) -> PathBuf {
 mod tests {
     use super::super::tests::{project, StorageTestDir};
     use super::*;
-    use crate::vagga::config::VaggaSettings;
+    use crate::config::VaggaSettings;
 
     #[test]
     fn second_build_fails_until_the_first_releases_the_lock() {

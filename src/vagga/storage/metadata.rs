@@ -7,11 +7,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use crate::sys::fs::{for_each_entry, read_small};
-use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::proc::boot_id;
-use crate::vagga::ids::{self, ContainerIdMaps};
+use sys::fs::{for_each_entry, read_small};
+use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
+use sys::path::ConfinedRootDir;
+use sys::proc::boot_id;
+
+use crate::ids::{self, ContainerIdMaps};
 
 /// Writes the files `uid_map` and `gid_map` into the image directory `dir`, in the format of
 /// `/proc/PID/uid_map`.
@@ -238,9 +239,10 @@ impl ImageVerification {
 
 #[cfg(test)]
 mod tests {
+    use sys::namespace::IdMapWriteMethod;
+
     use super::*;
-    use crate::sys::namespace::IdMapWriteMethod;
-    use crate::vagga::storage::tests::StorageTestDir;
+    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn both_maps_are_compared() {

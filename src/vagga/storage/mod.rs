@@ -33,8 +33,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use super::config::VaggaProject;
-use super::failure::VaggaError;
+use crate::config::VaggaProject;
+use crate::failure::VaggaError;
 
 /// The host directories in which vagga stores a project's images, volumes and caches.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -240,10 +240,11 @@ fn fail(message: String) -> VaggaError {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::*;
-    use crate::vagga::config::{ProjectConfig, VaggaSettings};
-    use crate::vagga::failure::exit;
     use std::os::unix::fs::symlink;
+
+    use super::*;
+    use crate::config::{ProjectConfig, VaggaSettings};
+    use crate::failure::exit;
 
     /// A temporary directory that is removed at the end of the test.
     pub(crate) struct StorageTestDir(pub PathBuf);

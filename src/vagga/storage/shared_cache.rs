@@ -10,7 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::{marker_files, ProjectStorage};
-use crate::vagga::config::VaggaSettings;
+use crate::config::VaggaSettings;
 
 /// Returns the path of the shared cache, which may not exist yet: `$XDG_CACHE_HOME/vagga`, or else
 /// `~/.cache/vagga`.
@@ -70,9 +70,10 @@ fn create_private_dir(dir: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::super::tests::{project, StorageTestDir};
     use super::*;
-    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn shared_cache_must_be_private_to_the_user() {

@@ -6,10 +6,11 @@ use std::io;
 use std::os::unix::fs::{symlink, DirBuilderExt};
 use std::path::{Path, PathBuf};
 
+use sys::fs::{lock, replace_symlink};
+
 use super::link::{self, read_link, same_dir, StorageDirOwnership};
 use super::{fail, VaggaError};
-use crate::sys::fs::{lock, replace_symlink};
-use crate::vagga::config::VaggaProject;
+use crate::config::VaggaProject;
 
 /// Highest numeric suffix that is tried when naming a project's storage directory. A suffix is needed if a
 /// directory with the project's name already exists.
@@ -235,7 +236,7 @@ mod tests {
     use super::super::tests::{project, StorageTestDir};
     use super::super::ProjectStorage;
     use super::*;
-    use crate::vagga::config::VaggaSettings;
+    use crate::config::VaggaSettings;
 
     fn with_storage(t: &StorageTestDir, var: Option<&str>) -> VaggaProject {
         let dir = t.0.join("S");

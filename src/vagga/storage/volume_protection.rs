@@ -3,10 +3,11 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use super::ProjectStorage;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::{SetupStep, VaggaProject};
+use crate::config::{SetupStep, VaggaProject};
 
 /// An empty repository among the volumes. `git clean` skips a directory that has one, unless it gets `-f` twice.
 pub const GIT_MARKER: &str = ".git";

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use sys::fs::{for_each_entry, FileKind};
+use sys::path::ConfinedRootDir;
+use sys::random;
 
 use super::ContainerImage;
-use crate::sys::fs::{for_each_entry, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::random;
-use crate::vagga::fetch::digest::sha256_of_open;
+use crate::fetch::digest::sha256_of_open;
 
 const SUFFIX: &str = ".seed";
 const MAX_RECORD_BYTES: u64 = 16 << 10;

@@ -18,19 +18,19 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::{lock, FileLock};
+use sys::path::ConfinedRootDir;
+use sys::proc::boot_id;
 
 use super::export_sync::{self, ExportedDirFingerprints};
 use super::image_split::SplitImage;
 use super::times;
-use crate::sys::fs::{lock, FileLock};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::proc::boot_id;
-use crate::vagga::build::spare::{images_and_spares, EXPORT_PREFIX};
-use crate::vagga::config::version::CURRENT_VERSION;
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::layers::BuildLayerFingerprint;
-use crate::vagga::storage::lock::lock_path;
-use crate::vagga::storage::{is_real_dir, metadata, ContainerImage, ProjectStorage};
+use crate::build::spare::{images_and_spares, EXPORT_PREFIX};
+use crate::config::version::CURRENT_VERSION;
+use crate::ids::ContainerIdMaps;
+use crate::layers::BuildLayerFingerprint;
+use crate::storage::lock::lock_path;
+use crate::storage::{is_real_dir, metadata, ContainerImage, ProjectStorage};
 
 const ROOT_DIR: &str = "root";
 const KEY_FILE: &str = "key";

@@ -11,14 +11,15 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use super::image_split::{roots, ExportedLayer};
-use super::times;
-use crate::sys::fs::{
+use sys::fs::{
     copy_selected, read_xattrs, CopyFilterDecision, DirTreeCopyOptions, FileCopyMethod, FileKind,
     FileStatMetadata,
 };
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::layers::{merged_entries, merged_subdir};
+use sys::path::ConfinedRootDir;
+
+use super::image_split::{roots, ExportedLayer};
+use super::times;
+use crate::layers::{merged_entries, merged_subdir};
 
 /// The fingerprints of all directories of an image.
 pub type ExportedDirFingerprints = BTreeSet<u64>;

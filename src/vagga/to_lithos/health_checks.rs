@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use super::processes::LithosExportableCommand;
 use super::translate::{escape_variable_syntax, parse_address, ExportedProcessKind, ProcessExportedToLithos};
-use crate::vagga::config::command::{
-    ContainerCommandConfig, ServiceHealthcheckConfig, ServiceReadinessCheck,
-};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::run::planning::service_defaults;
-use crate::vagga::run::supervision::healthcheck::HealthcheckSchedule;
-use crate::vagga::storage::ContainerImage;
-use crate::vagga::yaml::GeneratedYamlValue;
+use crate::config::command::{ContainerCommandConfig, ServiceHealthcheckConfig, ServiceReadinessCheck};
+use crate::failure::VaggaError;
+use crate::run::planning::service_defaults;
+use crate::run::supervision::healthcheck::HealthcheckSchedule;
+use crate::storage::ContainerImage;
+use crate::yaml::GeneratedYamlValue;
 
 type LithosCheckKey = (&'static str, GeneratedYamlValue);
 
@@ -108,7 +106,7 @@ fn port(address: &Option<String>) -> Option<u16> {
 }
 
 pub fn seconds(duration: Duration) -> GeneratedYamlValue {
-    GeneratedYamlValue::number(crate::sys::time::millis(duration).div_ceil(1000))
+    GeneratedYamlValue::number(sys::time::millis(duration).div_ceil(1000))
 }
 
 fn condition(tcp: &Option<String>, http: &Option<String>, argv: &[String]) -> Option<LithosCheckKey> {

@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
+use sys::fs::{copy_selected, for_each_entry, CopyFilterDecision, FileCopyMethod, FileKind};
+use sys::path::ConfinedRootDir;
+
 use super::export_sync::copy_options;
-use crate::sys::fs::{copy_selected, for_each_entry, CopyFilterDecision, FileCopyMethod, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::reproducibility::pyc_source_path;
-use crate::vagga::layers::{self, image_layers, BuildLayerCache, BuildLayerFingerprint, BuildLayerId};
-use crate::vagga::storage::ContainerImage;
+use crate::build::reproducibility::pyc_source_path;
+use crate::layers::{self, image_layers, BuildLayerCache, BuildLayerFingerprint, BuildLayerId};
+use crate::storage::ContainerImage;
 
 /// Every deployment copies and hashes the top layers, so their total size is limited.
 const MAX_TOP_ENTRIES: u64 = 10_000;

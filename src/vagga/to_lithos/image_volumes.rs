@@ -8,17 +8,16 @@
 use std::io;
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::processes::LithosExportableCommand;
 use super::volume_init;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::volume::PersistentVolumeOptions;
-use crate::vagga::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig,
-};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::run::planning::image_volumes;
-use crate::vagga::storage::ContainerImage;
+use crate::config::volume::PersistentVolumeOptions;
+use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::run::planning::image_volumes;
+use crate::storage::ContainerImage;
 
 /// Paths at which every process exported to lithos has a tmpfs.
 const TEMPORARY_DIRS: [&str; 2] = ["/tmp", "/run"];

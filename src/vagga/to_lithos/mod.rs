@@ -12,7 +12,7 @@
 //! DIR/.gitignore …          ignore files for tools that scan the project
 //! ```
 //!
-//! `ID` is a hash of the image's content (see [`crate::image::description`]). The image includes the process
+//! `ID` is a hash of the image's content (see [`common::image::description`]). The image includes the process
 //! configurations, so changing a program argument produces a new image name, and lithos starts the new image.
 //! The same content always gets the same name.
 //!
@@ -45,28 +45,28 @@ pub use processes::{is_test_name, LithosExportableCommand};
 pub use translate::ExportedProcessKind;
 pub use volume_init::{persistent_volumes, shell_quote};
 
+use common::image::scan::describe;
+use sys::fs::{copy_tree, remove_tree, FileCopyMethod};
+use sys::namespace::UserNamespaceIdMap;
+use sys::path::ConfinedRootDir;
+use sys::process::{self, ChildWaitStatus};
+
+use crate::build;
+use crate::config::command::ContainerCommandConfig;
+use crate::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::ids::{self, ContainerIdMaps};
+use crate::options::ContainerRebuildPolicy;
+use crate::program::ProgramInvocation;
+use crate::run::planning::environ::DEFAULT_PATH;
+use crate::run::planning::environ_file;
+use crate::run::planning::image_command;
+use crate::sandbox;
+use crate::storage::{metadata, ContainerImage, ProjectStorage};
 use translate::{
     container_file_path, processes_file, translate, GeneratedLithosConfig, LithosExportContainer,
     ProcessExportedToLithos, CONFIG_DIR,
 };
-
-use super::build;
-use super::config::command::ContainerCommandConfig;
-use super::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject};
-use super::failure::VaggaError;
-use super::ids::{self, ContainerIdMaps};
-use super::options::ContainerRebuildPolicy;
-use super::program::ProgramInvocation;
-use super::run::planning::environ::DEFAULT_PATH;
-use super::run::planning::environ_file;
-use super::run::planning::image_command;
-use super::sandbox;
-use super::storage::{metadata, ContainerImage, ProjectStorage};
-use crate::image::scan::describe;
-use crate::sys::fs::{copy_tree, remove_tree, FileCopyMethod};
-use crate::sys::namespace::UserNamespaceIdMap;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitStatus};
 
 /// Maximum size of an `environ-file`.
 const MAX_ENVIRON_FILE_BYTES: u64 = 1 << 20;
@@ -362,7 +362,7 @@ impl LithosExportWriter<'_> {
                 .map_err(|e| path_error(dir, &e))
         });
         if result.is_err() {
-            let _ = super::clean::remove_trees(std::slice::from_ref(&staging));
+            let _ = crate::clean::remove_trees(std::slice::from_ref(&staging));
             let _ = remove_tree(&staging);
         }
         result
@@ -425,7 +425,7 @@ impl LithosExportWriter<'_> {
             match work().and_then(|id| write.write_all(id.as_bytes())) {
                 Ok(()) => 0,
                 Err(e) => {
-                    crate::report!("{}: {e}", target.display());
+                    common::report!("{}: {e}", target.display());
                     1
                 }
             }

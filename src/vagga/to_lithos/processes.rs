@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 
 use super::fail;
 use super::translate::ExportedProcessKind;
-use crate::vagga::config::command::{
+use crate::config::command::{
     ContainerCommandConfig, RootfsWriteMode, ServiceGroupConfig, ServiceGroupStopMode, ServiceRestartPolicy,
 };
-use crate::vagga::config::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::storage::AnonymousVolumeOwner;
+use crate::config::{CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig};
+use crate::failure::VaggaError;
+use crate::storage::AnonymousVolumeOwner;
 
 /// Maximum length of a process name that lithos accepts.
 const MAX_PROCESS_NAME_BYTES: usize = 100;

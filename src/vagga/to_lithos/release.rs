@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use super::export_cache::CachedImageExport;
 use super::image_split::SplitImage;
 pub use super::release_files::ExportedProjectFileSelection;
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use super::release_files::ReleaseImageFiles;
 use super::release_mounts::{enclosing_mount, ReleaseMount};
 use super::release_settings::ReleaseSettings;
@@ -18,14 +21,12 @@ use super::{
     fail, path_error, process_with_init_commands, resolve_argv, times, LithosExportWriter,
     LithosExportableCommand,
 };
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::command::ContainerCommandConfig;
-use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::run::planning::{image_command, image_volumes};
-use crate::vagga::storage::ContainerImage;
+use crate::config::command::ContainerCommandConfig;
+use crate::config::{VaggaContainerConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::ids::{self, ContainerIdMaps};
+use crate::run::planning::{image_command, image_volumes};
+use crate::storage::ContainerImage;
 
 /// lithos hides this directory, so it cannot collide with the `/config` that many images use as a volume.
 const CONTAINER_FILES_DIR: &str = "/.lithos/config";

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sys::fs::{copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind};
+use sys::path::ConfinedRootDir;
+
 use super::image_split::SplitImage;
 use super::release::ReleaseExportProcess;
 use super::release_mounts::{enclosing_mount, FileOwner, ReleaseMount};
-use crate::sys::fs::{copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::step::files::copy::FIXED_TIME;
-use crate::vagga::config::command::RootfsWriteMode;
+use crate::build::step::files::copy::FIXED_TIME;
+use crate::config::command::RootfsWriteMode;
 
 /// The project files that may be copied into images. All paths are relative to the project directory.
 pub struct ExportedProjectFileSelection {

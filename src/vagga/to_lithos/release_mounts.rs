@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::translate::escape_variable_syntax;
-use crate::vagga::config::{ContainerCommandConfig, VaggaVolumeConfig};
-use crate::vagga::secret_reference;
-use crate::vagga::yaml::GeneratedYamlValue;
+use crate::config::{ContainerCommandConfig, VaggaVolumeConfig};
+use crate::secret_reference;
+use crate::yaml::GeneratedYamlValue;
 
 /// lithos hides `/.lithos`, so a service sees only the project files that it mounts.
 const PROJECT_COPIES_DIR: &str = "/.lithos/project";

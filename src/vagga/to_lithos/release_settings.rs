@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use super::release_mounts::ReleaseMounts;
 use super::translate::escape_variable_syntax;
-use crate::vagga::config::command::{ContainerCommandConfig, Pid1Mode};
-use crate::vagga::yaml::GeneratedYamlValue;
+use crate::config::command::{ContainerCommandConfig, Pid1Mode};
+use crate::yaml::GeneratedYamlValue;
 
 /// An instance leaves its crash loop after about three such delays. The scheduler allows 30 seconds for that after
 /// the outage of a database.

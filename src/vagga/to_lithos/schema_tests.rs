@@ -3,17 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::config::keys::HasConfigSchema;
+use common::config::{load_text, ConfigValueSchema};
+use sys::namespace::{IdMapWriteMethod, UserNamespaceIdMap};
+
 use super::processes;
 use super::translate::{
     translate, ExportedProcessKind as ConfiguredProcessKind, GeneratedLithosConfig, LithosExportContainer,
     ProcessExportedToLithos,
 };
-use crate::config::keys::HasConfigSchema;
-use crate::config::{load_text, ConfigValueSchema};
-use crate::sys::namespace::{IdMapWriteMethod, UserNamespaceIdMap};
-use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, VaggaContainerConfig};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::program::ProgramInvocation;
+use crate::config::{ProjectCommandConfig, ProjectConfig, VaggaContainerConfig};
+use crate::ids::ContainerIdMaps;
+use crate::program::ProgramInvocation;
 
 /// The effect of a `vagga.yaml` key on the lithos export.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,12 +10,13 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use crate::image::digest::{self, IndexHashAlgorithm};
-use crate::image::index::BLOCK_SIZE_BYTES;
-use crate::sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::reproducibility::{self, is_copy_time, DOCKERFILE_COPY_TIME};
-use crate::vagga::build::step::files::copy::FIXED_TIME;
+use common::image::digest::{self, IndexHashAlgorithm};
+use common::image::index::BLOCK_SIZE_BYTES;
+use sys::fs::{DirWalkEntry, DirWalkEvent, FileKind, FileTimestamp};
+use sys::path::ConfinedRootDir;
+
+use crate::build::reproducibility::{self, is_copy_time, DOCKERFILE_COPY_TIME};
+use crate::build::step::files::copy::FIXED_TIME;
 
 /// Replaces the fixed modification times that vagga gives to the files of an image. Each new time is derived
 /// from a hash of the file's content. It lies between `epoch` and about six months before `epoch`. Times after
@@ -65,9 +66,10 @@ fn content_based_time(visit: &DirWalkEntry<'_>, epoch: i64) -> io::Result<FileTi
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
     use std::fs;
+
+    use super::*;
+    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn changed_file_of_the_same_size_gets_a_different_mtime() {

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::volume_init::{shell_quote, SHELL};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::command::ContainerCommandConfig;
-use crate::vagga::config::{VaggaContainerConfig, VaggaVolumeConfig};
+use crate::config::command::ContainerCommandConfig;
+use crate::config::{VaggaContainerConfig, VaggaVolumeConfig};
 
 const MKDIR: &str = "/bin/mkdir";
 

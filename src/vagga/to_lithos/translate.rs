@@ -8,18 +8,19 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
+
 use super::release_mounts::{persistent_keys, FileOwner, ReleaseMount};
 use super::release_settings::ReleaseSettings;
 use super::{health_checks, tmpfs, volume_init};
-use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
-use crate::vagga::config::command::{
+use crate::config::command::{
     CommonCommandOptions, ContainerCommandConfig, Pid1Mode, RootfsWriteMode, ServiceGroupConfig,
     ServiceGroupStopMode, ServiceRestartPolicy,
 };
-use crate::vagga::config::{VaggaContainerConfig, VaggaVolumeConfig};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::secret_reference;
-use crate::vagga::yaml::{render_compact_document, GeneratedYamlValue};
+use crate::config::{VaggaContainerConfig, VaggaVolumeConfig};
+use crate::ids::ContainerIdMaps;
+use crate::secret_reference;
+use crate::yaml::{render_compact_document, GeneratedYamlValue};
 
 /// Directory inside the image that holds the process configuration files.
 pub const CONFIG_DIR: &str = "/config";

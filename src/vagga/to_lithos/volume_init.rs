@@ -6,10 +6,11 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::command::ContainerCommandConfig;
-use crate::vagga::config::volume::PersistentVolumeOptions;
-use crate::vagga::config::{
+use sys::path::ConfinedRootDir;
+
+use crate::config::command::ContainerCommandConfig;
+use crate::config::volume::PersistentVolumeOptions;
+use crate::config::{
     references, CommandScriptOrArgv, ProjectCommandConfig, ProjectConfig, VaggaContainerConfig,
     VaggaVolumeConfig,
 };
@@ -109,9 +110,10 @@ pub fn shell_quote(word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs;
     use std::process::Command;
+
+    use super::*;
 
     #[test]
     fn init_command_runs_once_before_the_program() {

@@ -10,13 +10,14 @@ use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
+use sys::tty;
+
 use super::record::{self, ContainerVersionRecords, RecordedContainerHashes};
 use super::stamp::BuildInputMetadataFingerprint;
 use super::{ContainerVersionHash, ContainerVersionHasher, VersionHashError, VersionHashInputSink};
-use crate::sys::tty;
-use crate::vagga::config::{SetupStep, VaggaProject};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::storage::ProjectStorage;
+use crate::config::{SetupStep, VaggaProject};
+use crate::ids::ContainerIdMaps;
+use crate::storage::ProjectStorage;
 
 /// Maximum total size of the cached version hash input, which consists of serialized build steps and file
 /// contents.
@@ -222,7 +223,7 @@ impl VersionHashCache {
         if !self.silent.get() && since.elapsed() > PROGRESS_MESSAGE_DELAY {
             self.silent.set(true);
             if tty::is_terminal(io::stderr().as_fd()) {
-                crate::report!("Hashing the files that the containers depend on...");
+                common::report!("Hashing the files that the containers depend on...");
             }
         }
     }
@@ -282,15 +283,17 @@ impl EncodedBuildSteps {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use common::config::document::YamlDocument;
+    use common::config::keys::HasConfigSchema;
+
     use super::super::fixture::{container, VersionTestProject};
     use super::super::{encode_container, VersionHashByteCollector};
     use super::*;
-    use crate::config::document::YamlDocument;
-    use crate::config::keys::HasConfigSchema;
-    use crate::vagga::build::step::{
+    use crate::build::step::{
         BaseContainerStep, CopyFromContainerStep, CopyStep, DependsStep, SetupStep, TarStep,
     };
-    use std::path::Path;
 
     fn step<T: HasConfigSchema + serde::de::DeserializeOwned>(text: &str) -> T {
         YamlDocument::parse("t", text).decode(&T::KIND).unwrap()
@@ -356,7 +359,7 @@ mod tests {
         };
         f.write("Dockerfile", &(0..18).map(stage).collect::<String>());
         f.write("a", "first");
-        crate::vagga::config::dockerfile_expansion::expand_all(&mut f.project.config, &f.project.root);
+        crate::config::dockerfile_expansion::expand_all(&mut f.project.config, &f.project.root);
         let memory = VersionHashCache::silent();
         let stages = f.project.config.containers.keys();
         let inlined = stages.filter(|name| !memory.is_too_large_to_inline(&f.project, name));

@@ -9,20 +9,20 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use common::config::document::symlink_escape_message;
 use serde_json::Value;
+use sys::at;
+use sys::fs::FileStatMetadata;
+use sys::path::{is_escape_error, ConfinedRootDir};
 
 use super::cache::{EncodedBuildSteps, VersionHashCache};
 use super::stamp::InputFileMtimeCollector;
 use super::{ContainerVersionHasher, VersionHashError, VersionHashInputSink};
-use crate::config::document::symlink_escape_message;
-use crate::sys::at;
-use crate::sys::fs::FileStatMetadata;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::build::step::SetupStep;
-use crate::vagga::config::{ConfiguredIdRange, VaggaContainerConfig, VaggaProject};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::storage::metadata::ImageFlag;
-use crate::vagga::storage::ProjectStorage;
+use crate::build::step::SetupStep;
+use crate::config::{ConfiguredIdRange, VaggaContainerConfig, VaggaProject};
+use crate::ids::ContainerIdMaps;
+use crate::storage::metadata::ImageFlag;
+use crate::storage::ProjectStorage;
 
 /// Size of the read buffer for hashing files.
 const READ_BUFFER_BYTES: usize = 256 * 1024;

@@ -4,11 +4,12 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+
 use super::*;
-use crate::sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
-use crate::vagga::config::range::default_ranges;
-use crate::vagga::config::{ProjectConfig, SetupStep, VaggaContainerConfig, VaggaSettings};
-use crate::vagga::storage::tests::StorageTestDir;
+use crate::config::range::default_ranges;
+use crate::config::{ProjectConfig, SetupStep, VaggaContainerConfig, VaggaSettings};
+use crate::storage::tests::StorageTestDir;
 
 /// Returns ID maps that map the owner of `dir` to root in the container.
 pub(crate) fn owner_as_root_maps(dir: &Path) -> ContainerIdMaps {
@@ -99,6 +100,6 @@ pub(super) fn container(setup: Vec<SetupStep>) -> VaggaContainerConfig {
         setup,
         uids: default_ranges(),
         gids: default_ranges(),
-        ..crate::vagga::config::samples::container()
+        ..crate::config::samples::container()
     }
 }

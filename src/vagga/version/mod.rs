@@ -25,14 +25,14 @@ mod vector_tests;
 use std::fmt;
 use std::io;
 
+use common::cli::output::print_raw;
 use rustc_serialize::hex::ToHex;
 
-use super::config::{SetupStep, VaggaContainerConfig, VaggaProject};
-use super::failure::{exit, VaggaError};
-use super::ids::ContainerIdMaps;
-use super::storage::ProjectStorage;
-use crate::cli::output::print_raw;
-use crate::vagga::platform;
+use crate::config::{SetupStep, VaggaContainerConfig, VaggaProject};
+use crate::failure::{exit, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::platform;
+use crate::storage::ProjectStorage;
 
 pub use cache::VersionHashCache;
 pub use encode::{parse_json, strip_work_prefix, VersionHashInputEncoder};
@@ -57,7 +57,7 @@ impl ContainerVersionHash {
 
     /// Returns a random version hash, for an image that does not correspond to any configuration.
     pub fn random() -> io::Result<ContainerVersionHash> {
-        crate::sys::random::bytes().map(ContainerVersionHash)
+        sys::random::bytes().map(ContainerVersionHash)
     }
 
     /// Returns the first 8 hex digits, as used in the name of the image directory.

@@ -10,10 +10,10 @@ use serde_json::Value;
 
 use super::fixture::{owner_as_root_maps, storage_in};
 use super::*;
-use crate::vagga::config;
+use crate::config;
 
 fn corpus() -> Option<PathBuf> {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared");
+    let default = || sys::testing::repository_root().join("../shared");
     let shared = std::env::var_os("SHARED_DIR").map_or_else(default, PathBuf::from);
     Some(shared.join("corpus")).filter(|dir| dir.join("oracle.json").exists())
 }
@@ -38,7 +38,7 @@ fn actual_result(dir: &Path, container: &str) -> Value {
 #[test]
 fn hashes_match_the_original_vagga() {
     let Some(corpus) = corpus() else {
-        return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
+        return sys::testing::skip("needs the corpus in $SHARED_DIR/corpus");
     };
     let text = std::fs::read_to_string(corpus.join("oracle.json")).unwrap();
     let oracle: serde_json::Map<String, Value> = serde_json::from_str(&text).unwrap();

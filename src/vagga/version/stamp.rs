@@ -7,11 +7,12 @@
 
 use std::cell::Cell;
 
+use sys::fs::{FileStatMetadata, FileTimestamp};
+
 use super::{ContainerVersionHasher, VersionHashCache, VersionHashError, VersionHashInputEncoder};
-use crate::sys::fs::{FileStatMetadata, FileTimestamp};
-use crate::vagga::config::VaggaProject;
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::storage::ProjectStorage;
+use crate::config::VaggaProject;
+use crate::ids::ContainerIdMaps;
+use crate::storage::ProjectStorage;
 
 /// A fingerprint of a container's build steps and the metadata of its input files.
 #[derive(Clone)]

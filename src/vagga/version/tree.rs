@@ -3,10 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sys::fs::{FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
+
 use super::{VersionHashError, VersionHashInputEncoder};
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::selection::{walk, CompiledFileFilter, FilteredDirWalkError};
+use crate::selection::{walk, CompiledFileFilter, FilteredDirWalkError};
 
 impl From<FilteredDirWalkError> for VersionHashError {
     fn from(e: FilteredDirWalkError) -> VersionHashError {

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use super::fixture::{container, VersionTestProject};
 use super::*;
-use crate::vagga::build::step::*;
-use crate::vagga::config::ConfiguredIdRange;
-use crate::vagga::selection::BuildStepFileFilter;
+use crate::build::step::*;
+use crate::config::ConfiguredIdRange;
+use crate::selection::BuildStepFileFilter;
 
 const SAMPLE_SHA256: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 

@@ -269,8 +269,9 @@ fn quoted(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use common::config::YamlDocument;
+
     use super::*;
-    use crate::config::YamlDocument;
 
     #[test]
     fn short_values_are_inline_and_long_values_are_blocks() {

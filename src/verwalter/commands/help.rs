@@ -1,7 +1,7 @@
 //! The output of `verwalter --help`, which groups the commands by task.
 
-use crate::cli::output::{self, stdout_error};
-use crate::cli::{help_section, CliProgramSpec};
+use common::cli::output::{self, stdout_error};
+use common::cli::{help_section, CliProgramSpec};
 
 const INTRODUCTION: &str = "Usage:
   verwalter COMMAND [OPTIONS]

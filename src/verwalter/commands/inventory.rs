@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::transport::destination::ssh_destination;
-use super::transport::ClusterConnection;
-use crate::config::keys::{keys, HasConfigSchema};
-use crate::secrets::{file, Ed25519PrivateKey};
+use common::config::keys::{keys, HasConfigSchema};
+use common::secrets::{file, Ed25519PrivateKey};
+
+use crate::transport::destination::ssh_destination;
+use crate::transport::ClusterConnection;
 
 pub const NODES_FILE: &str = "nodes.yaml";
 const DEFAULT_OWNER_KEY: &str = "~/.config/verwalter/owner";
@@ -51,7 +52,7 @@ impl ClusterInventory {
                 nodes: Vec::new(),
             });
         }
-        crate::config::load(&path, &ClusterInventory::KIND).map_err(|problems| problems.first_line())
+        common::config::load(&path, &ClusterInventory::KIND).map_err(|problems| problems.first_line())
     }
 
     /// Adds `node`, or updates the node of the same name.

@@ -1,52 +1,34 @@
-//! verwalter, the cluster scheduler. It elects a leader, runs the operator's scheduler on the leader, and
-//! applies the resulting schedule on every node.
+//! The commands of verwalter, and the entry point of its executable.
+//!
+//! To add a command, list it in `multicall` and give it a group in `help`.
 
-pub mod applications;
-pub mod apply;
-mod audit;
+mod app;
+mod cluster_directory;
 mod ctl;
-mod daemon;
-pub mod distribution;
-pub mod election;
-pub mod error_subject;
-pub mod events;
-pub mod exchange;
-pub mod facts;
+mod deploy;
 mod help;
-pub mod instances;
 mod inventory;
-pub mod logs;
-pub mod mesh;
 mod multicall;
+mod on_node;
 mod plan;
-mod port_check;
+mod prompt;
 mod provision;
-mod remote;
-pub mod render;
-pub mod roles;
-pub mod runtime;
-pub mod schedule;
-pub mod scheduler;
-mod secrets_key;
+mod render;
 mod simulate;
-#[cfg(test)]
-mod stored_format_tests;
-pub mod template;
-pub mod transport;
+mod transport;
 mod workstation;
 
 pub use multicall::main;
 
 /// Returns the name and the option tables of each program, for the reference documentation.
-#[cfg(any(test, feature = "internals"))]
 pub fn reference() -> Vec<(&'static str, String)> {
-    use crate::cli::reference::tables;
+    use common::cli::reference::tables;
     vec![
-        ("verwalter", tables(&daemon::flags::TOOL)),
+        ("verwalter", tables(&verwalter_node::daemon::flags::TOOL)),
         ("verwalter_ctl", tables(&ctl::flags::TOOL)),
         ("verwalter_setup", tables(&provision::setup::TOOL)),
-        ("verwalter_new", tables(&provision::new::TOOL)),
-        ("verwalter_prepare", tables(&provision::prepare::TOOL)),
+        ("verwalter_new", tables(&workstation::new::TOOL)),
+        ("verwalter_prepare", tables(&on_node::prepare::TOOL)),
         ("verwalter_alerts", tables(&workstation::node_programs::ALERTS)),
         ("verwalter_console", tables(&workstation::console::TOOL)),
         ("verwalter_maintenance", tables(&workstation::maintenance::TOOL)),
@@ -57,16 +39,13 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_clusters", tables(&workstation::clusters::TOOL)),
         ("verwalter_domains", tables(&workstation::domains::TOOL)),
         ("verwalter_keys", tables(&workstation::keys::TOOL)),
-        ("verwalter_app", tables(&applications::cli::TOOL)),
-        (
-            "verwalter_cluster_backup",
-            tables(&provision::cluster_backup::command::TOOL),
-        ),
-        ("verwalter_mesh", tables(&provision::mesh_command::TOOL)),
+        ("verwalter_app", tables(&app::TOOL)),
+        ("verwalter_cluster_backup", tables(&on_node::cluster_backup::TOOL)),
+        ("verwalter_mesh", tables(&on_node::mesh_command::TOOL)),
         ("verwalter_nodes_exclude", tables(&provision::quorum::TOOL)),
         ("verwalter_nodes_remove", tables(&provision::remove_node::TOOL)),
         ("verwalter_plan", tables(&plan::flags::TOOL)),
         ("verwalter_simulate", tables(&simulate::flags::TOOL)),
-        ("verwalter_render", tables(&render::flags::TOOL)),
+        ("verwalter_render", tables(&verwalter_node::render::flags::TOOL)),
     ]
 }

@@ -3,10 +3,12 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use crate::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
-use crate::cli::{CliOption, CliProgramSpec, OptionValueKind};
-use crate::verwalter::applications::cli;
-use crate::verwalter::{ctl, daemon, help, plan, provision, render, scheduler, simulate, workstation};
+use common::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
+use common::cli::{CliOption, CliProgramSpec, OptionValueKind};
+use verwalter_node::{daemon, render, scheduler};
+
+use crate::app;
+use crate::{ctl, help, plan, provision, simulate, workstation};
 
 const NAME: &str = "verwalter";
 /// `verwalter domains` means `verwalter domains list`.
@@ -24,8 +26,8 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "new",
         about: "Create an application",
-        tool: || provision::new::TOOL.untyped(),
-        main: provision::new::main,
+        tool: || crate::workstation::new::TOOL.untyped(),
+        main: crate::workstation::new::main,
     },
     MulticallSubcommand {
         name: "alerts",
@@ -108,14 +110,14 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "app",
         about: "Show, restart or roll back an application, read its logs, or run a command in it",
-        tool: || cli::TOOL.untyped(),
-        main: cli::main,
+        tool: || app::TOOL.untyped(),
+        main: app::main,
     },
     MulticallSubcommand {
         name: "prepare",
         about: "Prepare this node for applications, as setup does over SSH",
-        tool: || provision::prepare::TOOL.untyped(),
-        main: provision::prepare::main,
+        tool: || crate::on_node::prepare::TOOL.untyped(),
+        main: crate::on_node::prepare::main,
     },
     MulticallSubcommand {
         name: "nodes remove",
@@ -132,14 +134,14 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "mesh",
         about: "Test the WireGuard tunnels of this node",
-        tool: || provision::mesh_command::TOOL.untyped(),
-        main: provision::mesh_command::main,
+        tool: || crate::on_node::mesh_command::TOOL.untyped(),
+        main: crate::on_node::mesh_command::main,
     },
     MulticallSubcommand {
         name: "cluster-backup",
         about: "Save the configuration, keys and releases off-site now",
-        tool: || provision::cluster_backup::command::TOOL.untyped(),
-        main: provision::cluster_backup::command::main,
+        tool: || crate::on_node::cluster_backup::TOOL.untyped(),
+        main: crate::on_node::cluster_backup::main,
     },
     MulticallSubcommand {
         name: "plan",
@@ -157,7 +159,7 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         name: "render",
         about: "Render a role again on a node (render ROLE), or render templates locally from JSON variables",
         tool: || render::flags::TOOL.untyped(),
-        main: render::main,
+        main: crate::render::main,
     },
 ];
 
@@ -168,17 +170,17 @@ pub fn main() -> i32 {
     if program_name == scheduler::worker::WORKER_PROCESS_NAME {
         return scheduler::worker::main();
     }
-    if program_name == crate::verwalter::distribution::process::PROCESS_NAME {
+    if program_name == verwalter_node::distribution::process::PROCESS_NAME {
         return daemon::distribution_main();
     }
-    if program_name == crate::verwalter::applications::backups::worker::PROCESS_NAME {
-        return cli::backup_worker_main();
+    if program_name == verwalter_node::backups::worker::PROCESS_NAME {
+        return app::backup_worker_main();
     }
     match Path::new(&program_name)
         .file_name()
         .and_then(|name| name.to_str())
     {
-        Some("verwalter_render") => render::main(),
+        Some("verwalter_render") => crate::render::main(),
         Some("verwalter_ctl") => workstation::remote_ctl::main(),
         Some("verwalter_plan") => plan::main(),
         Some("verwalter_simulate") => simulate::main(),
@@ -278,7 +280,7 @@ fn run_command(overview: &CliProgramSpec<()>, args: &[OsString]) -> i32 {
             ..ctl::flags::TOOL
         };
         let _ = ctl.parse_args(vec![name.clone(), "--help".into()]);
-        let _ = crate::cli::output::print("\n");
+        let _ = common::cli::output::print("\n");
     }
     let find = |name: &str| SUBCOMMANDS.iter().find(|subcommand| subcommand.name == name);
     let name = name.to_string_lossy();

@@ -16,11 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::SeededRng;
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::manifest::application_of;
+use verwalter_model::distribution::messages::NodeReleaseAnnouncement;
+
 use self::peer::ImageDistributionPeer;
-use super::manifest::application_of;
-use super::messages::NodeReleaseAnnouncement;
-use crate::cluster::SeededRng;
-use crate::sys::time::MonotonicTime;
 
 /// Number of concurrent block requests to peers in the same zone.
 const SAME_ZONE_SHARDS: usize = 3;

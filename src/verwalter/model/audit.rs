@@ -6,9 +6,9 @@
 use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
-use super::events;
-use crate::sys::time::UnixTime;
+use crate::events;
 
 const FILE_NAME: &str = "audit.json";
 
@@ -39,7 +39,7 @@ impl AuditRecord {
     pub fn append(&self, storage: &Path) {
         let path = storage.join(FILE_NAME);
         if let Err(e) = events::append(&path, self, true) {
-            crate::report!(
+            common::report!(
                 "cannot write {}: {e}; check the free space on the node",
                 path.display()
             );

@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde_derive::{Deserialize, Serialize};
-
-use crate::sys::time::UnixTime;
+use sys::time::UnixTime;
 
 /// Size at which the log file is rotated. This holds a few thousand events, or several weeks of history.
 const MAX_FILE_BYTES: u64 = 512 << 10;
@@ -75,7 +74,7 @@ impl ClusterEventLog {
 }
 
 /// Shortens `text` and replaces its control characters.
-pub(super) fn one_line(text: &str) -> String {
+pub fn one_line(text: &str) -> String {
     let chars = text.chars().take(MAX_TEXT_CHARS);
     chars.map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
@@ -125,8 +124,9 @@ fn read<T: DeserializeOwned>(path: &Path) -> Vec<T> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn events_are_deduplicated_and_survive_restart_and_corruption() {

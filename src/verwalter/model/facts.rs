@@ -1,9 +1,8 @@
 //! The zone, resources and CPU architecture that a node reports to its peers. Schedulers use them to place instances.
 
+use common::image::architecture::HOST_ARCHITECTURE;
 use nix::unistd::{sysconf, SysconfVar};
 use serde_derive::Serialize;
-
-use crate::image::architecture::HOST_ARCHITECTURE;
 
 /// Maximum length of a zone name, chosen so that every election packet fits in its size limit.
 pub const MAX_ZONE_BYTES: usize = 32;

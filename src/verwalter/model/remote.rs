@@ -3,8 +3,8 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use crate::cluster::api_client::DaemonApiError;
-use crate::sys::hostnames;
+use cluster::api_client::DaemonApiError;
+use sys::hostnames;
 
 /// The default port of the verwalter daemon.
 pub const DEFAULT_PORT: u16 = 8379;

@@ -3,10 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use cluster::ClusterSecretKey;
+use common::secrets::{self, openssh, Ed25519PrivateKey};
 use zeroize::Zeroizing;
-
-use crate::cluster::ClusterSecretKey;
-use crate::secrets::{self, openssh, Ed25519PrivateKey};
 
 pub const PRIVATE_KEY_FILE: &str = "/etc/lithos/keys/cluster";
 pub const PUBLIC_KEY_FILE: &str = "/etc/lithos/keys/cluster.pub";

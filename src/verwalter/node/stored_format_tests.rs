@@ -1,21 +1,21 @@
 //! Tests that verwalter can read the files that its earlier versions wrote. See `tests/fixtures/README.md`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use common::image::layout::ImageBlockLayout;
+use common::secrets::openssh;
 use serde_json::json;
+use verwalter_decisions::election::PersistedElectionVote;
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+use verwalter_model::events::ClusterEventLog;
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
-use super::election::PersistedElectionVote;
-use super::events::ClusterEventLog;
-use super::schedule::disk;
-use super::schedule::rollout::RoleRolloutProgress;
-use crate::image::layout::ImageBlockLayout;
-use crate::secrets::openssh;
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
+use crate::schedule_store::disk;
 
 /// Returns the path of a test fixture: the storage directory of a node that ran verwalter 0.10.0.
 pub fn storage_0_10() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.10.0/verwalter")
+    sys::testing::repository_root().join("tests/fixtures/0.10.0/verwalter")
 }
 
 fn read(name: &str) -> String {

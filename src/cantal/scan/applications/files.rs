@@ -6,14 +6,15 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::SystemTime;
 
-use crate::cantal::history::{CachedSeriesIndex, MetricHistory, SampleNumericType, TimeSeriesKey};
-use crate::cantal::scan::helper::metric_files::{OpenedMetricFiles, MAX_VALUES_BYTES};
-use crate::cantal::scan::processes::ProcessSnapshot;
-use crate::metrics::meta::{self, MetricFileField, BUCKET_LABEL, MAX_METADATA_BYTES, SUM_LABEL_VALUE};
-use crate::metrics::values::{decode, MetricValue};
-use crate::sys::at;
-use crate::sys::fs::FileTimestamp;
-use crate::sys::proc::OpenProcFile;
+use common::metrics::meta::{self, MetricFileField, BUCKET_LABEL, MAX_METADATA_BYTES, SUM_LABEL_VALUE};
+use common::metrics::values::{decode, MetricValue};
+use sys::at;
+use sys::fs::FileTimestamp;
+use sys::proc::OpenProcFile;
+
+use crate::history::{CachedSeriesIndex, MetricHistory, SampleNumericType, TimeSeriesKey};
+use crate::scan::helper::metric_files::{OpenedMetricFiles, MAX_VALUES_BYTES};
+use crate::scan::processes::ProcessSnapshot;
 
 /// Maximum encoded size of all label names and values of one metric.
 pub const MAX_KEY_BYTES: usize = 2000;

@@ -21,14 +21,14 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use files::ApplicationMetricFiles;
+use sys::proc::{find_field, parse_numbers, ProcfsReader};
 
 use super::helper::command_line::ProcessCmdlineAndEnv;
 use super::helper::metric_files::{OpenMetricFilesRequest, OpenedMetricFiles, MAX_PATH_BYTES};
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
 use super::processes::{ProcessSnapshot, ProcessStatsReader};
-use crate::cantal::history::MetricHistory;
-use crate::sys::proc::{find_field, parse_numbers, ProcfsReader};
+use crate::history::MetricHistory;
+use files::ApplicationMetricFiles;
 
 /// Maximum number of metric values that one scan accepts from all processes of one user. Root is exempt.
 const MAX_VALUES_PER_USER: usize = 20_000;

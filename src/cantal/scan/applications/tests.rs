@@ -4,13 +4,14 @@ use std::fs::File;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use common::metrics::{MetricsWriter, PublishedMetricSpec};
+use sys::testing::TestTempDir;
+use sys::time::MonotonicTime;
+
 use super::files::{series_key, MAX_KEY_BYTES};
 use super::*;
-use crate::cantal::history::TimeSeriesKey;
-use crate::cantal::scan::helper::metric_files::with_suffix;
-use crate::metrics::{MetricsWriter, PublishedMetricSpec};
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::time::MonotonicTime;
+use crate::history::TimeSeriesKey;
+use crate::scan::helper::metric_files::with_suffix;
 
 fn process() -> ProcessSnapshot {
     ProcessSnapshot {
@@ -93,7 +94,7 @@ fn records_values_from_files() {
     let writer = MetricsWriter::open(&prefix, &[PublishedMetricSpec::counter("web", "requests")]).unwrap();
     writer.add(0, 5);
     let mut shop = application(&prefix);
-    let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+    let mut history = MetricHistory::new(crate::history::tests::LIMITS);
     assert!(scan_once(&mut shop, &mut history).unwrap());
     let pid = process().pid.to_string();
     let key = [
@@ -120,7 +121,7 @@ fn decodes_values_with_current_meta_file() {
         let bytes: Vec<u8> = values.into_iter().flat_map(u64::to_ne_bytes).collect();
         std::fs::write(with_suffix(&prefix, ".values"), bytes).unwrap();
     };
-    let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+    let mut history = MetricHistory::new(crate::history::tests::LIMITS);
     let mut shop = application(&prefix);
     write(
         "counter 8: {\"metric\":\"a\"}\ncounter 8: {\"metric\":\"b\"}",
@@ -282,7 +283,7 @@ fn files_that_change_during_reads_yield_consistent_values() {
     };
     let (mut shop, mut history) = (
         application(&prefix),
-        MetricHistory::new(crate::cantal::history::tests::LIMITS),
+        MetricHistory::new(crate::history::tests::LIMITS),
     );
     let (mut found, start) = (0, MonotonicTime::now());
     std::thread::scope(|scope| {
@@ -336,7 +337,7 @@ fn keeps_worker_counts_from_before_first_scan_and_after_last_scan() {
         let modified = std::time::SystemTime::now() - Duration::from_secs(age);
         meta.set_modified(modified).unwrap();
         let (mut shop, mut buffer) = (application(&prefix), Vec::new());
-        let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+        let mut history = MetricHistory::new(crate::history::tests::LIMITS);
         history.begin_scan(MonotonicTime::from_millis(0));
         history.begin_scan(MonotonicTime::from_millis(60_000));
         assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
@@ -377,7 +378,7 @@ fn skipped_metric_is_reported_and_does_not_affect_others() {
     ] {
         let text = [b"counter 8: {\"metric\":\"a\"}\n", line].concat();
         std::fs::write(with_suffix(&prefix, ".meta"), text).unwrap();
-        let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+        let mut history = MetricHistory::new(crate::history::tests::LIMITS);
         let mut shop = application(&prefix);
         assert!(scan_once(&mut shop, &mut history).unwrap() && value(&history, "a").is_some());
         let warning = shop.files.unwrap().skip_warning.unwrap_or_default();
@@ -404,7 +405,7 @@ fn counters_carried_over_by_lithos_restart_are_not_an_increase() {
     meta.set_modified(std::time::UNIX_EPOCH).unwrap();
     MetricsWriter::open(&prefix, &metrics).unwrap();
     let (mut shop, mut buffer) = (application(&prefix), Vec::new());
-    let mut history = MetricHistory::new(crate::cantal::history::tests::LIMITS);
+    let mut history = MetricHistory::new(crate::history::tests::LIMITS);
     history.begin_scan(MonotonicTime::from_millis(0));
     history.begin_scan(MonotonicTime::from_millis(60_000));
     assert!(read(&mut shop, &mut BTreeSet::new(), &mut buffer).unwrap());
@@ -418,7 +419,7 @@ fn records_final_counts_of_old_worker_before_new_worker() {
     let (prefix, process) = (dir.0.join("app"), process());
     let (mut collector, mut history) = (
         ApplicationMetricCollector::default(),
-        MetricHistory::new(crate::cantal::history::tests::LIMITS),
+        MetricHistory::new(crate::history::tests::LIMITS),
     );
     collector.publishers.insert(process.pid, application(&prefix));
     let mut pass = || {

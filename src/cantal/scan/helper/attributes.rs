@@ -6,8 +6,9 @@ use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use sys::monotonic;
+
 use super::response::ScanHelperResponse;
-use crate::sys::monotonic;
 
 /// Identifies a batch of sysfs attribute files that the helper process reads in one request. Holds the
 /// device's directory and the index of the batch, because a device with many files needs several requests.

@@ -5,12 +5,13 @@ use std::io;
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
+use sys::fd_passing::FdPassingSocket;
+use sys::poll;
+use sys::process::{wait, ChildProcess, ChildWaitOptions};
+
 use super::request::ScanHelperRequest;
 use super::response::{decode_response, ScanHelperResponse};
 use super::server::{self, HELPER_SOCKET_FD};
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::poll;
-use crate::sys::process::{wait, ChildProcess, ChildWaitOptions};
 
 /// A helper process that takes longer than this for one request is killed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -203,7 +204,7 @@ impl ScanHelperProcess {
 /// plain fork would keep a copy of the agent's memory.
 #[cfg(not(test))]
 fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
-    crate::sys::process::spawn(&crate::sys::process::ProcessSpawnOptions {
+    sys::process::spawn(&sys::process::ProcessSpawnOptions {
         program: std::path::Path::new("/proc/self/exe"),
         argv: &[server::HELPER_PROCESS_NAME.into()],
         env: &[],
@@ -216,11 +217,11 @@ fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
 /// suite again.
 #[cfg(test)]
 fn start(socket: FdPassingSocket) -> io::Result<ChildProcess> {
-    use crate::sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};
+    use sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};
     match fork(NamespaceFlags::empty())? {
         ForkParentOrChild::Parent(child) => Ok(child),
         ForkParentOrChild::Child => {
-            let _ = crate::sys::descriptors::close_all_but(HELPER_SOCKET_FD, &[socket.as_fd()]);
+            let _ = sys::descriptors::close_all_but(HELPER_SOCKET_FD, &[socket.as_fd()]);
             let _ = server::serve(&socket);
             exit_now(0)
         }

@@ -6,9 +6,10 @@
 
 use std::io;
 
+use common::metrics::reader;
+use sys::proc::{find_env_var, parse_number, ProcfsReader};
+
 use super::response::ScanHelperResponse;
-use crate::metrics::reader;
-use crate::sys::proc::{find_env_var, parse_number, ProcfsReader};
 
 /// Maximum stored length of a command line or an environment variable value.
 const MAX_VALUE_BYTES: usize = 4096;
@@ -87,7 +88,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::cantal::scan::helper::{ScanHelperClient, ScanHelperRequest};
+    use crate::scan::helper::{ScanHelperClient, ScanHelperRequest};
 
     #[test]
     fn detects_environment_overwritten_by_title() {

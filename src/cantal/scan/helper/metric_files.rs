@@ -13,15 +13,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use common::metrics::meta::MAX_METADATA_BYTES;
 use nix::fcntl::OFlag;
 use nix::sys::statfs::fstatfs;
+use sys::fs::{FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
+use sys::proc::parse_number;
+use sys::{at, handover};
 
 use super::response::ScanHelperResponse;
-use crate::metrics::meta::MAX_METADATA_BYTES;
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::proc::parse_number;
-use crate::sys::{at, handover};
 
 /// Maximum size of the values that are read from one `.values` file.
 pub const MAX_VALUES_BYTES: usize = 1 << 20;

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::OwnedFd;
 
-use crate::sys::handover;
+use sys::handover;
 
 /// Maximum size of the payload of a response.
 const MAX_RESPONSE_BYTES: u64 = 1 << 24;

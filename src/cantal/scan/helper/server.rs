@@ -6,14 +6,15 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
+use sys::fs::space;
+use sys::proc::{OpenProcFile, ProcfsReader};
+use sys::{descriptors, handover, memory};
+
 use super::attributes::ReadSysfsAttributesRequest;
 use super::command_line::ReadProcessCmdlineRequest;
 use super::metric_files::OpenMetricFilesRequest;
 use super::response::ScanHelperResponse;
-use crate::sys::fd_passing::{FdPassingSocket, MAX_PAYLOAD_BYTES};
-use crate::sys::fs::space;
-use crate::sys::proc::{OpenProcFile, ProcfsReader};
-use crate::sys::{descriptors, handover, memory};
 
 /// Process name of the helper, which runs the same executable as the agent.
 pub const HELPER_PROCESS_NAME: &str = "cantal_files";
@@ -28,7 +29,7 @@ pub fn main() -> i32 {
     let _ = memory::release_unused();
     match descriptors::take_inherited(HELPER_SOCKET_FD) {
         Some(fd) => drop(serve(&FdPassingSocket::from(fd))),
-        None => crate::cli::output::print_stderr(
+        None => common::cli::output::print_stderr(
             "cantal_files: this is an internal helper of cantal agent and cannot be run directly\n",
         ),
     }

@@ -1,9 +1,10 @@
 //! Records the clock synchronization status from adjtimex(2). Values are stored as integers in the kernel's
 //! units, which compress well.
 
-use crate::cantal::history::MetricHistory;
-use crate::metrics::values::MetricValue;
-use crate::sys::timex;
+use common::metrics::values::MetricValue;
+use sys::timex;
+
+use crate::history::MetricHistory;
 
 /// Records the kernel's clock status, if the system call is permitted.
 // The casts are needed because the field types differ on 32-bit targets.

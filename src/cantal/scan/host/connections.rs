@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde_derive::Serialize;
+use sys::proc::{parse_number, ProcfsReader};
 
 use super::sockets::{each_line, parse_hex, tcp_state_name};
-use crate::cantal::scan::parse::words;
-use crate::sys::proc::{parse_number, ProcfsReader};
+use crate::scan::parse::words;
 
 /// Maximum number of sockets in one list of the `/all_sockets` response. A longer list is serialized as
 /// `null`, but the aggregate statistics still include all of its sockets.
@@ -168,8 +168,9 @@ fn parse_address(text: &[u8]) -> Option<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     #[cfg(target_endian = "little")]
@@ -206,7 +207,7 @@ mod tests {
 
     #[test]
     fn returns_none_if_sockets_are_inaccessible() {
-        let empty_dir = crate::sys::fs::tests::TestTempDir::new();
+        let empty_dir = sys::testing::TestTempDir::new();
         assert_eq!(
             TcpConnectionReport::read(&ProcfsReader::open(&empty_dir.0).unwrap()),
             None

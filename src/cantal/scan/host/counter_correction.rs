@@ -11,9 +11,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::cantal::history::MetricHistory;
-use crate::metrics::values::MetricValue;
-use crate::sys::time::{millis, MonotonicTime};
+use common::metrics::values::MetricValue;
+use sys::time::{millis, MonotonicTime};
+
+use crate::history::MetricHistory;
 
 /// A CPU time counter that the kernel only estimates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

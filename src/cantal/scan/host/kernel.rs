@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::cantal::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
-use crate::cantal::scan::units::system_units;
-use crate::metrics::values::MetricValue;
-use crate::sys::proc::{parse_number, parse_numbers};
+use common::metrics::values::MetricValue;
+use sys::proc::{parse_number, parse_numbers};
+
+use crate::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
+use crate::scan::units::system_units;
 
 /// Lines of `/proc/stat` whose first number is recorded: key, metric name, and whether it is a counter.
 const STAT_FIELDS: [(&[u8], &str, bool); 5] = [

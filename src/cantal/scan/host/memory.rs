@@ -3,10 +3,11 @@
 
 use std::path::Path;
 
-use crate::cantal::history::MetricHistory;
-use crate::cantal::scan::parse::{gauge, lines, words, EmitMetricCallback};
-use crate::metrics::values::MetricValue;
-use crate::sys::proc::{find_field, parse_number, OpenProcFile};
+use common::metrics::values::MetricValue;
+use sys::proc::{find_field, parse_number, OpenProcFile};
+
+use crate::history::MetricHistory;
+use crate::scan::parse::{gauge, lines, words, EmitMetricCallback};
 
 /// Fields of the ZFS `arcstats` file: key, metric name, and whether it is a counter.
 const ZFS_ARC_FIELDS: [(&[u8], &str, bool); 5] = [
@@ -110,10 +111,11 @@ fn available(get: impl Fn(&str) -> Option<u64>, extra_reclaimable: u64) -> Optio
 
 #[cfg(test)]
 mod tests {
+    use sys::time::MonotonicTime;
+
     use super::*;
-    use crate::cantal::history::tests::LIMITS;
-    use crate::cantal::scan::host::system::PROC_FILE_PARSERS;
-    use crate::sys::time::MonotonicTime;
+    use crate::history::tests::LIMITS;
+    use crate::scan::host::system::PROC_FILE_PARSERS;
 
     /// Returns the available memory in KiB for the given file contents.
     fn available_kib(meminfo: &str, arcstats: &str) -> Option<u64> {

@@ -10,9 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use sys::proc::{OpenProcFile, ProcFuseMounts, ProcfsReader};
+
 use super::system::{ProcFileParser, PROC_FILE_PARSERS};
-use crate::cantal::scan::helper::{ScanHelperClient, ScanHelperRequest};
-use crate::sys::proc::{OpenProcFile, ProcFuseMounts, ProcfsReader};
+use crate::scan::helper::{ScanHelperClient, ScanHelperRequest};
 
 /// Number of metric scans between attempts to open the `/proc` files that were missing before.
 pub const DISCOVERY_INTERVAL_SCANS: u64 = 30;

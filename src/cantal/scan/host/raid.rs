@@ -1,8 +1,9 @@
 //! Parses the status of software RAID arrays from `/proc/mdstat` (see md(4)).
 
-use crate::cantal::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
-use crate::metrics::values::MetricValue;
-use crate::sys::proc::{parse_number, parse_numbers};
+use common::metrics::values::MetricValue;
+use sys::proc::{parse_number, parse_numbers};
+
+use crate::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
 
 /// The states of a RAID array. Each pair holds the keyword in `/proc/mdstat` and the label value that
 /// Prometheus' node_exporter uses for it.

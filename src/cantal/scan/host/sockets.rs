@@ -10,12 +10,13 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
-use crate::cantal::history::MetricHistory;
-use crate::cantal::scan::parse::words;
-use crate::metrics::values::MetricValue;
-use crate::sys::monotonic;
-use crate::sys::proc::ProcfsReader;
-use crate::sys::time::MonotonicTime;
+use common::metrics::values::MetricValue;
+use sys::monotonic;
+use sys::proc::ProcfsReader;
+use sys::time::MonotonicTime;
+
+use crate::history::MetricHistory;
+use crate::scan::parse::words;
 
 /// Minimum time between two reads of the socket tables.
 const MIN_READ_INTERVAL: Duration = Duration::from_secs(10);

@@ -4,10 +4,11 @@
 //! Kernel versions add columns and omit lines, so columns are identified by the header where there is one,
 //! and each line may have its own length. An unparsable field is skipped without affecting the others.
 
+use common::metrics::values::MetricValue;
+use sys::proc::{parse_number, parse_numbers};
+
 use super::{kernel, memory, raid};
-use crate::cantal::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
-use crate::metrics::values::MetricValue;
-use crate::sys::proc::{parse_number, parse_numbers};
+use crate::scan::parse::{gauge, lines, text, words, EmitMetricCallback};
 
 /// The path of a file relative to `/proc`, and its parser.
 pub type ProcFileParser = (&'static str, fn(&[u8], &mut EmitMetricCallback<'_>));

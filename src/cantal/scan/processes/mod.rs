@@ -26,14 +26,15 @@ pub use exited::ExitedProcessCpuUsage;
 pub use snapshot::ProcessSnapshot;
 pub use tracked::ProcessStatsReader;
 
+use common::metrics::values::MetricValue;
+use sys::monotonic;
+use sys::proc::ProcfsReader;
+
 use super::cgroups::CgroupCollector;
 use super::helper::command_line::ReadProcessCmdlineRequest;
 use super::helper::{next_backoff, ScanHelperClient, ScanHelperRequest};
 use super::units::ProcStatUnitConstants;
-use crate::cantal::history::MetricHistory;
-use crate::metrics::values::MetricValue;
-use crate::sys::monotonic;
-use crate::sys::proc::ProcfsReader;
+use crate::history::MetricHistory;
 
 /// Number of metric scans for which a process counts as new. In each of these scans, even its rarely changing
 /// details (UID, cgroup and so on) are read.

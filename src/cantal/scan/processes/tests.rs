@@ -5,10 +5,11 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use sys::testing::TestTempDir;
+use sys::time::MonotonicTime;
+
 use super::*;
-use crate::cantal::scan::units::system_units;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::time::MonotonicTime;
+use crate::scan::units::system_units;
 
 #[test]
 fn detects_hidepid_mount_option() {

@@ -1,15 +1,16 @@
 //! The state that the agent keeps for each monitored process: open `/proc/PID` files and the values read from
 //! them.
 
-use super::exec::ProcessExecDetector;
-use super::snapshot::ProcessSnapshot;
-use crate::cantal::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
-use crate::cantal::scan::cgroups::{self, CgroupCollector};
-use crate::cantal::scan::units::ProcStatUnitConstants;
-use crate::metrics::values::MetricValue;
-use crate::sys::proc::{
+use common::metrics::values::MetricValue;
+use sys::proc::{
     find_field, parse_number, parse_numbers, size_field_bytes, OpenProcFile, ProcPidStatFields, ProcfsReader,
 };
+
+use super::exec::ProcessExecDetector;
+use super::snapshot::ProcessSnapshot;
+use crate::history::{CachedSeriesIndex, MetricHistory, TimeSeriesKey};
+use crate::scan::cgroups::{self, CgroupCollector};
+use crate::scan::units::ProcStatUnitConstants;
 
 /// Limits how often a busy process is checked for being asleep. The first value is the number of consecutive
 /// checks that must find the process active. The process is then assumed to stay active. The second value is

@@ -5,19 +5,20 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cantal::scan::cgroups;
-use crate::cantal::scan::host::attributes::tests::SysfsTestHarness;
-use crate::cantal::scan::host::system::{ProcFileParser, PROC_FILE_PARSERS};
-use crate::cantal::scan::host::{connections, sockets};
-use crate::cantal::scan::parse::EmitMetricCallback;
-use crate::metrics::values::MetricValue;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::proc::{find_field as line, parse_numbers, size_field_bytes, ProcPidStatFields};
+use common::metrics::values::MetricValue;
+use sys::proc::{find_field as line, parse_numbers, size_field_bytes, ProcPidStatFields};
+use sys::testing::TestTempDir;
+
+use crate::scan::cgroups;
+use crate::scan::host::attributes::tests::SysfsTestHarness;
+use crate::scan::host::system::{ProcFileParser, PROC_FILE_PARSERS};
+use crate::scan::host::{connections, sockets};
+use crate::scan::parse::EmitMetricCallback;
 
 /// Returns the corpus directory `name`, if it exists.
 fn corpus_dir(name: &str) -> Option<PathBuf> {
     let default_dir = || {
-        Path::new(env!("CARGO_MANIFEST_DIR"))
+        sys::testing::repository_root()
             .parent()
             .map(|dir| dir.join("shared"))
     };
@@ -176,7 +177,7 @@ fn parse_field(file: &str, field: &str, text: &[u8]) -> Option<String> {
 #[test]
 fn parses_files_of_many_kernels() {
     let Some(dir) = corpus_dir("proc") else {
-        return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
+        return sys::testing::skip("needs the corpus in $SHARED_DIR/corpus");
     };
     let table = std::fs::read_to_string(dir.join("expected.tsv")).unwrap();
     let mut checked = 0;
@@ -198,7 +199,7 @@ fn parses_files_of_many_kernels() {
 #[test]
 fn reads_hwmon_chips_of_many_hosts() {
     let Some(dir) = corpus_dir("proc") else {
-        return crate::skip::skip("needs the corpus in $SHARED_DIR/corpus");
+        return sys::testing::skip("needs the corpus in $SHARED_DIR/corpus");
     };
     let root = TestTempDir::new();
     let class = root.0.join("sys/class/hwmon");

@@ -3,9 +3,10 @@
 mod corpus;
 mod other_machines;
 
+use sys::time::MonotonicTime;
+
 use super::*;
-use crate::cantal::history::tests::LIMITS;
-use crate::sys::time::MonotonicTime;
+use crate::history::tests::LIMITS;
 
 fn read_syscall_count() -> u64 {
     let text = std::fs::read("/proc/thread-self/io").unwrap();
@@ -34,7 +35,7 @@ fn scans_this_host_with_few_syscalls() {
     let this_process = scan.processes().find(|process| process.pid == me).unwrap();
     assert!(
         this_process.rss > 1 << 20
-            && this_process.cmdline.contains("orchestration")
+            && this_process.cmdline.contains("cantal")
             && this_process.read_bytes.is_some()
     );
     assert_eq!(this_process.uid, nix::unistd::getuid().as_raw());

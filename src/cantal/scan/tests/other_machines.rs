@@ -3,13 +3,15 @@
 
 use std::path::Path;
 
-use crate::cantal::history::{tests::LIMITS, MetricHistory};
-use crate::cantal::prometheus::dashboard::{render_scan_metrics, unpack};
-use crate::cantal::prometheus::ExpositionFormat;
-use crate::cantal::scan::host::proc_files::DISCOVERY_INTERVAL_SCANS;
-use crate::cantal::scan::MetricScanner;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::time::MonotonicTime;
+use sys::testing::TestTempDir;
+use sys::time::MonotonicTime;
+
+use crate::history::tests::LIMITS;
+use crate::history::MetricHistory;
+use crate::prometheus::dashboard::{render_scan_metrics, unpack};
+use crate::prometheus::ExpositionFormat;
+use crate::scan::host::proc_files::DISCOVERY_INTERVAL_SCANS;
+use crate::scan::MetricScanner;
 
 struct SimulatedHost {
     root: TestTempDir,
@@ -169,7 +171,7 @@ fn process_age_is_correct_in_a_container() {
     );
     unpack(&stat, &machine.root.0);
     machine.scan_and_render();
-    let started = crate::sys::proc::ProcfsReader::open(Path::new("/proc"))
+    let started = sys::proc::ProcfsReader::open(Path::new("/proc"))
         .unwrap()
         .boot_time()
         .unwrap();

@@ -22,6 +22,9 @@ mod tests;
 
 use std::time::Duration;
 
+use sys::calendar::format_http_date;
+use sys::time::MonotonicTime;
+
 use super::body::HttpBodyDecoder;
 use super::headers::HttpBodyFraming;
 use super::input::HttpInputBuffer;
@@ -29,8 +32,6 @@ use super::output::{HttpOutputQueue, HttpOutputSegment};
 use super::request::{find_end_of_head, parse, HttpRequest, NegotiatedResponseOptions};
 use super::websocket::{self, IncomingWebSocketEvent, WebSocketMessage, WebSocketOpcode};
 use super::{HttpLimits, HttpRejection, HttpResponse};
-use crate::sys::calendar::format_http_date;
-use crate::sys::time::MonotonicTime;
 
 /// Time for which input from a rejected client is still read and discarded. Closing the socket with unread
 /// input would send a TCP reset, and the client could lose the error response.

@@ -152,8 +152,9 @@ pub fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::process::Command;
+
+    use super::*;
 
     const LAYOUT: WebPageLayout<'_> = WebPageLayout {
         tool: "a<b",
@@ -210,14 +211,14 @@ mod tests {
     /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else requires it.
     #[test]
     fn javascript_tests_pass() {
-        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/page");
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/http/page");
         match Command::new("node")
             .arg("live.test.mjs")
             .current_dir(dir)
             .output()
         {
             Ok(run) => assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout)),
-            Err(_) => crate::skip::skip("node is not installed"),
+            Err(_) => sys::testing::skip("node is not installed"),
         }
     }
 }

@@ -42,9 +42,10 @@ fn quote(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::process::{Command, Stdio};
+
     use super::super::samples::{SIMPLE_TOOL, TOOL_WITH_COMMANDS};
     use super::*;
-    use std::process::{Command, Stdio};
 
     /// Returns the completions that bash generates for the last of `words`.
     fn bash_completions<K: Copy + PartialEq>(tool: &CliProgramSpec<K>, words: &[&str]) -> Vec<String> {

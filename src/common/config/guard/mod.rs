@@ -174,8 +174,9 @@ fn precheck_error(
 
 #[cfg(test)]
 mod tests {
-    use crate::config::YamlDocument;
     use serde_json::json;
+
+    use crate::config::YamlDocument;
 
     #[test]
     fn parses_syntax_that_quire_lacks_or_misreads() {

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::stat::{umask, Mode};
 use nix::unistd::{setfsgid, setfsuid, setgroups};
+use sys::fs::FileKind;
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
 
 use super::plan::{BindMountSource, FileOwnerOverride, MountOperation, MountPlan, RootfsBaseFilesystem};
-use crate::sys::fs::FileKind;
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
 use prepare::SYSFS_FLAGS;
 pub use prepare::{PreparedMountPlan, CGROUP_MOUNT_POINT};
 pub use procfs::replace_procfs;
@@ -76,7 +76,7 @@ impl MountPlan {
     /// Host mounts stop propagating into the namespace.
     ///
     /// File descriptors for host paths stay open (close-on-exec). A process that continues without `exec`
-    /// should close unknown descriptors with [`crate::sys::descriptors::close_all_but`].
+    /// should close unknown descriptors with [`sys::descriptors::close_all_but`].
     ///
     /// An error includes the operation, the path and the errno. After an error the process can only exit,
     /// unless `MountOpError::is_base_failure` is set.
@@ -416,7 +416,7 @@ impl RootfsBuilder {
             ) => self.root.stat(path)?.kind(),
             (MountOperation::Bind { .. }, MountSourceHandle::Path(source))
             | (MountOperation::Volume { .. }, MountSourceHandle::DetachedMount(source)) => {
-                crate::sys::at::fstat(source.as_fd())?.kind()
+                sys::at::fstat(source.as_fd())?.kind()
             }
             _ => FileKind::Dir,
         };

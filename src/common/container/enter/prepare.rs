@@ -12,6 +12,9 @@ use std::path::Path;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use nix::sys::statfs::{fstatfs, FsType, PROC_SUPER_MAGIC, SYSFS_MAGIC};
+use sys::fs::FileKind;
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
 
 use super::{
     op_error, open_host, open_source, with_path, MountOpError, MountSourceHandle, PathAndError,
@@ -20,9 +23,6 @@ use super::{
 use crate::container::plan::{
     BindMountSource, DetachedMountSource, MountOperation, MountPlan, RootfsBaseFilesystem,
 };
-use crate::sys::fs::FileKind;
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
 
 /// Mount flags for every sysfs.
 pub(super) const SYSFS_FLAGS: MountFlags = MountFlags::READ_ONLY
@@ -87,7 +87,7 @@ impl PreparedMountPlan<'_> {
     /// change the owner or mode of the host's device, even as the host's root user.
     pub fn null_device(&self) -> io::Result<OwnedFd> {
         let tree = self.null_mount.as_ref().ok_or(io::ErrorKind::Unsupported)?;
-        let path = crate::sys::at::proc_fd_path(tree.as_fd());
+        let path = sys::at::proc_fd_path(tree.as_fd());
         Ok(nix::fcntl::open(
             path.as_os_str(),
             OFlag::O_RDONLY | OFlag::O_CLOEXEC,
@@ -181,7 +181,7 @@ fn detach_input(op: &MountOperation) -> Result<MountSourceHandle, PathAndError> 
 /// the container's `/dev` mount cannot be trusted (CVE-2025-31133).
 fn detach_dev_null() -> io::Result<OwnedFd> {
     let source = open_host(Path::new(DEV_NULL_PATH)).map_err(|(_, e)| e)?;
-    let stat = crate::sys::at::fstat(source.as_fd())?;
+    let stat = sys::at::fstat(source.as_fd())?;
     let device = (libc::major(stat.rdev), libc::minor(stat.rdev));
     if stat.kind() != FileKind::CharDevice || device != NULL_DEVICE {
         return Err(io::Error::other(format!(
@@ -265,7 +265,7 @@ impl RootfsBuilder {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
             mount_point => mount_point?,
         };
-        if crate::sys::at::fstat(mount_point.as_fd())?.kind() == FileKind::Dir {
+        if sys::at::fstat(mount_point.as_fd())?.kind() == FileKind::Dir {
             return self.mask_directory(target, mount_point);
         }
         match &mut self.null_mount {

@@ -5,9 +5,8 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use nix::fcntl::OFlag;
-
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
 
 const PROC: &str = "/proc";
 /// Entries of `/proc` through which the host's root user could modify the host, even without capabilities.

@@ -9,12 +9,12 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
 use nix::fcntl::OFlag;
+use sys::fs::{copy_tree, xattr, DirTreeCopyOptions, FileStatMetadata};
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
 
 use super::MountSourceHandle;
 use crate::container::plan::FileOwnerOverride;
-use crate::sys::fs::{copy_tree, xattr, DirTreeCopyOptions, FileStatMetadata};
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
 
 /// Name of the overlay's upper directory in the tmpfs.
 const UPPER_DIR: &str = "upper";

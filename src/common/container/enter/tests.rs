@@ -5,11 +5,11 @@ use std::fs;
 use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
 
 use nix::sched::{unshare, CloneFlags};
+use sys::seccomp;
+use sys::testing::skip;
+use sys::testing::{isolated, TestTempDir};
 
 use super::*;
-use crate::skip::skip;
-use crate::sys::fs::tests::{isolated, TestTempDir};
-use crate::sys::seccomp;
 
 /// Creates a temporary directory with a root file system in `root` and a bind mount source in `host`. The
 /// directory is not removed, because it is unreachable from inside the new root.
@@ -292,10 +292,8 @@ fn check_prepared_plans() {
 
 /// Runs `test` as PID 1 of a container that has no privileges on the host.
 fn in_user_namespace(test: impl FnOnce() -> bool) {
-    use crate::sys::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
-    use crate::sys::process::{
-        exit_now, fork, pipe, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags,
-    };
+    use sys::namespace::{write_maps, IdMapWriteMethod, UserNamespaceIdMap};
+    use sys::process::{exit_now, fork, pipe, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
     let (go, release) = pipe().unwrap();
     let ns = NamespaceFlags::USER | NamespaceFlags::MOUNT | NamespaceFlags::PID;
     match fork(ns).unwrap() {

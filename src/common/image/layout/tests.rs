@@ -1,10 +1,12 @@
+use std::fs;
+use std::os::unix::fs::{symlink, PermissionsExt};
+
+use sys::path::ConfinedRootDir;
+use sys::testing::TestTempDir;
+
 use super::super::index::ImageIndex;
 use super::super::{content_digest, scan};
 use super::*;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::path::ConfinedRootDir;
-use std::fs;
-use std::os::unix::fs::{symlink, PermissionsExt};
 
 fn sample() -> (TestTempDir, ConfinedRootDir) {
     let t = TestTempDir::new();

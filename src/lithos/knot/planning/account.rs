@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
-use crate::lithos::config::LithosContainerConfig;
-use crate::lithos::image;
-use crate::lithos::knot::planning::spec::GeneratedContainerFile;
-use crate::lithos::policy::ContainerUidAndGid;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
+use crate::config::LithosContainerConfig;
+use crate::image;
+use crate::knot::planning::spec::GeneratedContainerFile;
+use crate::policy::ContainerUidAndGid;
 
 const PASSWD: &str = "/etc/passwd";
 

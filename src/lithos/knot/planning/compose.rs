@@ -7,26 +7,27 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use crate::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
-use crate::lithos::config::{self, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
-use crate::lithos::instance::host_name::default_host_name;
-use crate::lithos::instance::{SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
-use crate::lithos::knot::planning::hosts;
-use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
-use crate::lithos::knot::planning::spec::*;
-use crate::lithos::knot::planning::timezone::TimeZoneMechanism;
-use crate::lithos::knot::planning::volumes::{disk_io_limits, has_private_shm, shared_memory, VolumePlan};
-use crate::lithos::knot::setup::sysctl::ContainerHostnameAndSysctls;
-use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
-use crate::lithos::knot::supervision::health::probe::ServiceProbe;
-use crate::lithos::network::BridgeAttachmentSettings;
-use crate::lithos::policy;
-use crate::sys::capability::CapabilitySet;
-use crate::sys::cgroup::{CgroupLimits, CPU_PERIOD_US};
-use crate::sys::listen;
-use crate::sys::mount::MountFlags;
-use crate::sys::netlink::CidrAddress;
-use crate::sys::process::signal_by_name;
+use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use sys::capability::CapabilitySet;
+use sys::cgroup::{CgroupLimits, CPU_PERIOD_US};
+use sys::listen;
+use sys::mount::MountFlags;
+use sys::netlink::CidrAddress;
+use sys::process::signal_by_name;
+
+use crate::config::{self, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
+use crate::instance::host_name::default_host_name;
+use crate::instance::{SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec};
+use crate::knot::planning::hosts;
+use crate::knot::planning::inputs::ContainerSpecInputs;
+use crate::knot::planning::spec::*;
+use crate::knot::planning::timezone::TimeZoneMechanism;
+use crate::knot::planning::volumes::{disk_io_limits, has_private_shm, shared_memory, VolumePlan};
+use crate::knot::setup::sysctl::ContainerHostnameAndSysctls;
+use crate::knot::supervision::health::checks::LivenessCheckSpec;
+use crate::knot::supervision::health::probe::ServiceProbe;
+use crate::network::BridgeAttachmentSettings;
+use crate::policy;
 
 /// The capabilities of root in a container.
 ///

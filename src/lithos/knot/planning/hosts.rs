@@ -2,9 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::lithos::config::{LithosContainerConfig, SandboxConfig};
-use crate::lithos::knot::planning::inputs::ProbedHostImageFiles;
-use crate::lithos::knot::planning::spec::{ContainerNetworkMode, GeneratedContainerFile};
+use crate::config::{LithosContainerConfig, SandboxConfig};
+use crate::knot::planning::inputs::ProbedHostImageFiles;
+use crate::knot::planning::spec::{ContainerNetworkMode, GeneratedContainerFile};
 
 /// The host data from which a container's `/etc/hosts` and `/etc/resolv.conf` are generated.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

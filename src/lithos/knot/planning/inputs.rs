@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use crate::lithos::config::{LithosContainerConfig, LithosMasterConfig, SandboxConfig};
-use crate::lithos::instance::SubstitutedContainerConfig;
-use crate::lithos::knot::planning::account::ContainerUserAccount;
-use crate::lithos::knot::planning::hosts;
-use crate::lithos::knot::planning::timezone::ContainerTimeZone;
+use crate::config::{LithosContainerConfig, LithosMasterConfig, SandboxConfig};
+use crate::instance::SubstitutedContainerConfig;
+use crate::knot::planning::account::ContainerUserAccount;
+use crate::knot::planning::hosts;
+use crate::knot::planning::timezone::ContainerTimeZone;
 
 /// Information about the host and the image that is needed to build a container spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

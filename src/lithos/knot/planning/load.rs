@@ -8,30 +8,29 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::lithos_config::master::required_volumes_file;
 use nix::fcntl::OFlag;
+use sys::fd_passing::FdPassingSocket;
+use sys::fs::FileKind;
+use sys::hostnames;
+use sys::path::ConfinedRootDir;
 
-use crate::lithos::config::sandbox::output_log_name;
-use crate::lithos::config::{
-    self, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig, SandboxConfig,
-};
-use crate::lithos::image::{trust::ImageVerificationMode, OpenedImage};
-use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::instance::{
+use crate::config::sandbox::output_log_name;
+use crate::config::{self, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig, SandboxConfig};
+use crate::image::trust::ImageVerificationMode;
+use crate::image::OpenedImage;
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::instance::{
     ContainerInstanceConfig, ContainerInstanceName, InstanceTemplateVariables, PlaintextSecrets,
     SecretVariables, SubstitutedContainerConfig, SubstitutedProbe,
 };
-use crate::lithos::knot::planning::account::ContainerUserAccount;
-use crate::lithos::knot::planning::compose::{compose, PRIVATE_IMAGE_DIR};
-use crate::lithos::knot::planning::inputs::{ContainerSpecInputs, ProbedHostImageFiles};
-use crate::lithos::knot::planning::spec::ContainerSpec;
-use crate::lithos::knot::planning::timezone::ContainerTimeZone;
-use crate::lithos::knot::planning::{hosts, mount_order};
-use crate::lithos::{image, policy};
-use crate::lithos_config::master::required_volumes_file;
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::fs::FileKind;
-use crate::sys::hostnames;
-use crate::sys::path::ConfinedRootDir;
+use crate::knot::planning::account::ContainerUserAccount;
+use crate::knot::planning::compose::{compose, PRIVATE_IMAGE_DIR};
+use crate::knot::planning::inputs::{ContainerSpecInputs, ProbedHostImageFiles};
+use crate::knot::planning::spec::ContainerSpec;
+use crate::knot::planning::timezone::ContainerTimeZone;
+use crate::knot::planning::{hosts, mount_order};
+use crate::{image, policy};
 
 /// Maximum size of the initial buffer for reading a file.
 const MAX_PREALLOCATED_BYTES: usize = 1 << 20;

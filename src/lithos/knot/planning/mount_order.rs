@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
 
 /// Symlinks are resolved only in this many leading components, to limit the work that an image can cause.
 const MAX_RESOLVED_COMPONENTS: usize = 16;

@@ -8,7 +8,7 @@
 
 use std::io;
 
-use crate::sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition, TTY_INJECTION_IOCTLS};
+use sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition, TTY_INJECTION_IOCTLS};
 
 /// The clone(2) flags that create namespaces. They would let a service become root in its own namespace and
 /// reach privileged kernel code.

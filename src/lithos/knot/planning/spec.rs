@@ -8,20 +8,21 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::container::MountPlan;
-use crate::lithos::config::IoRateLimits;
-use crate::lithos::knot::message::RunningContainerStatusRecord;
-use crate::lithos::knot::planning::private_volume::PrivateVolume;
-use crate::lithos::knot::setup::sysctl::ContainerHostnameAndSysctls;
-use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
-use crate::lithos::knot::supervision::health::probe::ServiceProbe;
-use crate::lithos::network::BridgeAttachmentSettings;
-use crate::lithos::policy::EffectiveRlimit;
-use crate::sys::capability::CapabilitySet;
-use crate::sys::cgroup::CgroupLimits;
-use crate::sys::listen;
-use crate::sys::namespace::UserNamespaceIdMap;
-use crate::sys::process::name_of_signal;
+use common::container::MountPlan;
+use sys::capability::CapabilitySet;
+use sys::cgroup::CgroupLimits;
+use sys::listen;
+use sys::namespace::UserNamespaceIdMap;
+use sys::process::name_of_signal;
+
+use crate::config::IoRateLimits;
+use crate::knot::message::RunningContainerStatusRecord;
+use crate::knot::planning::private_volume::PrivateVolume;
+use crate::knot::setup::sysctl::ContainerHostnameAndSysctls;
+use crate::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
+use crate::knot::supervision::health::probe::ServiceProbe;
+use crate::network::BridgeAttachmentSettings;
+use crate::policy::EffectiveRlimit;
 
 /// The complete specification of a lithos container.
 #[derive(Debug, Clone, PartialEq, Eq)]

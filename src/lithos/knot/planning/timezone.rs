@@ -5,8 +5,9 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use crate::lithos::knot::planning::spec::GeneratedContainerFile;
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
+
+use crate::knot::planning::spec::GeneratedContainerFile;
 
 /// The time zone database, both on the host and in images.
 const ZONEINFO_DIR: &str = "/usr/share/zoneinfo";

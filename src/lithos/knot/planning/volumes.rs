@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{BindMountSource, DetachedMountSource, MountOperation};
-use crate::lithos::config::container::{PersistentVolumeConfig, StateDirVolumeConfig, TmpfsVolumeConfig};
-use crate::lithos::config::LithosVolumeConfig;
-use crate::lithos::knot::planning::inputs::ContainerSpecInputs;
-use crate::lithos::knot::planning::private_volume::{FileContent, PopulatedTmpfs, PrivateVolume};
-use crate::lithos::knot::planning::spec::{ContainerUidGidSettings, DiskIoLimit, VolumeDirectorySpec};
-use crate::lithos::policy;
-use crate::sys::mount::MountFlags;
+use common::container::plan::FileOwnerOverride;
+use common::container::{BindMountSource, DetachedMountSource, MountOperation};
+use sys::mount::MountFlags;
+
+use crate::config::container::{PersistentVolumeConfig, StateDirVolumeConfig, TmpfsVolumeConfig};
+use crate::config::LithosVolumeConfig;
+use crate::knot::planning::inputs::ContainerSpecInputs;
+use crate::knot::planning::private_volume::{FileContent, PopulatedTmpfs, PrivateVolume};
+use crate::knot::planning::spec::{ContainerUidGidSettings, DiskIoLimit, VolumeDirectorySpec};
+use crate::policy;
 
 /// The mount point for POSIX shared memory. See shm_overview(7).
 const SHM: &str = "/dev/shm";
@@ -360,8 +361,8 @@ mod tests {
     fn subdirs_include_their_parents() {
         let text =
             "executable: /x\nvolumes: {/run: !Tmpfs {subdirs: {a/b/c: {mode: 0o700}, a: {mode: 0o777}}}}";
-        let container: crate::lithos::config::LithosContainerConfig =
-            crate::lithos::config::parse("c", text.as_bytes()).unwrap();
+        let container: crate::config::LithosContainerConfig =
+            crate::config::parse("c", text.as_bytes()).unwrap();
         let LithosVolumeConfig::Tmpfs(volume) = &container.volumes[Path::new("/run")] else {
             panic!("not a tmpfs")
         };

@@ -7,9 +7,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use log::Level;
 
-use crate::lithos::knot::planning::spec::ContainerNetworkMode;
-use crate::lithos::knot::supervision::logger::ContainerLogger;
-use crate::lithos::network::{self, PendingIpAnnouncement};
+use crate::knot::planning::spec::ContainerNetworkMode;
+use crate::knot::supervision::logger::ContainerLogger;
+use crate::network::{self, PendingIpAnnouncement};
 
 /// Attaches the network namespace of the process `init` to the bridge and runs `after-setup-command`. Does
 /// nothing for other network modes.

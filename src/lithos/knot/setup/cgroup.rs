@@ -5,22 +5,20 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::Path;
 
+use common::container::enter::CGROUP_MOUNT_POINT;
+use common::container::{BindMountSource, DetachedMountSource, MountOperation};
+use common::daemon::pid_file;
 use log::Level;
+use sys::cgroup::{CgroupDetectionOptions, CgroupLimits, CgroupManager, CgroupVersion, ContainerCgroup};
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
 
-use crate::container::enter::CGROUP_MOUNT_POINT;
-use crate::container::{BindMountSource, DetachedMountSource, MountOperation};
-use crate::daemon::pid_file;
-use crate::lithos::config::{ConfiguredProcessKind, LithosMasterConfig};
-use crate::lithos::knot::planning::load::LoadedContainerConfig;
-use crate::lithos::knot::planning::spec::ContainerSpec;
-use crate::lithos::knot::setup::disks;
-use crate::lithos::knot::supervision::logger::ContainerLogger;
-use crate::lithos::running::TREE_PROCESS_NAME;
-use crate::sys::cgroup::{
-    CgroupDetectionOptions, CgroupLimits, CgroupManager, CgroupVersion, ContainerCgroup,
-};
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
+use crate::config::{ConfiguredProcessKind, LithosMasterConfig};
+use crate::knot::planning::load::LoadedContainerConfig;
+use crate::knot::planning::spec::ContainerSpec;
+use crate::knot::setup::disks;
+use crate::knot::supervision::logger::ContainerLogger;
+use crate::running::TREE_PROCESS_NAME;
 
 /// Mount flags for the cgroup directories inside the container.
 const FLAGS: MountFlags = MountFlags::READ_ONLY

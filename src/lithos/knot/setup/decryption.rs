@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use common::secrets::{self, file, Ed25519PrivateKey};
 use zeroize::Zeroizing;
 
-use crate::lithos::config::container::SecretEnvironFile;
-use crate::lithos::image;
-use crate::lithos::instance::PlaintextSecrets;
-use crate::lithos::knot::planning::load::LoadedContainerConfig;
-use crate::secrets::{self, file, Ed25519PrivateKey};
+use crate::config::container::SecretEnvironFile;
+use crate::image;
+use crate::instance::PlaintextSecrets;
+use crate::knot::planning::load::LoadedContainerConfig;
 
 /// The name and plaintext of a secret.
 pub type NamedPlaintextSecret = (String, Zeroizing<String>);

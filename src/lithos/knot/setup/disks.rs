@@ -1,8 +1,9 @@
 //! Resolves path-based disk I/O limits to per-device cgroup limits.
 
-use crate::lithos::knot::planning::spec::DiskIoLimit;
-use crate::sys::block::{disk, disk_beneath};
-use crate::sys::cgroup::DeviceIoLimit;
+use sys::block::{disk, disk_beneath};
+use sys::cgroup::DeviceIoLimit;
+
+use crate::knot::planning::spec::DiskIoLimit;
 
 /// Returns one limit per block device, using the lowest of all rates that apply to it. Also returns a warning
 /// for each path whose device cannot be determined.
@@ -35,7 +36,7 @@ pub fn resolve(limits: &[DiskIoLimit]) -> (Vec<DeviceIoLimit>, Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config::IoRateLimits;
+    use crate::config::IoRateLimits;
 
     #[test]
     fn warns_about_paths_without_block_device() {

@@ -15,10 +15,10 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 
 use nix::sys::stat::umask as set_umask;
+use sys::inheritance::{raise_limits_to_init, reset_personality, reset_scheduling, RlimitResource};
+use sys::proc::running_name;
 
-use crate::lithos::log::umask;
-use crate::sys::inheritance::{raise_limits_to_init, reset_personality, reset_scheduling, RlimitResource};
-use crate::sys::proc::running_name;
+use crate::log::umask;
 
 /// The file that holds this process's OOM score adjustment. See `proc_pid_oom_score_adj(5)`.
 const OOM_SCORE_ADJ_PATH: &str = "/proc/self/oom_score_adj";
@@ -49,7 +49,7 @@ const OPENRC_SUPERVISOR_NAME: &str = "supervise-daemo";
 /// this first.
 ///
 /// Afterwards, no resource limit is lower than that of the host's PID 1, and new files are world-readable.
-/// Log files use a separate umask (see `crate::lithos::log::umask`).
+/// Log files use a separate umask (see `crate::log::umask`).
 pub fn reset_attributes() {
     umask::save_initial(set_umask(umask::DEFAULT_UMASK));
     raise_limits_to_init(LIMITS);

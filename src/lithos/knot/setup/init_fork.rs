@@ -3,8 +3,8 @@
 use std::io;
 use std::os::fd::BorrowedFd;
 
-use crate::sys::cgroup::ContainerCgroup;
-use crate::sys::process::{self, ForkOptions, ForkParentOrChild, NamespaceFlags};
+use sys::cgroup::ContainerCgroup;
+use sys::process::{self, ForkOptions, ForkParentOrChild, NamespaceFlags};
 
 /// Stop signals that are blocked from the moment of the fork. They stay pending until the init process is
 /// ready to handle them.

@@ -7,22 +7,23 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use crate::container::PreparedMountPlan;
-use crate::lithos::freeze::RESUME_SIGNAL;
-use crate::lithos::knot::message::{self, exit};
-use crate::lithos::knot::planning::spec::{ContainerNetworkMode, ListenSocketSpec};
-use crate::lithos::knot::setup::sysctl::{randomize_next_pid, ContainerHostnameAndSysctls};
-use crate::lithos::knot::supervision::init::ContainerInitProcess;
-use crate::lithos::knot::supervision::oom::OomKillMonitor;
-use crate::lithos::knot::supervision::relay::ServiceOutputRelay;
-use crate::lithos::log::reopen::ReopenedLogFdReceiver;
-use crate::sys::capability::{self, CapabilitySet};
-use crate::sys::descriptors::{close_all_but, set_non_dumpable};
-use crate::sys::fs::FileLock;
-use crate::sys::namespace::unshare;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, NamespaceFlags};
-use crate::sys::{keyring, listen};
+use common::container::PreparedMountPlan;
+use sys::capability::{self, CapabilitySet};
+use sys::descriptors::{close_all_but, set_non_dumpable};
+use sys::fs::FileLock;
+use sys::namespace::unshare;
+use sys::poll::{self, SignalReceiver};
+use sys::process::{self, NamespaceFlags};
+use sys::{keyring, listen};
+
+use crate::freeze::RESUME_SIGNAL;
+use crate::knot::message::{self, exit};
+use crate::knot::planning::spec::{ContainerNetworkMode, ListenSocketSpec};
+use crate::knot::setup::sysctl::{randomize_next_pid, ContainerHostnameAndSysctls};
+use crate::knot::supervision::init::ContainerInitProcess;
+use crate::knot::supervision::oom::OomKillMonitor;
+use crate::knot::supervision::relay::ServiceOutputRelay;
+use crate::log::reopen::ReopenedLogFdReceiver;
 
 /// The settings that a container's init process applies before it starts the service.
 #[derive(Debug)]
@@ -63,7 +64,7 @@ impl ContainerInitSetup {
         // This process is already in its cgroup, which becomes the root of the new cgroup namespace.
         unshare(NamespaceFlags::CGROUP)?;
         if self.network == ContainerNetworkMode::Loopback {
-            crate::sys::loopback::up()?;
+            sys::loopback::up()?;
         }
         self.settings.apply()?;
         if self.init.daemon {

@@ -5,14 +5,14 @@ use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
+use common::container::{BindMountSource, DetachedMountSource, MountOperation};
 use nix::fcntl::OFlag;
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
 
-use crate::container::{BindMountSource, DetachedMountSource, MountOperation};
-use crate::lithos::image::OpenedImage;
-use crate::lithos::knot::planning::private_volume::{FileContent, HostOwner, PopulatedTmpfs, PrivateVolume};
-use crate::lithos::knot::setup::scratch::ContainerScratch;
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
+use crate::image::OpenedImage;
+use crate::knot::planning::private_volume::{FileContent, HostOwner, PopulatedTmpfs, PrivateVolume};
+use crate::knot::setup::scratch::ContainerScratch;
 
 const TMPFS_FLAGS: MountFlags = MountFlags::NOSUID.union(MountFlags::NODEV);
 

@@ -6,9 +6,10 @@
 use std::io;
 use std::path::Path;
 
-use crate::lithos::knot::planning::spec::VolumeDirectorySpec;
-use crate::sys::fs::with_path_context;
-use crate::sys::path::ConfinedRootDir;
+use sys::fs::with_path_context;
+use sys::path::ConfinedRootDir;
+
+use crate::knot::planning::spec::VolumeDirectorySpec;
 
 /// Fails if creating or seeding `volume` would create a listed volume.
 pub fn check(volume: &VolumeDirectorySpec, path: &Path) -> io::Result<()> {

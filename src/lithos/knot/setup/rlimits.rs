@@ -4,8 +4,8 @@ use std::io;
 
 use nix::sys::resource::{getrlimit, setrlimit, Resource};
 
-use crate::lithos::knot::planning::spec::ContainerProcessSpec;
-use crate::lithos::policy::EffectiveRlimit;
+use crate::knot::planning::spec::ContainerProcessSpec;
+use crate::policy::EffectiveRlimit;
 
 /// A core dump limit of 0 becomes 1 byte, to disable core dumps completely. With a limit of 0, the kernel
 /// writes no core file but still runs a `core_pattern` handler program. With a limit of 1, it does

@@ -10,9 +10,9 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{force_remove_at, lock, lock_waiting, FileLock};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
+use sys::fs::{force_remove_at, lock, lock_waiting, FileLock};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
 
 /// Only entries with these extensions are removed, because `scratch-dir` may contain other files.
 const DIR_EXTENSION: &str = "lithos-scratch";

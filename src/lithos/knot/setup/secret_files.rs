@@ -7,13 +7,14 @@ use std::ffi::OsStr;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use crate::container::{BindMountSource, DetachedMountSource, MountOperation};
-use crate::lithos::knot::planning::spec::ContainerUidGidSettings;
-use crate::lithos::knot::setup::decryption::NamedPlaintextSecret;
-use crate::lithos::policy::SECRETS_DIR;
-use crate::sys::memory::page_size;
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
+use common::container::{BindMountSource, DetachedMountSource, MountOperation};
+use sys::memory::page_size;
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
+
+use crate::knot::planning::spec::ContainerUidGidSettings;
+use crate::knot::setup::decryption::NamedPlaintextSecret;
+use crate::policy::SECRETS_DIR;
 
 /// Creates a detached tmpfs that contains `secrets`. Returns its descriptor and the operation that mounts it.
 /// The descriptor must stay open until then.

@@ -12,14 +12,14 @@ use std::os::unix::fs::{fchown, DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{AtFlags, OFlag, AT_FDCWD};
-
-use crate::lithos::knot::planning::spec::{ContainerUidGidSettings, VolumeDirectorySpec};
-use crate::lithos::knot::setup::state;
-use crate::sys::at;
-use crate::sys::fs::{
+use sys::at;
+use sys::fs::{
     copy_selected, lock_waiting, CopyFilterDecision, DirTreeCopyOptions, FileKind, FileLock, FileStatMetadata,
 };
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
+
+use crate::knot::planning::spec::{ContainerUidGidSettings, VolumeDirectorySpec};
+use crate::knot::setup::state;
 
 /// The names of the staging directory before and after the commit.
 const PARTIAL_DIR: &str = ".lithos-seed-partial";

@@ -10,18 +10,18 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::container::replace_procfs;
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
+use sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
+use sys::handover::inheritable;
+use sys::path::ConfinedRootDir;
+use sys::process::{self, ChildProcess, ForkParentOrChild, NamespaceFlags};
+use sys::{capability, tty};
 
-use crate::container::replace_procfs;
-use crate::lithos::knot::planning::compose::MASKED_PATHS;
-use crate::lithos::knot::planning::seccomp_profile;
-use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
-use crate::lithos::knot::setup::rlimits;
-use crate::sys::descriptors::{dup_at_least, remap_for_exec, set_non_dumpable};
-use crate::sys::handover::inheritable;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildProcess, ForkParentOrChild, NamespaceFlags};
-use crate::sys::{capability, tty};
+use crate::knot::planning::compose::MASKED_PATHS;
+use crate::knot::planning::seccomp_profile;
+use crate::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
+use crate::knot::setup::rlimits;
 
 /// Maximum length of the error message that a failed child sends.
 pub const MAX_ERROR_BYTES: u64 = 4096;

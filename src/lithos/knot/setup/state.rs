@@ -10,13 +10,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
+use sys::at;
+use sys::fs::{acl, force_remove_at};
+use sys::path::ConfinedRootDir;
 
-use crate::lithos::config::LithosMasterConfig;
-use crate::lithos::knot::planning::spec::{GeneratedContainerFile, VolumeDirectorySpec};
-use crate::lithos::log::umask;
-use crate::sys::at;
-use crate::sys::fs::{acl, force_remove_at};
-use crate::sys::path::ConfinedRootDir;
+use crate::config::LithosMasterConfig;
+use crate::knot::planning::spec::{GeneratedContainerFile, VolumeDirectorySpec};
+use crate::log::umask;
 
 /// Creates an empty state directory for the container `name` below `base`, writable only by root.
 ///
@@ -187,10 +187,12 @@ pub fn write_file(state: &ConfinedRootDir, file: &GeneratedContainerFile) -> io:
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
     use std::os::unix::fs::{symlink, MetadataExt};
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn recreates_directory_and_removes_it_recursively() {

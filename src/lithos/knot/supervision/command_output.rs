@@ -4,13 +4,13 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
+use common::cli::output::print_stderr;
 use nix::sys::stat::{fchmod, fstat, SFlag};
 use nix::sys::statfs::{fstatfs, FsType};
+use sys::tty;
 
-use crate::cli::output::print_stderr;
-use crate::lithos::knot::planning::spec::ContainerProcessSpec;
-use crate::lithos::knot::supervision::relay::OUTPUT_PIPE_MODE;
-use crate::sys::tty;
+use crate::knot::planning::spec::ContainerProcessSpec;
+use crate::knot::supervision::relay::OUTPUT_PIPE_MODE;
 
 /// File system type of anonymous pipes. See statfs(2).
 const PIPEFS_MAGIC: FsType = FsType(0x5049_5045);

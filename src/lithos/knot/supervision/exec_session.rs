@@ -7,11 +7,12 @@ use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
-use crate::lithos::knot::message::{ContainerExecRequest, ContainerExecResult};
-use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
-use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
+use sys::fd_passing::FdPassingSocket;
+use sys::process::{self, ChildProcess, ChildWaitStatus};
+
+use crate::knot::message::{ContainerExecRequest, ContainerExecResult};
+use crate::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
+use crate::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
 
 /// One running program of `lithos exec`. Dropping it kills the program's process group.
 #[derive(Debug)]

@@ -6,6 +6,11 @@ use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
 use log::Level;
+use sys::capability::{self, CapabilitySet};
+use sys::fd_passing::FdPassingSocket;
+use sys::poll::{self, SignalReceiver};
+use sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
+use sys::{memory, proc, tty};
 
 use super::exec_session::ContainerExecSession;
 use super::health::liveness::LivenessProblem;
@@ -15,18 +20,11 @@ use super::oom::OomKillMonitor;
 use super::record::ExitRecordWriter;
 use super::relay::ServiceOutputRelay;
 use super::supervise::{MainProcessAction, MainProcessStateMachine};
-use crate::lithos::freeze::RESUME_SIGNAL;
-use crate::lithos::knot::message::{self, ContainerExecRequest, KnotStartChannelMessage};
-use crate::lithos::knot::planning::spec::{
-    ContainerProcessSpec, ContainerUidGidSettings, ProcessSupervisionSpec,
-};
-use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
-use crate::lithos::log::reopen::{self, ReopenedLogFdReceiver};
-use crate::sys::capability::{self, CapabilitySet};
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
-use crate::sys::{memory, proc, tty};
+use crate::freeze::RESUME_SIGNAL;
+use crate::knot::message::{self, ContainerExecRequest, KnotStartChannelMessage};
+use crate::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings, ProcessSupervisionSpec};
+use crate::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
+use crate::log::reopen::{self, ReopenedLogFdReceiver};
 
 /// Maximum number of processes to reap per event loop iteration.
 const MAX_REAPS_PER_POLL: usize = 64;

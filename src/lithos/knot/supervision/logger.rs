@@ -10,14 +10,14 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::time::Duration;
 
+use common::daemon::journal::DaemonLogger;
+use common::lithos_config::log_markers::{PROCESS_MARKER, READINESS_TIMEOUT_MARKER, START_MARKER};
 use log::Level;
 
-use crate::daemon::journal::DaemonLogger;
-use crate::lithos::config::sandbox::OutputLogFormat;
-use crate::lithos::knot::message::{signal_name, ContainerExitStatus};
-use crate::lithos::log::lines::{OutputLineFormatter, OutputLineSplitter};
-use crate::lithos::log::reopen::{self, ContainerLogKind};
-use crate::lithos_config::log_markers::{PROCESS_MARKER, READINESS_TIMEOUT_MARKER, START_MARKER};
+use crate::config::sandbox::OutputLogFormat;
+use crate::knot::message::{signal_name, ContainerExitStatus};
+use crate::log::lines::{OutputLineFormatter, OutputLineSplitter};
+use crate::log::reopen::{self, ContainerLogKind};
 
 /// Writes to the two log files of one container: the sandbox log for the messages of `lithos_knot`, and the
 /// output log for the service's stdout and stderr.
@@ -192,8 +192,9 @@ impl ContainerLogger {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn formats_markers_and_log_lines() {

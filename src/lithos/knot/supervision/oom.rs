@@ -4,8 +4,8 @@
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
-use crate::sys::cgroup::CgroupOomKillCounter;
-use crate::sys::poll::FdPollCondition;
+use sys::cgroup::CgroupOomKillCounter;
+use sys::poll::FdPollCondition;
 
 /// Delay between an OOM notification and reading the cgroup's OOM kill counter. If the victim was the main
 /// process, the delay lets init handle that exit first.

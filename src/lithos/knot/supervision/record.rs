@@ -7,8 +7,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-use crate::lithos::knot::message::{ContainerExitStatus, RunningContainerStatusRecord};
-use crate::sys::time::MonotonicTime;
+use sys::time::MonotonicTime;
+
+use crate::knot::message::{ContainerExitStatus, RunningContainerStatusRecord};
 
 /// Writes the exit record, a file that stores a container's state and exit status for `lithos_tree`.
 ///

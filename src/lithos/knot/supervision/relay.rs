@@ -13,11 +13,11 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
 use nix::sys::stat::{fchmod, Mode};
+use sys::memory::page_size;
+use sys::process::pipe;
 
-use crate::lithos::knot::supervision::logger::ContainerLogger;
-use crate::lithos::log::lines::OutputLineSplitter;
-use crate::sys::memory::page_size;
-use crate::sys::process::pipe;
+use crate::knot::supervision::logger::ContainerLogger;
+use crate::log::lines::OutputLineSplitter;
 
 /// Size of a single read from a pipe.
 const CHUNK_BYTES: usize = 16_384;

@@ -2,9 +2,10 @@
 
 use std::os::fd::BorrowedFd;
 
-use crate::lithos::knot::message::exit;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildProcess, ChildWaitOptions};
+use sys::poll::{self, SignalReceiver};
+use sys::process::{self, ChildProcess, ChildWaitOptions};
+
+use crate::knot::message::exit;
 
 /// Starts receiving the signals that `wait_for` handles. Call this before the container is released, or an
 /// early SIGTERM would terminate this process and leave the container running.

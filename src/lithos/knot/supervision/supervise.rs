@@ -16,10 +16,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::lithos::knot::message::ContainerExitStatus;
-use crate::lithos::knot::planning::spec::ProcessSupervisionSpec;
-use crate::lithos::knot::supervision::health::sd_notify::MAX_REQUESTED_TIMEOUT;
-use crate::sys::process::ChildWaitStatus;
+use sys::process::ChildWaitStatus;
+
+use crate::knot::message::ContainerExitStatus;
+use crate::knot::planning::spec::ProcessSupervisionSpec;
+use crate::knot::supervision::health::sd_notify::MAX_REQUESTED_TIMEOUT;
 
 /// An action that the lifecycle state machine requests from the init process. Actions are performed in order.
 #[derive(Debug, Clone, PartialEq)]

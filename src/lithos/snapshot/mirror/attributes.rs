@@ -6,9 +6,10 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt;
 
-use crate::lithos::snapshot::reserve::FreeSpaceReserve;
-use crate::sys::at;
-use crate::sys::fs::{xattr, FileKind, FileStatMetadata};
+use sys::at;
+use sys::fs::{xattr, FileKind, FileStatMetadata};
+
+use crate::snapshot::reserve::FreeSpaceReserve;
 
 /// These extended attributes belong to the file's location, and another file system may reject them.
 const SKIPPED_XATTR_PREFIXES: [&[u8]; 3] = [b"btrfs.", b"security.selinux", b"system.nfs4_acl"];

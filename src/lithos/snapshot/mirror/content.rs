@@ -6,8 +6,9 @@ use std::ops::Range;
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 
-use crate::lithos::snapshot::reserve::FreeSpaceReserve;
-use crate::sys::fs::{next_data_range, punch_hole};
+use sys::fs::{next_data_range, punch_hole};
+
+use crate::snapshot::reserve::FreeSpaceReserve;
 
 pub const BLOCK_BYTES: usize = 4096;
 /// Two buffers of this size fit into the CPU's level 2 cache.

@@ -9,8 +9,8 @@
 
 use std::collections::HashMap;
 
-use crate::sys::fs::FileStatMetadata;
-use crate::sys::proc::boot_id;
+use sys::fs::FileStatMetadata;
+use sys::proc::boot_id;
 
 const RECORD_BYTES: usize = 64;
 

@@ -13,12 +13,13 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Instant;
 
+use sys::fs::{replace, with_path_context};
+
 use self::index::MirrorIndex;
 use self::pass::MirrorPass;
 use self::timestamps::{TimestampValidator, MIN_CTIME_AGE};
 use super::destination::{SnapshotDestination, DATA};
 use super::reserve::FreeSpaceReserve;
-use crate::sys::fs::{replace, with_path_context};
 
 pub struct VolumeMirror<'a> {
     source: BorrowedFd<'a>,

@@ -12,12 +12,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use nix::fcntl::OFlag;
+use sys::at;
+use sys::fs::{remove_at, with_path_context, DirTraversalStack, FileKind, FileStatMetadata};
 
 use super::content::{ContentUpdate, BLOCK_BYTES, CHUNK_BYTES};
 use super::{attributes, VolumeMirror};
-use crate::lithos::snapshot::destination::DATA;
-use crate::sys::at;
-use crate::sys::fs::{remove_at, with_path_context, DirTraversalStack, FileKind, FileStatMetadata};
+use crate::snapshot::destination::DATA;
 
 /// The space for an inode, its directory entry, and the first block of a directory or symlink.
 const NEW_ENTRY_BYTES: u64 = 2 * BLOCK_BYTES as u64;

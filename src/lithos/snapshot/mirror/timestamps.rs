@@ -10,9 +10,8 @@ use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
 use nix::sys::statfs::{self, fstatfs, FsType};
-
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::time::UnixTime;
+use sys::fs::{FileKind, FileStatMetadata};
+use sys::time::UnixTime;
 
 /// Exceeds the coarsest timestamp resolution, which is one second.
 pub const MIN_CTIME_AGE: Duration = Duration::from_secs(2);

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::lithos::config::ConfiguredProcessKind;
-use crate::lithos::policy::{BridgeAddress, BridgeAddressRegistry};
-use crate::lithos::tree::lifecycle::{
+use crate::config::ConfiguredProcessKind;
+use crate::policy::{BridgeAddress, BridgeAddressRegistry};
+use crate::tree::lifecycle::{
     look_up_entry, ConfigReadResult, DaemonConfigLookupResult, DesiredContainerInstance, DesiredDaemonConfig,
     SandboxConfigReadResults,
 };

@@ -4,13 +4,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::lithos::config::sandbox::output_log_name;
-use crate::lithos::config::{ConfiguredProcess, LithosContainerConfig, SandboxConfig};
-use crate::lithos::instance::{
+use crate::config::sandbox::output_log_name;
+use crate::config::{ConfiguredProcess, LithosContainerConfig, SandboxConfig};
+use crate::instance::{
     self, ContainerInstanceName, SubstitutedContainerConfig, SubstitutedProbe, TcpListenerSpec,
 };
-use crate::lithos::policy::{self, BridgeAddress};
-use crate::lithos::tree::lifecycle::{
+use crate::policy::{self, BridgeAddress};
+use crate::tree::lifecycle::{
     DesiredContainerInstance, HostListenSocketSpec, OutputLogFile, RestartBackoffPolicy,
 };
 
@@ -124,7 +124,7 @@ fn socket_spec(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::config;
+    use crate::config;
 
     #[test]
     fn readiness_file_is_reliable_only_in_private_volume() {

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::daemon::last_good;
-use crate::lithos::log::rotation::RotationRulesBySandbox;
-use crate::lithos::tree::lifecycle::{
+use common::daemon::last_good;
+use sys::fs::replace;
+
+use crate::log::rotation::RotationRulesBySandbox;
+use crate::tree::lifecycle::{
     ConfigReadResult, ContainerSupervisionStateMachine, DesiredDaemonConfig, SandboxConfigReadResults,
 };
-use crate::sys::fs::replace;
 
 fn path(runtime: &Path) -> PathBuf {
     runtime.join("last-good/entries.json")
@@ -68,12 +69,12 @@ pub fn merge_rotation_rules(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::log::rotation::LogRotationRule;
-    use crate::lithos::tree::lifecycle::DaemonConfigReadResults;
+    use crate::log::rotation::LogRotationRule;
+    use crate::tree::lifecycle::DaemonConfigReadResults;
 
     #[test]
     fn saves_and_reads_last_good_configuration() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         std::fs::create_dir(t.0.join("last-good")).unwrap();
         assert!(read(&t.0).unwrap().is_empty());
         let mut lifecycle = ContainerSupervisionStateMachine::new(1);
@@ -84,7 +85,7 @@ mod tests {
         .into();
         lifecycle.configure(
             &ConfigReadResult::Good([("app".to_string(), ConfigReadResult::Good(entries))].into()),
-            crate::sys::time::MonotonicTime::ZERO,
+            sys::time::MonotonicTime::ZERO,
         );
         write(&t.0, &lifecycle).unwrap();
         assert_eq!(read(&t.0).unwrap().keys().collect::<Vec<_>>(), ["app/web"]);
@@ -94,7 +95,7 @@ mod tests {
 
     #[test]
     fn keeps_rotation_rules_while_sandbox_is_invalid() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         std::fs::create_dir(t.0.join("last-good")).unwrap();
         let rule = LogRotationRule {
             size: Some(5),

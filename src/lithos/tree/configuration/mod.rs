@@ -15,12 +15,13 @@ use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::time::Duration;
 
+use common::daemon::worker::{self, ForkedWorkerProcess};
+use sys::time::MonotonicTime;
+
 use self::read::{LoadedNodeConfig, ProcessesFileOverrides, READ_STALLED_MESSAGE};
 use super::lifecycle::DesiredDaemonConfig;
 use super::HELPER_PROCESS_NAME;
-use crate::daemon::worker::{self, ForkedWorkerProcess};
-use crate::lithos::config::LithosMasterConfig;
-use crate::sys::time::MonotonicTime;
+use crate::config::LithosMasterConfig;
 
 /// The maximum time that the configuration-loading helper process may go without reporting progress.
 /// `lithos_switch` waits twice this long for a reload.

@@ -8,30 +8,30 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::calendar::UtcDateTime;
+use sys::fs::InodeAndBirthTime;
+use sys::time::MonotonicTime;
 
 use super::addresses;
 use super::describe::describe_instance;
 use super::volume_paths::VolumePathResolver;
-use crate::lithos::boot_delay::BootDelayFiles;
-use crate::lithos::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
-use crate::lithos::config::{
+use crate::boot_delay::BootDelayFiles;
+use crate::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
+use crate::config::{
     self, sandboxes, ConfiguredProcess, ConfiguredProcessKind, LithosContainerConfig, LithosMasterConfig,
     ProcessesFileConfig, SandboxConfig,
 };
-use crate::lithos::image::trust::ImageVerificationMode;
-use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::instance::{self, ContainerInstanceName};
-use crate::lithos::log::rotation::{LogRotationRule, RotationRulesBySandbox};
-use crate::lithos::once::SingletonDaemonStateFiles;
-use crate::lithos::policy::SandboxesByLogFile;
-use crate::lithos::tree::lifecycle::{
+use crate::image::trust::ImageVerificationMode;
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::instance::{self, ContainerInstanceName};
+use crate::log::rotation::{LogRotationRule, RotationRulesBySandbox};
+use crate::once::SingletonDaemonStateFiles;
+use crate::policy::SandboxesByLogFile;
+use crate::tree::lifecycle::{
     split_name, ConfigReadResult, DaemonConfigReadResults, DesiredContainerInstance, DesiredDaemonConfig,
     SandboxConfigReadResults,
 };
-use crate::lithos::{history, image, policy};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::fs::InodeAndBirthTime;
-use crate::sys::time::MonotonicTime;
+use crate::{history, image, policy};
 
 /// The error text for a configuration file whose read operation hangs. In a message, this text follows the
 /// file's name.
@@ -233,7 +233,7 @@ impl ConfigFilesReader<'_> {
         };
         let file = match self.alternates.get(name) {
             Some(file) => file.clone(),
-            None => sandbox.processes_file(name, self.master, self.master_path),
+            None => self.master.processes_file(name, &sandbox, self.master_path),
         };
         // The delay is read first. Otherwise a concurrent switch could end it for the outdated processes file.
         let is_delayed = match self.read_boot_delay(name, &file) {
@@ -302,7 +302,7 @@ impl ConfigFilesReader<'_> {
         self.boot_delay_end = Some(self.boot_delay_end.map_or(end, |other| other.min(end)));
         self.warnings.push(format!(
             "sandbox {name} has a boot delay: it starts at the next lithos switch, or in {}",
-            crate::cli::units::duration(end.duration_since(MonotonicTime::now()))
+            common::cli::units::duration(end.duration_since(MonotonicTime::now()))
         ));
         Ok(true)
     }
@@ -323,7 +323,10 @@ impl ConfigFilesReader<'_> {
             let log = output_log_name(sandbox.output_log, name, process);
             (self.master.stdio_log_dir.join(log), rule)
         };
-        let sandbox_log = (sandbox.log_file(name, self.master), LogRotationRule::NONE);
+        let sandbox_log = (
+            self.master.sandbox_log_file(name, &sandbox),
+            LogRotationRule::NONE,
+        );
         let files = [sandbox_log]
             .into_iter()
             .chain(processes.keys().map(log))
@@ -416,14 +419,15 @@ impl ConfigFilesReader<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs;
 
-    struct TestConfigDir(crate::sys::fs::tests::TestTempDir);
+    use super::*;
+
+    struct TestConfigDir(sys::testing::TestTempDir);
 
     impl TestConfigDir {
         fn new() -> TestConfigDir {
-            let host = TestConfigDir(crate::sys::fs::tests::TestTempDir::new());
+            let host = TestConfigDir(sys::testing::TestTempDir::new());
             for dir in ["sandboxes", "processes", "images/img.v1/config"] {
                 fs::create_dir_all(host.0 .0.join(dir)).unwrap();
             }

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::replace;
+use sys::poll;
+use sys::time::MonotonicTime;
 
-use crate::lithos::tree::lifecycle::{ConfigReadResult, DaemonConfigReadResults, SandboxConfigReadResults};
-use crate::sys::fs::replace;
-use crate::sys::poll;
-use crate::sys::time::MonotonicTime;
+use crate::tree::lifecycle::{ConfigReadResult, DaemonConfigReadResults, SandboxConfigReadResults};
 
 /// The maximum size of a report file. Larger files are ignored.
 const MAX_REPORT_BYTES: u64 = 1 << 20;

@@ -9,13 +9,14 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::daemon::worker::{self, ForkedWorkerProcess};
-use crate::lithos::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
-use crate::lithos::policy;
-use crate::lithos::tree::lifecycle::{ConfigReadResult, PersistentDirectory, SandboxConfigReadResults};
-use crate::lithos::tree::HELPER_PROCESS_NAME;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::poll;
+use common::daemon::worker::{self, ForkedWorkerProcess};
+use sys::path::ConfinedRootDir;
+use sys::poll;
+
+use crate::config::{LithosContainerConfig, LithosVolumeConfig, SandboxConfig};
+use crate::policy;
+use crate::tree::lifecycle::{ConfigReadResult, PersistentDirectory, SandboxConfigReadResults};
+use crate::tree::HELPER_PROCESS_NAME;
 
 /// The time allowed for resolving each path.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -143,12 +144,13 @@ fn resolve(base: &Path, path: &Path) -> io::Result<PersistentDirectory> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::symlink;
+
+    use super::*;
 
     #[test]
     fn resolves_symlinks_and_missing_directories() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let real = t.0.canonicalize().unwrap();
         std::fs::create_dir_all(t.0.join("srv/db")).unwrap();
         symlink("/db", t.0.join("srv/link")).unwrap();

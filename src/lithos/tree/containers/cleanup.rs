@@ -10,16 +10,17 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::daemon::worker::ForkedWorkerProcess;
-use crate::lithos::knot::setup::scratch;
-use crate::lithos::tree::takeover::adoption::command_pid;
-use crate::lithos::tree::HELPER_PROCESS_NAME;
-use crate::sys::at;
-use crate::sys::cgroup::CgroupManager;
-use crate::sys::fs::force_remove_at;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::proc::{is_alive, parent_of, running_name};
-use crate::sys::time::MonotonicTime;
+use common::daemon::worker::ForkedWorkerProcess;
+use sys::at;
+use sys::cgroup::CgroupManager;
+use sys::fs::force_remove_at;
+use sys::path::ConfinedRootDir;
+use sys::proc::{is_alive, parent_of, running_name};
+use sys::time::MonotonicTime;
+
+use crate::knot::setup::scratch;
+use crate::tree::takeover::adoption::command_pid;
+use crate::tree::HELPER_PROCESS_NAME;
 
 /// The time allowed for a cgroup to become empty after its container exits.
 const CGROUP_EMPTY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -287,12 +288,13 @@ fn is_running_command(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::symlink;
+
+    use super::*;
 
     #[test]
     fn removes_only_orphaned_state_directories() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let state = t.0.join("state");
         let mine = format!("cmd.sh.{}", std::process::id());
         for dir in [
@@ -335,7 +337,7 @@ mod tests {
 
     #[test]
     fn removes_large_state_directory_in_background() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let dir = t.0.join("app/web.0/deep");
         std::fs::create_dir_all(&dir).unwrap();
         for n in 0..50 {

@@ -4,16 +4,17 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use crate::daemon::handover::{claim, set_inheritable};
-use crate::daemon::journal::DaemonLogger;
-use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::knot::message::{self, ContainerExitStatus, KnotStartChannelMessage};
-use crate::lithos::tree::lifecycle::{ContainerExitDetails, ContainerLifecycleEvent};
-use crate::lithos::tree::takeover::handover::ContainerReexecSnapshot;
-use crate::metrics::instance::InstanceExitCause;
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::pidfd;
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
+use common::daemon::handover::{claim, set_inheritable};
+use common::daemon::journal::DaemonLogger;
+use common::metrics::instance::InstanceExitCause;
+use sys::fd_passing::FdPassingSocket;
+use sys::pidfd;
+use sys::process::{self, ChildProcess, ChildWaitStatus};
+
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::knot::message::{self, ContainerExitStatus, KnotStartChannelMessage};
+use crate::tree::lifecycle::{ContainerExitDetails, ContainerLifecycleEvent};
+use crate::tree::takeover::handover::ContainerReexecSnapshot;
 
 /// The supervisor's handle to one starting or running container.
 #[derive(Debug, Default)]

@@ -7,12 +7,13 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::PathBuf;
 
-use crate::lithos::instance;
-use crate::lithos::knot::message::{DIE_WITH_TREE, INSTANCE, START_FD};
-use crate::lithos::log::umask::LOG_UMASK_VAR;
-use crate::lithos::tree::lifecycle::DesiredContainerInstance;
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::process::{self, ChildProcess};
+use sys::fd_passing::FdPassingSocket;
+use sys::process::{self, ChildProcess};
+
+use crate::instance;
+use crate::knot::message::{DIE_WITH_TREE, INSTANCE, START_FD};
+use crate::log::umask::LOG_UMASK_VAR;
+use crate::tree::lifecycle::DesiredContainerInstance;
 
 /// The environment variables that `lithos_knot` inherits from the supervisor.
 const INHERITED_ENV_VARS: [&str; 4] = ["TERM", "RUST_LOG", "RUST_BACKTRACE", LOG_UMASK_VAR];

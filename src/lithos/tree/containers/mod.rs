@@ -14,6 +14,11 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
+use common::daemon::journal::DaemonLogger;
+use sys::cgroup::CgroupManager;
+use sys::process::{self, ChildWaitStatus};
+use sys::time::MonotonicTime;
+
 use self::cleanup::ContainerCleaner;
 use self::container_handle::{container_exit, ContainerHandle};
 use self::launcher::LithosKnotLauncher;
@@ -23,12 +28,8 @@ use super::lifecycle::{
     ContainerLifecycleEvent, DesiredContainerInstance, RunningContainerRecordFields, StartBlockingContainer,
 };
 use super::takeover::handover::ContainerReexecSnapshot;
-use crate::daemon::journal::DaemonLogger;
-use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::knot::message::{self, ContainerExitStatus, RunningContainerStatusRecord};
-use crate::sys::cgroup::CgroupManager;
-use crate::sys::process::{self, ChildWaitStatus};
-use crate::sys::time::MonotonicTime;
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::knot::message::{self, ContainerExitStatus, RunningContainerStatusRecord};
 
 /// The interval for polling the status file of an adopted container that has not yet reported readiness.
 const READINESS_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,14 +7,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::cgroup::scope_name;
+use sys::fs::replace;
+use sys::proc;
+use sys::time::MonotonicTime;
 
-use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::knot::message::RunningContainerStatusRecord;
-use crate::lithos::tree::lifecycle::{split_name, ClaimedDirsAndAddress, RunningContainerRecordFields};
-use crate::sys::cgroup::scope_name;
-use crate::sys::fs::replace;
-use crate::sys::proc;
-use crate::sys::time::MonotonicTime;
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::knot::message::RunningContainerStatusRecord;
+use crate::tree::lifecycle::{split_name, ClaimedDirsAndAddress, RunningContainerRecordFields};
 
 /// The on-disk record of a running container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn records_are_written_read_and_removed() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let records = ContainerRecordStore::new(&t.0);
         let record = ContainerRecord {
             name: "app/web.0".into(),

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
+use common::daemon::handover::{claim, set_inheritable};
 use serde_derive::{Deserialize, Serialize};
+use sys::{listen, pidfd, proc};
 
-use crate::daemon::handover::{claim, set_inheritable};
-use crate::lithos::tree::lifecycle::{DesiredContainerInstance, HostListenSocketSpec};
-use crate::sys::{listen, pidfd, proc};
+use crate::tree::lifecycle::{DesiredContainerInstance, HostListenSocketSpec};
 
 /// Identifies a listening socket that the containers of one sandbox (application) share. The key includes the
 /// sandbox name, because different sandboxes never share sockets.

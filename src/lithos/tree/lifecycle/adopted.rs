@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use sys::fs::InodeAndBirthTime;
+use sys::time::MonotonicTime;
+
 use super::claims::ClaimedDirsAndAddress;
 use super::desired::{split_name, DesiredDaemonConfig};
 use super::exit_history::ContainerExitHistory;
 use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use super::ContainerSupervisionStateMachine;
-use crate::lithos::instance::ContainerInstanceConfig;
-use crate::sys::fs::InodeAndBirthTime;
-use crate::sys::time::MonotonicTime;
+use crate::instance::ContainerInstanceConfig;
 
 /// A container that was already running when the supervisor started.
 #[derive(Debug, Clone, PartialEq, Eq)]

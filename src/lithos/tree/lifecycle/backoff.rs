@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use sys::time::millis;
+
 use super::desired::DesiredContainerInstance;
-use crate::sys::time::millis;
 
 /// Returns the delay from a container's last start to its next start. `rapid_exits` is the
 /// number of consecutive times that the container exited soon after starting, and is at least 1.

@@ -25,7 +25,7 @@ use super::desired::{split_name, DesiredContainerInstance};
 use super::group::{DaemonInstanceGroup, DesiredDaemonConfigStatus};
 use super::slot::SupervisedContainerInstance;
 use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
-use crate::lithos::policy::BridgeAddress;
+use crate::policy::BridgeAddress;
 
 /// A host directory that a container writes to and that outlives the container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

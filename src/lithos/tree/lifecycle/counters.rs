@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::sys::time::MonotonicTime;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::MonotonicTime;
 
 /// The metric counters of one processes file entry (`SANDBOX/PROCESS`). They keep their values across
 /// configuration reloads for as long as the entry is configured.

@@ -14,7 +14,7 @@ use super::desired::{split_name, DesiredDaemonConfig};
 use super::group::DaemonInstanceGroup;
 use super::slot::SupervisedContainerInstance;
 use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
-use crate::lithos::policy::transitive_dependencies;
+use crate::policy::transitive_dependencies;
 
 fn all_dependencies<'a>(groups: &'a BTreeMap<String, DaemonInstanceGroup>, key: &str) -> BTreeSet<&'a str> {
     transitive_dependencies(key, |key| {

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::InodeAndBirthTime;
 
 use super::claims::{ClaimedDirsAndAddress, PersistentDirectory};
-use crate::lithos::config::sandbox::OutputLogFormat;
-use crate::lithos::policy::BridgeAddress;
-use crate::sys::fs::InodeAndBirthTime;
+use crate::config::sandbox::OutputLogFormat;
+use crate::policy::BridgeAddress;
 
 /// The desired configuration of one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct DesiredContainerInstance {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<InodeAndBirthTime>,
     /// The minimum time between two starts.
-    #[serde(with = "crate::sys::time::duration_as_millis")]
+    #[serde(with = "sys::time::duration_as_millis")]
     pub restart_timeout: Duration,
     /// The exponential backoff for repeated failures, if enabled.
     #[serde(default)]
@@ -103,7 +103,7 @@ impl DesiredContainerInstance {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartBackoffPolicy {
     /// The maximum delay. A container that runs for longer than this resets the backoff.
-    #[serde(with = "crate::sys::time::duration_as_millis")]
+    #[serde(with = "sys::time::duration_as_millis")]
     pub max: Duration,
     /// The maximum random addition to the delay, in percent of the delay.
     pub jitter: u32,

@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
-use serde_derive::{Deserialize, Serialize};
-
-use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
-use super::ContainerExitDetails;
-use crate::metrics::instance::{
+use common::metrics::instance::{
     InstanceExitCause, InstanceStateMetric, ServiceInstancePhase, MAX_REPORTED_EXIT_INTERVAL_SECS,
     MAX_REPORTED_RESTARTS,
 };
-use crate::sys::time::{millis, MonotonicTime};
+use serde_derive::{Deserialize, Serialize};
+use sys::time::{millis, MonotonicTime};
+
+use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use super::ContainerExitDetails;
 
 /// The time that a process must run before exit code 0 counts as a successfully completed run. Applies only
 /// if `normal-exit-codes` does not list 0.
@@ -143,13 +143,15 @@ impl SupervisedContainerInstance {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use common::metrics::instance::InstanceExitCause;
+
     use super::super::tests::{at, config_with, entry, running_lifecycle};
     use super::super::{
         ConfigReadResult, ContainerExitDetails, ContainerLifecycleEvent, ContainerSupervisionStateMachine,
         RestartBackoffPolicy,
     };
-    use crate::metrics::instance::InstanceExitCause;
-    use std::time::Duration;
 
     fn status_text(lifecycle: &ContainerSupervisionStateMachine) -> (String, u64) {
         let (_, _, (instance, since)) = lifecycle.instance_statuses().next().unwrap();

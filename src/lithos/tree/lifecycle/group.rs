@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::InodeAndBirthTime;
+use sys::time::MonotonicTime;
 
 use super::claims;
 use super::dependencies::find_unready_dependency;
@@ -10,8 +12,6 @@ use super::desired::{DesiredContainerInstance, DesiredDaemonConfig};
 use super::rollout;
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use super::ContainerSupervisorAction;
-use crate::sys::fs::InodeAndBirthTime;
-use crate::sys::time::MonotonicTime;
 
 /// The desired state of a processes file entry, according to the configurations read so far.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use sys::time::MonotonicTime;
+
 use super::desired::{look_up_entry, split_name, DaemonConfigLookupResult, SandboxConfigReadResults};
 use super::group::DaemonInstanceGroup;
 use super::slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use super::{ContainerLifecycleEvent, ContainerSupervisionStateMachine, ContainerSupervisorAction};
-use crate::sys::time::MonotonicTime;
 
 impl ContainerSupervisionStateMachine {
     /// Sets the JSON description with which each job was last started, keyed by `SANDBOX/PROCESS`. A running

@@ -33,13 +33,9 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde_derive::{Deserialize, Serialize};
-
-use crate::metrics::instance::{InstanceExitCause, InstanceStateMetric};
-use crate::sys::fs::InodeAndBirthTime;
-use crate::sys::time::MonotonicTime;
 pub use adopted::DiscoveredContainer;
 pub use claims::{ClaimedDirsAndAddress, PersistentDirectory, StartBlockingContainer};
+use common::metrics::instance::{InstanceExitCause, InstanceStateMetric};
 use counters::{ContainerStartExitCounters, SupervisorCounters};
 pub use desired::{
     look_up_entry, split_name, ConfigReadResult, DaemonConfigLookupResult, DaemonConfigReadResults,
@@ -48,7 +44,10 @@ pub use desired::{
 };
 use group::DaemonInstanceGroup;
 pub use preview::ContainerReloadAction;
+use serde_derive::{Deserialize, Serialize};
 use slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
+use sys::fs::InodeAndBirthTime;
+use sys::time::MonotonicTime;
 
 /// The minimum interval between start attempts that fail during setup, regardless of `restart-timeout`.
 /// Without it, such attempts could repeat in a tight loop.

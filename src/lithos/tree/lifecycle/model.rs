@@ -9,9 +9,10 @@ mod random_steps;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use sys::time::millis;
+
 use super::tests::ms;
 use super::*;
-use crate::sys::time::millis;
 
 /// The version and instance count of a simulated processes file entry. An entry with an even version number
 /// is configured for rolling updates.

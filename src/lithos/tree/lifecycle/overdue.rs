@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use sys::time::MonotonicTime;
+
 use super::desired::split_name;
 use super::slot::SupervisedContainerInstance;
 use super::{ContainerSupervisionStateMachine, ContainerSupervisorAction};
-use crate::sys::time::MonotonicTime;
 
 /// The extra time that a container's init process gets after the kill timeout before it is killed. It covers
 /// the init's own exit, kernel teardown and scheduling delays on a busy host.

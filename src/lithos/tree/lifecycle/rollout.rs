@@ -148,13 +148,14 @@ fn select_batch(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::super::tests::{at, config_with, entry, running_lifecycle};
     use super::super::{
         ConfigReadResult, ContainerExitDetails, ContainerLifecycleEvent, ContainerSupervisionStateMachine,
         ContainerSupervisorAction,
     };
     use super::*;
-    use std::time::Duration;
 
     /// Builds an entry with three instances that are replaced one at a time, with a restart timeout of one
     /// second.

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::InodeAndBirthTime;
+use sys::time::MonotonicTime;
 
 use super::backoff;
 use super::claims::{ClaimedDirsAndAddress, StartBlockingContainer};
 use super::desired::DesiredContainerInstance;
 use super::exit_history::ContainerExitHistory;
-use crate::sys::fs::InodeAndBirthTime;
-use crate::sys::time::MonotonicTime;
 
 /// The supervisor's state for one numbered instance of a processes file entry, whether or not its container
 /// is running.

@@ -1,8 +1,8 @@
 //! Connects the supervisor's event loop to the stored and published runs of jobs.
 
 use super::NodeContainerSupervisor;
-use crate::lithos::instance::ContainerInstanceConfig;
-use crate::lithos::tree::lifecycle::{split_name, ContainerLifecycleEvent, DesiredContainerInstance};
+use crate::instance::ContainerInstanceConfig;
+use crate::tree::lifecycle::{split_name, ContainerLifecycleEvent, DesiredContainerInstance};
 
 impl NodeContainerSupervisor {
     /// Records the start of `instance` if it is a job. Returns a failure event if the job must not start.

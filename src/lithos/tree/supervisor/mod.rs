@@ -16,6 +16,16 @@ use log::Level;
 
 use self::start::AFTER_FAULT_ENV_VAR;
 pub use self::start::{check, start};
+use common::daemon::handover::{self, set_inheritable};
+use common::daemon::journal::DaemonLogger;
+use common::daemon::pid_file::PidFile;
+use common::daemon::service_manager::ServiceWatchdog;
+use common::lithos_config::log_markers::START_FAILURE_MARKER;
+use sys::poll::{self, SignalReceiver};
+use sys::process::{self, ChildWaitOptions};
+use sys::time::MonotonicTime;
+use sys::{crash, memory};
+
 use super::configuration::read::LoadedNodeConfig;
 use super::configuration::report::{self, ConfigReloadReport};
 use super::configuration::{
@@ -31,19 +41,10 @@ use super::options::{self, LoadedMasterConfigFile};
 use super::output_logs::LogMaintenanceScheduler;
 use super::restart_requests;
 use super::takeover::handover::{SupervisorReexecSnapshot, STATE_FD};
-use crate::daemon::handover::{self, set_inheritable};
-use crate::daemon::journal::DaemonLogger;
-use crate::daemon::pid_file::PidFile;
-use crate::daemon::service_manager::ServiceWatchdog;
-use crate::lithos::log::lines::OutputLineFormatter;
-use crate::lithos::log::reopen;
-use crate::lithos::tree::freeze_server::FreezeServer;
-use crate::lithos::{history, init};
-use crate::lithos_config::log_markers::START_FAILURE_MARKER;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions};
-use crate::sys::time::MonotonicTime;
-use crate::sys::{crash, memory};
+use crate::log::lines::OutputLineFormatter;
+use crate::log::reopen;
+use crate::tree::freeze_server::FreezeServer;
+use crate::{history, init};
 
 /// The state of the `lithos_tree` event loop.
 #[derive(Debug)]

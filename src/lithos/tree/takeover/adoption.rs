@@ -10,14 +10,15 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use sys::proc::{self, ProcfsReader};
+use sys::{pidfd, poll};
+
 use super::knots::{identify_knot, LithosKnotProcess, LithosKnotProcessRole};
-use crate::lithos::instance::origin::ContainerConfigFingerprints;
-use crate::lithos::instance::{ContainerInstanceName, InstanceNameSuffix};
-use crate::lithos::knot::message::{ContainerExitStatus, RunningContainerStatusRecord, INSTANCE, START_FD};
-use crate::lithos::tree::containers::records::{ContainerRecord, ContainerRecordStore};
-use crate::lithos::tree::lifecycle::DiscoveredContainer;
-use crate::sys::proc::{self, ProcfsReader};
-use crate::sys::{pidfd, poll};
+use crate::instance::origin::ContainerConfigFingerprints;
+use crate::instance::{ContainerInstanceName, InstanceNameSuffix};
+use crate::knot::message::{ContainerExitStatus, RunningContainerStatusRecord, INSTANCE, START_FD};
+use crate::tree::containers::records::{ContainerRecord, ContainerRecordStore};
+use crate::tree::lifecycle::DiscoveredContainer;
 
 /// Time to wait for containers that were still being set up when the previous `lithos_tree` died.
 ///
@@ -323,7 +324,7 @@ pub fn command_pid(name: &str) -> Option<i32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::tree::containers::records::SavedRestartBackoff;
+    use crate::tree::containers::records::SavedRestartBackoff;
 
     fn record(pid: i32, start_time: u64) -> ContainerRecord {
         ContainerRecord {
@@ -334,7 +335,7 @@ mod tests {
             start_time,
             boot_id: proc::boot_id(),
             cgroup: String::new(),
-            started_at: crate::sys::time::MonotonicTime::from_millis(3),
+            started_at: sys::time::MonotonicTime::from_millis(3),
             throttle: SavedRestartBackoff { rapid_exits: 4 },
             origin: None,
             claims: None,
@@ -390,7 +391,7 @@ mod tests {
 
     #[test]
     fn container_that_exits_during_the_scan_is_not_ready() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let records = ContainerRecordStore::new(&t.0);
         let without_status_file = |pid| readiness(&records, &container_from_record(&record(pid, 0)));
         assert_eq!(without_status_file(std::process::id() as i32), Some(true));
@@ -399,7 +400,7 @@ mod tests {
 
     #[test]
     fn record_matches_only_its_own_process() {
-        let t = crate::sys::fs::tests::TestTempDir::new();
+        let t = sys::testing::TestTempDir::new();
         let records = ContainerRecordStore::new(&t.0);
         records.prepare("app/web.0").unwrap();
         let me = std::process::id() as i32;
@@ -415,7 +416,7 @@ mod tests {
                 found.adopted[0].container.rapid_exits,
                 found.adopted[0].container.started
             ),
-            (4, Some(crate::sys::time::MonotonicTime::from_millis(3)))
+            (4, Some(sys::time::MonotonicTime::from_millis(3)))
         );
         let exit = t.0.join("knots/app/web.0.exit");
         let living = |ready| RunningContainerStatusRecord {

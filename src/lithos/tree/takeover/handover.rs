@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use common::daemon::handover;
 use serde_derive::{Deserialize, Serialize};
 
 use super::legacy::LegacyStandbyContainer;
-use crate::daemon::handover;
-use crate::lithos::tree::containers::sockets::ListenSocketKey;
-use crate::lithos::tree::job_store::JobRun;
-use crate::lithos::tree::lifecycle::ContainerSupervisionStateMachine;
+use crate::tree::containers::sockets::ListenSocketKey;
+use crate::tree::job_store::JobRun;
+use crate::tree::lifecycle::ContainerSupervisionStateMachine;
 
 /// Environment variable that holds the file descriptor number of a memfd. The memfd contains the state that
 /// `lithos_tree` preserves when it re-executes itself.

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use sys::proc;
+
 use super::legacy;
-use crate::sys::proc;
 
 /// A running `lithos_knot` process (the container launcher and init), identified by its command line.
 #[derive(Debug, Clone, PartialEq, Eq)]

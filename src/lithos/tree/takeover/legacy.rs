@@ -12,13 +12,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use common::daemon::handover::claim;
 use serde_derive::Deserialize;
-
-use crate::daemon::handover::claim;
-use crate::sys::fs::remove_tree;
-use crate::sys::proc::running_name;
-use crate::sys::process::{self, ChildWaitOptions};
-use crate::sys::{pidfd, poll};
+use sys::fs::remove_tree;
+use sys::proc::running_name;
+use sys::process::{self, ChildWaitOptions};
+use sys::{pidfd, poll};
 
 /// Maximum time to wait for a killed standby (a replacement container prepared by an older `lithos_tree`) to
 /// exit.
@@ -90,10 +89,11 @@ pub fn rename_standby_files(state: &Path, records: &Path, name: &str) -> io::Res
 
 #[cfg(test)]
 mod tests {
+    use sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::lithos::tree::takeover::handover::SupervisorReexecSnapshot;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::process::{exit_now, fork, ForkParentOrChild, NamespaceFlags};
+    use crate::tree::takeover::handover::SupervisorReexecSnapshot;
 
     /// The JSON state that an older `lithos_tree` passes to the new program during an upgrade. It includes
     /// standbys (replacement containers prepared in advance). Some fields that all versions share are

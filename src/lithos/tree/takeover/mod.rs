@@ -8,14 +8,15 @@ pub mod legacy;
 
 use std::path::Path;
 
+use common::daemon::journal::DaemonLogger;
+use sys::time::MonotonicTime;
+
 use self::adoption::AdoptedContainer;
 use super::configuration::last_good;
 use super::containers::container_handle::ContainerHandle;
 use super::containers::ContainerManager;
 use super::job_store::JobRunStore;
 use super::lifecycle::ContainerSupervisionStateMachine;
-use crate::daemon::journal::DaemonLogger;
-use crate::sys::time::MonotonicTime;
 
 /// Loads the last valid configuration, which is saved in the directory `runtime`, into the state machine
 /// `lifecycle`.

@@ -4,12 +4,12 @@ use std::io;
 use std::os::fd::AsFd;
 
 use super::{ContainerCgroup, ContainerCgroupDirectory};
-use crate::sys::cgroup::hierarchy::CgroupHierarchy;
-use crate::sys::cgroup::{control, CgroupVersion};
+use crate::cgroup::hierarchy::CgroupHierarchy;
+use crate::cgroup::{control, CgroupVersion};
 
 impl ContainerCgroup {
     /// See `CgroupManager::freeze`.
-    pub(in super::super) fn freeze_in(&self, hierarchy: &CgroupHierarchy) -> io::Result<bool> {
+    pub(in crate::cgroup) fn freeze_in(&self, hierarchy: &CgroupHierarchy) -> io::Result<bool> {
         let freezer = match ContainerCgroupDirectory::open(hierarchy, &self.name) {
             Err(e) if control::is_not_found(&e) && self.processes()?.is_empty() => return Ok(true),
             Err(e) if control::is_not_found(&e) => {

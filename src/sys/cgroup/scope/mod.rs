@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use super::hierarchy::CgroupHierarchy;
 use super::limits::{CgroupControlFileSetting, CgroupLimits};
 use super::{control, scope_name, CgroupVersion};
-use crate::sys::path::ConfinedRootDir;
+use crate::path::ConfinedRootDir;
 pub use oom::CgroupOomKillCounter;
 
 /// A container's cgroup directory in one hierarchy.

@@ -8,8 +8,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 
 use super::super::{control, CgroupVersion};
-use crate::sys::poll::FdPollCondition;
-use crate::sys::process::check_errno;
+use crate::poll::FdPollCondition;
+use crate::process::check_errno;
 
 /// The open control file that holds a cgroup's OOM kill count. It remains readable after the process changes
 /// its root directory.

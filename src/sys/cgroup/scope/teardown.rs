@@ -7,8 +7,8 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::Instant;
 
 use super::{ContainerCgroup, ContainerCgroupDirectory};
-use crate::sys::cgroup::{control, CgroupVersion};
-use crate::sys::{pidfd, poll};
+use crate::cgroup::{control, CgroupVersion};
+use crate::{pidfd, poll};
 
 impl ContainerCgroup {
     /// Resumes frozen processes, if any. On cgroup v1, a frozen process cannot even be killed until it is

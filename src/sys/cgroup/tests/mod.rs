@@ -5,7 +5,7 @@
 use std::fs;
 
 use super::*;
-use crate::sys::fs::tests::TestTempDir;
+use crate::testing::TestTempDir;
 
 mod real;
 

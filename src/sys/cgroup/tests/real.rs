@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::super::*;
-use crate::sys::process::{
+use crate::process::{
     exit_now, fork, kill, wait, ChildWaitOptions, ChildWaitStatus, ForkOptions, ForkParentOrChild,
     NamespaceFlags,
 };
@@ -39,7 +39,7 @@ impl HostTestCgroupSlice {
             Err(e) => {
                 let needed = std::env::var_os("ORCHESTRATION_NEEDS_CGROUPS").is_some();
                 assert!(!needed, "{test}: no control groups of our own: {e}");
-                crate::skip::skip("needs permission to create cgroups");
+                crate::testing::skip("needs permission to create cgroups");
                 None
             }
         }
@@ -157,9 +157,9 @@ fn clones_sibling_directly_into_cgroup() {
         .create("app/sib.0", &CgroupLimits::default())
         .unwrap();
     let Some(group) = scope.clone_into_fd() else {
-        return crate::skip::skip("cgroup v2 is not mounted");
+        return crate::testing::skip("cgroup v2 is not mounted");
     };
-    let (read, write) = crate::sys::process::pipe().unwrap();
+    let (read, write) = crate::process::pipe().unwrap();
     let ForkParentOrChild::Parent(intermediate) = fork(NamespaceFlags::empty()).unwrap() else {
         if scope.join_v1().is_err() {
             exit_now(1);
@@ -257,7 +257,7 @@ fn slice_stays_inside_delegated_unit() {
     };
     let mounts = layout::parse_mounts(&fs::read("/proc/self/mountinfo").unwrap());
     let Some(mount) = mounts.iter().find(|mount| mount.version == CgroupVersion::V2) else {
-        return crate::skip::skip("cgroup v2 is not mounted");
+        return crate::testing::skip("cgroup v2 is not mounted");
     };
     let name = format!("orchestration-in-unit-{}.slice", std::process::id());
     let unit = mount

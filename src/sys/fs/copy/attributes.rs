@@ -10,8 +10,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use nix::fcntl::OFlag;
 
 use super::{DirTreeCopyOptions, DirTreeCopyStats};
-use crate::sys::at;
-use crate::sys::fs::{xattr, FileKind, FileStatMetadata};
+use crate::at;
+use crate::fs::{xattr, FileKind, FileStatMetadata};
 
 /// Name prefixes of extended attributes that are not copied, because they are only valid in their original
 /// location.

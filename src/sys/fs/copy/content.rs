@@ -8,8 +8,8 @@ use std::os::fd::AsRawFd;
 
 use nix::fcntl::OFlag;
 
-use crate::sys::fs::FileStatMetadata;
-use crate::sys::path::ConfinedRootDir;
+use crate::fs::FileStatMetadata;
+use crate::path::ConfinedRootDir;
 
 /// Copies the contents of `from` into the empty file `to`. Returns `true` if a reflink was used. Clears
 /// `try_reflink` if reflinks turn out to be unsupported.

@@ -11,10 +11,10 @@ use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
 use super::{attributes, content, DirTreeCopyOptions, DirTreeCopyStats, FileCopyMethod};
-use crate::sys::at;
-use crate::sys::fs::replace::replace_symlink_at;
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
+use crate::at;
+use crate::fs::replace::replace_symlink_at;
+use crate::fs::{FileKind, FileStatMetadata};
+use crate::path::ConfinedRootDir;
 
 /// An open directory and the name of an entry in it.
 type DirFdAndName<'a> = (BorrowedFd<'a>, &'a OsStr);

@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 
 use super::{FileStatMetadata, FileTimestamp};
-use crate::sys::path::ConfinedRootDir;
+use crate::path::ConfinedRootDir;
 pub use attributes::read_xattrs;
 pub use content::next_data_range;
 

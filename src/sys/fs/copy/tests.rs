@@ -5,11 +5,11 @@ use std::ffi::OsStr;
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+use std::path::PathBuf;
 
 use super::*;
-use crate::sys::fs::tests::{isolated, TestTempDir};
-use crate::sys::fs::{remove_tree, FileKind};
-use std::path::PathBuf;
+use crate::fs::{remove_tree, FileKind};
+use crate::testing::{isolated, TestTempDir};
 
 fn source_and_target_roots() -> (TestTempDir, ConfinedRootDir, ConfinedRootDir) {
     let t = TestTempDir::new();
@@ -307,7 +307,7 @@ fn unprivileged_copy_can_ignore_chown_errors() {
         "unprivileged_copy_can_ignore_chown_errors",
         || {
             if !is_host_root() {
-                return crate::skip::skip("needs root");
+                return crate::testing::skip("needs root");
             }
             let (t, a, b) = source_and_target_roots();
             write_file(&a, "f", "x", 0o4755);

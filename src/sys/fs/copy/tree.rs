@@ -11,10 +11,10 @@ use nix::fcntl::OFlag;
 
 use super::entry::NonDirectoryFileCopier;
 use super::{attributes, CopyFilterCallback, CopyFilterDecision, DirTreeCopyOptions, DirTreeCopyStats};
-use crate::sys::at;
-use crate::sys::fs::dir_stack::DirTraversalStack;
-use crate::sys::fs::{with_path_context, FileKind, FileStatMetadata};
-use crate::sys::path::{ConfinedRootDir, ParentDirAndName};
+use crate::at;
+use crate::fs::dir_stack::DirTraversalStack;
+use crate::fs::{with_path_context, FileKind, FileStatMetadata};
+use crate::path::{ConfinedRootDir, ParentDirAndName};
 
 /// The state of one directory tree copy.
 pub struct DirTreeCopier<'a> {

@@ -5,21 +5,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use sys::fs::FileKind;
+
 use super::questions::{answer, MountQuestions};
 use super::service::MountedService;
-use crate::sys::fs::FileKind;
-use crate::vagga::application::deploy_file::MountPurpose;
-use crate::vagga::application::problems::DeploymentProblems;
-use crate::vagga::application::production::DeploymentContext;
-use crate::vagga::application::project_files::is_placeholder;
-use crate::vagga::application::rules::DeploymentRules;
-use crate::vagga::config::{VaggaProject, VaggaVolumeConfig};
-use crate::vagga::import::compose::override_file_name;
-use crate::vagga::run::planning::volumes::PROJECT_MOUNT_POINT;
-use crate::vagga::to_lithos::release_mounts::{
-    FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed,
-};
-use crate::vagga::to_lithos::shell_quote;
+use crate::application::deploy_file::MountPurpose;
+use crate::application::problems::DeploymentProblems;
+use crate::application::production::DeploymentContext;
+use crate::application::project_files::is_placeholder;
+use crate::application::rules::DeploymentRules;
+use crate::config::{VaggaProject, VaggaVolumeConfig};
+use crate::import::compose::override_file_name;
+use crate::run::planning::volumes::PROJECT_MOUNT_POINT;
+use crate::to_lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
+use crate::to_lithos::shell_quote;
 
 /// A service mounts these host directories for their existing contents, which a new volume would lack.
 const SYSTEM_DIRS: [&str; 8] = [

@@ -18,11 +18,11 @@ use super::problems::DeploymentProblems;
 use super::production::DeploymentContext;
 use super::project_files;
 use super::rules::DeploymentRules;
-use crate::vagga::config::command::RootfsWriteMode;
-use crate::vagga::config::{VaggaProject, VaggaVolumeConfig};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::run::planning::volumes::PROJECT_MOUNT_POINT;
-use crate::vagga::to_lithos::release_mounts::{enclosing_mount, ReleaseMount};
+use crate::config::command::RootfsWriteMode;
+use crate::config::{VaggaProject, VaggaVolumeConfig};
+use crate::failure::VaggaError;
+use crate::run::planning::volumes::PROJECT_MOUNT_POINT;
+use crate::to_lithos::release_mounts::{enclosing_mount, ReleaseMount};
 
 /// Sets the mounts of each process, and the fields of its release that depend on them.
 pub fn assign(
@@ -228,7 +228,7 @@ pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) 
         let previous = context.deployed.processes.get(&process.name);
         for (point, volume) in &process.release.volumes {
             if previous.and_then(|previous| previous.volumes.get(point)) != Some(volume) {
-                crate::report!("{}: {point} is stored in the volume {volume}", process.name);
+                common::report!("{}: {point} is stored in the volume {volume}", process.name);
             }
         }
     }

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::binds::{join, project_source};
-use crate::vagga::application::plan::PlannedReleaseProcess;
-use crate::vagga::application::problems::DeploymentProblems;
-use crate::vagga::application::production::DeploymentContext;
-use crate::vagga::application::project_files::{modified_since, summarize};
-use crate::vagga::application::rules::DeploymentRules;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::import::compose::override_file_name;
-use crate::vagga::to_lithos::release_mounts::{enclosing_mount, ReleaseMount};
+use crate::application::plan::PlannedReleaseProcess;
+use crate::application::problems::DeploymentProblems;
+use crate::application::production::DeploymentContext;
+use crate::application::project_files::{modified_since, summarize};
+use crate::application::rules::DeploymentRules;
+use crate::config::VaggaProject;
+use crate::import::compose::override_file_name;
+use crate::to_lithos::release_mounts::{enclosing_mount, ReleaseMount};
 
 /// The entry of `ignore` with which the user accepts the older files in a volume.
 const IGNORE_ENTRY: &str = "edited-data-files";

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::service::MountedService;
-use crate::vagga::application::deploy_file::MountPurpose;
-use crate::vagga::application::problems::DeploymentProblems;
-use crate::vagga::application::production::DeploymentContext;
+use crate::application::deploy_file::MountPurpose;
+use crate::application::problems::DeploymentProblems;
+use crate::application::production::DeploymentContext;
 
 /// Returns whether two keys of `mounts` name the same path, as `./data` and `data/` do.
 fn is_same_key(first: &str, second: &str) -> bool {

@@ -4,26 +4,27 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use super::binds::{project_source, BindMount, BindPlanner, BindSource};
 use super::questions::{answer, MountQuestions};
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::application::deploy_file::MountPurpose;
-use crate::vagga::application::plan::PlannedReleaseProcess;
-use crate::vagga::application::problems::DeploymentProblems;
-use crate::vagga::application::production::DeploymentContext;
-use crate::vagga::application::rules::DeploymentRules;
-use crate::vagga::config::command::RootfsWriteMode;
-use crate::vagga::config::volume::PersistentVolumeOptions;
-use crate::vagga::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::import::compose::override_file_name;
-use crate::vagga::run::planning::service_mounts::{
+use crate::application::deploy_file::MountPurpose;
+use crate::application::plan::PlannedReleaseProcess;
+use crate::application::problems::DeploymentProblems;
+use crate::application::production::DeploymentContext;
+use crate::application::rules::DeploymentRules;
+use crate::config::command::RootfsWriteMode;
+use crate::config::volume::PersistentVolumeOptions;
+use crate::config::{CommandScriptOrArgv, VaggaProject, VaggaVolumeConfig};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids::{self, ContainerIdMaps};
+use crate::import::compose::override_file_name;
+use crate::run::planning::service_mounts::{
     service_mounts, DefaultMountConvention, MountOrigin, ServiceMount,
 };
-use crate::vagga::run::planning::{image_command, image_volumes};
-use crate::vagga::to_lithos::release_mounts::{
+use crate::run::planning::{image_command, image_volumes};
+use crate::to_lithos::release_mounts::{
     enclosing_mount, FileOwner, ReleaseMount, ReleaseMounts, ReleaseVolume, VolumeSeed,
 };
 

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::binds::project_source;
-use crate::vagga::application::plan::PlannedReleaseProcess;
-use crate::vagga::application::problems::DeploymentProblems;
-use crate::vagga::application::production::DeploymentContext;
-use crate::vagga::application::project_files::summarize;
-use crate::vagga::application::rules::DeploymentRules;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::to_lithos::release_mounts::ReleaseMount;
+use crate::application::plan::PlannedReleaseProcess;
+use crate::application::problems::DeploymentProblems;
+use crate::application::production::DeploymentContext;
+use crate::application::project_files::summarize;
+use crate::application::rules::DeploymentRules;
+use crate::config::VaggaProject;
+use crate::to_lithos::release_mounts::ReleaseMount;
 
 /// The entry of `ignore` with which the user accepts the missing files.
 const IGNORE_ENTRY: &str = "untracked-files";

@@ -6,19 +6,19 @@ mod targets;
 
 use std::process::Stdio;
 
+use common::cli::output::print_stderr;
+use common::cli::units;
 use serde_derive::Deserialize;
+use sys::time::UnixTime;
 
 use self::owners::BackupIdRange;
 use self::targets::RestoreTarget;
 use super::verwalter::VerwalterInvocation;
-use crate::cli::output::print_stderr;
-use crate::cli::units;
-use crate::sys::time::UnixTime;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::run::setup::registry::ServiceGroupRegistry;
-use crate::vagga::storage::{volume_protection, ProjectStorage};
+use crate::config::VaggaProject;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::options::ContainerRebuildPolicy;
+use crate::run::setup::registry::ServiceGroupRegistry;
+use crate::storage::{volume_protection, ProjectStorage};
 
 pub struct LocalRestoreRequest<'a> {
     pub application: &'a str,
@@ -60,13 +60,13 @@ pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), 
     let deployed = verwalter.describe(application)?;
     let targets = targets::find(project, &storage, request, &backup, &deployed)?;
     let age = units::seconds(UnixTime::now().duration_since(backup.time).as_secs());
-    crate::report!(
+    common::report!(
         "Backup {} of {application} ({age} old, {}) replaces:",
         backup.id,
         units::size(backup.bytes)
     );
     for target in &targets {
-        crate::report!("  {}", target.description);
+        common::report!("  {}", target.description);
     }
     if !request.is_confirmed {
         confirm()?;
@@ -80,7 +80,7 @@ pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), 
         staging::activate(&targets)
     });
     result.and(staging::remove(&targets))?;
-    crate::report!(
+    common::report!(
         "Restored backup {}. A restored database has the passwords of {application}.",
         backup.id
     );

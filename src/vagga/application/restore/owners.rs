@@ -1,16 +1,16 @@
 //! Translates the host IDs in a backup to the file owners that a development service expects.
 
 use serde_derive::Deserialize;
+use sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
 
 use super::ListedBackup;
-use crate::sys::namespace::{UidGidMapRange, UserNamespaceIdMap};
-use crate::vagga::build;
-use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::ids;
-use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::run::planning::image_command;
-use crate::vagga::storage::ProjectStorage;
+use crate::build;
+use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
+use crate::failure::VaggaError;
+use crate::ids;
+use crate::options::ContainerRebuildPolicy;
+use crate::run::planning::image_command;
+use crate::storage::ProjectStorage;
 
 #[derive(Deserialize)]
 pub struct BackupIdRange {

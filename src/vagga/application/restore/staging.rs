@@ -5,18 +5,19 @@
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use sys::fs::{self, FileKind, FileLock};
+use sys::path::ConfinedRootDir;
+use sys::process::ChildWaitStatus;
+
 use super::targets::{volumes_dir, RestoreTarget};
-use crate::sys::fs::{self, FileKind, FileLock};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::application::project_files::is_placeholder;
-use crate::vagga::archive::{
+use crate::application::project_files::is_placeholder;
+use crate::archive::{
     unpack_tar_parts, ArchiveEntryWriter, ArchivePart, ArchiveUnpackOptions, UnpackedFileOwnership,
 };
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::storage::ProjectStorage;
-use crate::vagga::{ids, sandbox};
+use crate::config::VaggaProject;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::storage::ProjectStorage;
+use crate::{ids, sandbox};
 
 const STAGING_DIR: &str = ".tmp._restore";
 
@@ -159,7 +160,7 @@ fn remove_staging_dirs(targets: &[RestoreTarget]) -> io::Result<()> {
 fn with_all_ids(failure: &str, work: impl FnOnce() -> io::Result<()>) -> Result<(), VaggaError> {
     let exit_code = || {
         work()
-            .inspect_err(|e| crate::report!("vagga: {e}"))
+            .inspect_err(|e| common::report!("vagga: {e}"))
             .is_err()
             .into()
     };

@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
+use common::application::process::DeployedApplication;
+use sys::fs::FileKind;
+
 use super::owners::OwnerTranslation;
 use super::{ListedBackup, LocalRestoreRequest};
-use crate::application::process::DeployedApplication;
-use crate::sys::fs::FileKind;
-use crate::vagga::application::deploy_file::ApplicationDeployFile;
-use crate::vagga::application::mounts::project_source;
-use crate::vagga::application::project_files::DeployedProjectFiles;
-use crate::vagga::config::{
+use crate::application::deploy_file::ApplicationDeployFile;
+use crate::application::mounts::project_source;
+use crate::application::project_files::DeployedProjectFiles;
+use crate::config::{
     ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, VaggaProject, VaggaVolumeConfig,
 };
-use crate::vagga::failure::VaggaError;
-use crate::vagga::run::setup::storage_path::ConfinedStoragePath;
-use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
+use crate::failure::VaggaError;
+use crate::run::setup::storage_path::ConfinedStoragePath;
+use crate::storage::{AnonymousVolumeOwner, ProjectStorage};
 
 pub struct RestoreTarget {
     /// The name of the volume in the backup.

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ::tar::{Builder, EntryType, Header};
 use proptest::prelude::*;
+use sys::path::ConfinedRootDir;
 
 use super::*;
-use crate::sys::path::ConfinedRootDir;
 
 mod formats;
 mod zip_files;

@@ -15,7 +15,7 @@ use super::index;
 use super::keys::{ApkKeyring, ApkSignatureError, ApkSignatureFile};
 use super::package::{self, ApkIndexPackage};
 use super::segment::{self, invalid_data, PositionTrackingReader, MAX_CONTROL_BYTES};
-use crate::vagga::archive::decompress;
+use crate::archive::decompress;
 
 /// An open Alpine package (`.apk`) file.
 #[derive(Debug)]
@@ -140,12 +140,14 @@ impl Read for FileOffsetReader {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
+    use rustc_serialize::hex::ToHex;
+    use sha2::{Digest, Sha256};
+
     use super::super::digest::ApkChecksum;
     use super::super::segment::tests::build_segment;
     use super::*;
-    use rustc_serialize::hex::ToHex;
-    use sha2::{Digest, Sha256};
-    use std::fs;
 
     fn package(checksum: ApkChecksum) -> ApkIndexPackage {
         let lines = [format!("C:{}", checksum.as_str()), "P:a".into(), "V:1".into()];

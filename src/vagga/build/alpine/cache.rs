@@ -7,17 +7,18 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use sys::fs::LockedTempDir;
+
 use super::apk::ApkPackageFile;
 use super::digest::ApkChecksum;
 use super::index;
 use super::keys::ApkKeyring;
 use super::package::ApkIndexPackage;
 use super::repository::ApkRepository;
-use crate::sys::fs::LockedTempDir;
-use crate::vagga::build::debian::mirror::local_path;
-use crate::vagga::build::debian::store::{self, HttpMirrorTransport, MirrorFetchError};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::{self, DownloadClient, DownloadProgressCallback, ProxySettingsSource};
+use crate::build::debian::mirror::local_path;
+use crate::build::debian::store::{self, HttpMirrorTransport, MirrorFetchError};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch::{self, DownloadClient, DownloadProgressCallback, ProxySettingsSource};
 
 /// Controls whether a cached Alpine package index may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

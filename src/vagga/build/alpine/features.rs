@@ -4,8 +4,8 @@
 use std::collections::HashSet;
 
 use super::repository;
-use crate::vagga::build::distro::RequiredDistroTool;
-use crate::vagga::failure::VaggaError;
+use crate::build::distro::RequiredDistroTool;
+use crate::failure::VaggaError;
 
 /// The Alpine packages that provide a feature, such as Python or a compiler.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use super::keys::{ApkKeyring, ApkSignatureError, ApkSignatureFile};
 use super::package::ApkIndexPackage;
 use super::segment::{self, PositionTrackingReader, MAX_CONTROL_BYTES};
-use crate::vagga::archive::{decompress, TarHeaderSizeGuard};
+use crate::archive::{decompress, TarHeaderSizeGuard};
 
 /// Maximum size of a compressed index file. Alpine's own indexes are up to 3 MB.
 pub const MAX_INDEX_FILE_BYTES: u64 = 128 << 20;

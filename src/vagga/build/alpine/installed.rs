@@ -2,8 +2,9 @@
 
 use std::io;
 
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use sys::path::ConfinedRootDir;
+
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Path of apk's database. It resolves to a file below `/usr` if `/lib` is a symlink.
 pub const DATABASE_PATH: &str = "/lib/apk/db/installed";

@@ -215,8 +215,9 @@ fn der_value(der: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rustc_serialize::hex::FromHex;
+
+    use super::*;
 
     /// A 1024-bit test key, generated with OpenSSL. `HELLO_SHA1_SIGNATURE` is its signature of `hello`.
     const PEM: &str = include_str!("tests/key.rsa.pub");

@@ -10,13 +10,14 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::apk::ApkPackageFile;
 use super::installed::{self, InstalledApkPackage};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
+use crate::build::builder::ImageBuilder;
+use crate::build::command::InContainerBuildCommand;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Name of the Alpine package that contains `apk.static`.
 pub const APK_TOOLS_PACKAGE: &str = "apk-tools-static";

@@ -180,7 +180,7 @@ pub fn is_valid_url_component(text: &str) -> bool {
 
 /// Returns Alpine's name for the architecture of new images.
 pub fn target_arch() -> &'static str {
-    match crate::vagga::platform::target() {
+    match crate::platform::target() {
         "arm" => "armv7",
         "powerpc64" => "ppc64le",
         other => other,

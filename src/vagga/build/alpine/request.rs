@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use sys::path::ConfinedRootDir;
+
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Path of apk's world file, which lists the explicitly requested packages.
 const WORLD_PATH: &str = "/etc/apk/world";

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, Read};
 
 use flate2::bufread::GzDecoder;
 
-use crate::vagga::archive::TarHeaderSizeGuard;
+use crate::archive::TarHeaderSizeGuard;
 
 /// Maximum decompressed size of the signature or control section of an apk package.
 pub const MAX_CONTROL_BYTES: u64 = 16 << 20;
@@ -106,8 +106,9 @@ pub fn invalid_data(message: &str) -> io::Error {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
     use std::io::Write;
+
+    use super::*;
 
     /// Builds a gzipped tar archive without an end-of-archive marker, like the signature and control segments
     /// that abuild creates.

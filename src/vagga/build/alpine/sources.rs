@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use sys::path::ConfinedRootDir;
+
 use super::repository::{ApkRepository, ApkRepositoryListParser};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Path of the main repository list, to which vagga's build steps append.
 pub const REPOSITORIES_PATH: &str = "/etc/apk/repositories";

@@ -19,10 +19,10 @@ use super::program::{self, write, PlannedApkInstall, StaticApkTool, APK_CACHE_DI
 use super::repository::{self, ApkRepository};
 use super::request::{bare_name, is_request, world};
 use super::sources::{self, REPOSITORIES_PATH};
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::distro::{DistroPackageManager, DistroPackageManagerSnapshot, RequiredDistroTool};
-use crate::vagga::build::step::AlpineRepoStep;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::build::builder::ImageBuilder;
+use crate::build::distro::{DistroPackageManager, DistroPackageManagerSnapshot, RequiredDistroTool};
+use crate::build::step::AlpineRepoStep;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 const APK_KEYS_DIR: &str = "/etc/apk/keys";
 const APK_ARCH_FILE: &str = "/etc/apk/arch";

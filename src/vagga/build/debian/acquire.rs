@@ -16,9 +16,9 @@ use super::resolve;
 use super::selection::{self, SelectedDebianPackage};
 use super::store::{self, DebianDownloadCache, ExpectedFileDigest, MirrorFetchError};
 use super::variant::DebianBootstrapVariant;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::{self, digest};
-use crate::vagga::signature::{self, armor, OpenPgpKeyring, OpenPgpVerifier, SignatureVerifyError};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch::{self, digest};
+use crate::signature::{self, armor, OpenPgpKeyring, OpenPgpVerifier, SignatureVerifyError};
 
 /// Version of the dependency resolver. Change it whenever the resolution rules change, to invalidate cached
 /// results.

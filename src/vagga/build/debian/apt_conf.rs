@@ -8,7 +8,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::sources::is_no;
-use crate::vagga::fetch::FallbackProxies;
+use crate::fetch::FallbackProxies;
 
 /// Maximum number of bytes read from a configuration file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -180,8 +180,9 @@ impl<'a> Iterator for AptConfTokenizer<'a> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn read(text: &str) -> FallbackProxies {
         proxies_from_settings(&parse(text))

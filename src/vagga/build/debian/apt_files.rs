@@ -4,7 +4,7 @@
 use blake2::Blake2b512;
 
 use super::mirror::AptDistroFamily;
-use crate::vagga::fetch::{digest, FallbackProxies};
+use crate::fetch::{digest, FallbackProxies};
 
 /// A `policy-rc.d` script that prevents services from starting during a build. `invoke-rc.d` and
 /// `deb-systemd-invoke` run it and treat exit code 101 as a denial. See policy-rc.d(8).

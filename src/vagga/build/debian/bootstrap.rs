@@ -19,11 +19,11 @@ use super::store::{DebianDownloadCache, HttpMirrorTransport};
 use super::system::AptPackageManager;
 use super::system_cache;
 use super::variant::DebianBootstrapVariant;
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::ProxySettingsSource;
-use crate::vagga::signature::armor;
+use crate::build::builder::ImageBuilder;
+use crate::build::command::InContainerBuildCommand;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch::ProxySettingsSource;
+use crate::signature::armor;
 
 /// The Debian or Ubuntu base system that a build step requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

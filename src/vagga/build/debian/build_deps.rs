@@ -5,8 +5,8 @@ use std::io;
 
 use super::deb822;
 use super::system::{AptPackageManager, UNIVERSE_SOURCES_PATH};
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::build::builder::ImageBuilder;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 const DPKG_STATUS_PATH: &str = "/var/lib/dpkg/status";
 

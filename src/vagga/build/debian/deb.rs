@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use crate::vagga::archive::{self, TarHeaderSizeGuard};
+use crate::archive::{self, TarHeaderSizeGuard};
 
 /// Maximum size of the control archive and of any file in it. Real control archives are smaller than 1 MB.
 const MAX_CONTROL_BYTES: u64 = 16 << 20;
@@ -138,8 +138,9 @@ fn invalid_data(message: &str) -> io::Error {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
     use std::path::PathBuf;
+
+    use super::*;
 
     /// Builds a `.deb` file for tests. Each `data` entry is `(name, mode, contents)`, where `None` creates a
     /// directory.

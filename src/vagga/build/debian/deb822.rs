@@ -204,8 +204,9 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Deb822Stanza>, Deb822ParseError> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn reads_fields_continuations_and_comments() {

@@ -3,8 +3,8 @@
 
 use super::mirror::AptDistroFamily;
 use super::release_quirks;
-use crate::vagga::build::distro::RequiredDistroTool;
-use crate::vagga::failure::VaggaError;
+use crate::build::distro::RequiredDistroTool;
+use crate::failure::VaggaError;
 
 /// The Debian or Ubuntu packages that provide a feature, such as Python or a compiler.
 #[derive(Debug, PartialEq, Eq)]

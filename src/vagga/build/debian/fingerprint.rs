@@ -101,8 +101,9 @@ fn fingerprint(body: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn finds_debian_release_key_in_keyring() {

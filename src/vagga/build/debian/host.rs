@@ -6,11 +6,12 @@
 
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::apt_conf;
 use super::keyrings;
 use super::mirror::AptDistroFamily;
 use super::sources::{self, AptSourceEntry};
-use crate::sys::path::ConfinedRootDir;
 
 /// The host's apt configuration directory.
 pub const APT_CONFIG_DIR: &str = "/etc/apt";

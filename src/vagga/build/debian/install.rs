@@ -7,13 +7,13 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::path::ConfinedRootDir;
+use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
 use super::selection::SelectedDebianPackage;
 use super::unpack::{DebPackageUnpacker, UnpackedDebPackage, DPKG_ADMIN_DIR};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::archive::TarHeaderSizeGuard;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::archive::TarHeaderSizeGuard;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Maximum number of unpacking processes. Additional workers would only wait for disk I/O.
 const MAX_WORKERS: usize = 4;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::fingerprint::fingerprints;
 use super::mirror::AptDistroFamily;
-use crate::vagga::signature::{armor, OpenPgpKeyring};
+use crate::signature::{armor, OpenPgpKeyring};
 
 /// The bundled Debian archive keyring. See `assets/keyrings/README.md` for the origin of the keyrings.
 const DEBIAN_KEYRING: &[u8] = include_bytes!("../../../../assets/keyrings/debian-archive-keyring.gpg");

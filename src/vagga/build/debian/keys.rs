@@ -4,14 +4,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use sys::fs::{replace, LockedTempDir};
+
 use super::bootstrap;
 use super::fingerprint;
 use super::system::AptPackageManager;
-use crate::sys::fs::{replace, LockedTempDir};
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::{DownloadClient, ProxySettingsSource};
-use crate::vagga::signature::armor;
+use crate::build::builder::ImageBuilder;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch::{DownloadClient, ProxySettingsSource};
+use crate::signature::armor;
 
 /// The default OpenPGP key server. This value appears in the documentation.
 const DEFAULT_KEY_SERVER: &str = "hkps://keyserver.ubuntu.com:443";

@@ -4,10 +4,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{lock_waiting, DirTreeCopyOptions, FileKind, FileLock};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use sys::fs::{lock_waiting, DirTreeCopyOptions, FileKind, FileLock};
+use sys::path::ConfinedRootDir;
+
+use crate::build::builder::ImageBuilder;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// The directory in which apt stores its package lists.
 pub const APT_LISTS_DIR: &str = "/var/lib/apt/lists";
@@ -53,7 +54,7 @@ fn copy_lists(from: &ConfinedRootDir, source: &Path, to: &ConfinedRootDir, targe
             skip_xattrs: true,
             ..DirTreeCopyOptions::default()
         };
-        crate::sys::fs::copy_tree(
+        sys::fs::copy_tree(
             from,
             source.join(&entry.name),
             to,

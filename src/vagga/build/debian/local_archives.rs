@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::mirror::local_path;
 use super::sources::{self, AptSourceEntry};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::failure::VaggaError;
+use crate::build::builder::ImageBuilder;
+use crate::failure::VaggaError;
 
 /// Mounts the host directories that the image's apt sources refer to with `file:` URLs. A directory is
 /// mounted only if it is inside the project, or is listed in vagga's settings or the host's apt sources.

@@ -223,7 +223,7 @@ pub fn native_arch() -> &'static str {
 
 /// Returns Debian's name for the architecture of new images.
 pub fn target_arch() -> &'static str {
-    debian_arch(crate::vagga::platform::target())
+    debian_arch(crate::platform::target())
 }
 
 fn debian_arch(architecture: &str) -> &str {

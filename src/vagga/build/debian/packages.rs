@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::deb822;
-use crate::vagga::archive;
+use crate::archive;
 
 /// The index fields that the parser stores. All other fields are skipped.
 const STORED_FIELDS: [&str; 13] = [

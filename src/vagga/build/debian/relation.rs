@@ -149,8 +149,9 @@ fn arch_list_matches(list: &str, arch: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn text(field: &str, arch: &str) -> Vec<Vec<String>> {
         groups(field, arch)

@@ -3,8 +3,9 @@
 
 use std::collections::HashMap;
 
+use sys::calendar::{parse_http_date as parse_date, UtcDateTime};
+
 use super::deb822;
-use crate::sys::calendar::{parse_http_date as parse_date, UtcDateTime};
 
 /// Tolerated difference between the local clock and the dates in a `Release` file.
 const MAX_CLOCK_SKEW_SECS: i64 = 24 * 3600;
@@ -188,8 +189,9 @@ pub fn format_date(seconds: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const TEXT: &str =
         "Origin: Debian\nSuite: stable\nCodename: trixie\nDate: Sat, 12 Sep 2026 07:55:41 UTC\n\

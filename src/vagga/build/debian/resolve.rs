@@ -354,10 +354,11 @@ fn to_selected_package(package: DebianPackageRef<'_>, automatic: bool) -> Select
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::super::packages::tests::index;
     use super::super::selection::{from_text, to_text};
     use super::*;
-    use proptest::prelude::*;
 
     fn names(
         packages: &[(&str, &str, &str)],

@@ -3,8 +3,9 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use sys::path::ConfinedRootDir;
+
 use super::deb822;
-use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of bytes read from a sources file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -190,8 +191,9 @@ pub fn format_deb822(sources: &[AptSourceEntry]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn reads_both_formats() {

@@ -15,11 +15,12 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sys::fs::{lock, lock_waiting, FileLock, LockedTempDir};
+
 use super::mirror;
-use crate::sys::fs::{lock, lock_waiting, FileLock, LockedTempDir};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch::{self, digest, DownloadClient, FileFetchError, ProxySettingsSource};
-use crate::vagga::storage::lock::archive_lock;
+use crate::failure::VaggaError;
+use crate::fetch::{self, digest, DownloadClient, FileFetchError, ProxySettingsSource};
+use crate::storage::lock::archive_lock;
 
 /// Maximum size of a download whose size is not known in advance. `InRelease` is about 150 kB.
 const MAX_UNKNOWN_SIZE_BYTES: u64 = 64 << 20;

@@ -10,6 +10,7 @@ use std::io;
 use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::{lock_waiting, FileLock};
 
 use super::apt_conf;
 use super::apt_files;
@@ -20,13 +21,12 @@ use super::lists::{self, APT_LISTS_DIR};
 use super::local_archives;
 use super::mirror::AptDistroFamily;
 use super::sources::{self, AptSourceEntry};
-use crate::sys::fs::{lock_waiting, FileLock};
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::{DistroPackageManager, DistroPackageManagerSnapshot, RequiredDistroTool};
-use crate::vagga::build::finish;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::fetch::FallbackProxies;
+use crate::build::builder::ImageBuilder;
+use crate::build::command::InContainerBuildCommand;
+use crate::build::distro::{DistroPackageManager, DistroPackageManagerSnapshot, RequiredDistroTool};
+use crate::build::finish;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::fetch::FallbackProxies;
 
 const POLICY_RC_D_PATH: &str = "/usr/sbin/policy-rc.d";
 /// Path of the sources file that enables Ubuntu's `universe` component.

@@ -12,13 +12,13 @@ use sha2::Sha256;
 
 use super::bootstrap::DebianBootstrapSpec;
 use super::selection::{self, SelectedDebianPackage};
-use crate::vagga::archive::{
+use crate::archive::{
     decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
     UnpackedFileOwnership,
 };
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::fetch::digest;
-use crate::vagga::image::pack;
+use crate::build::builder::ImageBuilder;
+use crate::fetch::digest;
+use crate::image::pack;
 
 /// The revision of the base system cache, which is part of every cache key. Increment it whenever a code
 /// change makes the same packages produce a different system.

@@ -9,14 +9,14 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::path::ConfinedRootDir;
 
 use super::deb::DebPackageFile;
 use super::deb822;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::archive::{
+use crate::archive::{
     self, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, DebUnpackOptions, UnpackedFileOwnership,
 };
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// Path of dpkg's database, relative to the root filesystem.
 pub const DPKG_ADMIN_DIR: &str = "var/lib/dpkg";
@@ -201,10 +201,11 @@ fn parse_interests(text: &str) -> Vec<(String, bool)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::deb::tests::build;
-    use super::*;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
+
+    use super::super::deb::tests::build;
+    use super::*;
 
     fn temp(name: &str) -> PathBuf {
         let dir = std::env::temp_dir().join(format!("vagga-unpack-{name}-{}", std::process::id()));

@@ -71,8 +71,9 @@ fn compare_numbers(a: &[u8], b: &[u8]) -> Ordering {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[test]
     fn orders_known_version_pairs() {

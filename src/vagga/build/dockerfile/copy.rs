@@ -3,29 +3,30 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use super::DockerVariableExpander;
-use crate::sys::fs::{
+use sys::fs::{
     copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
     FileStatMetadata,
 };
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::account::ImageUserAccount;
-use crate::vagga::archive::{decompress, is_tar, ArchiveUnpackOptions, UnpackedFileOwnership};
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::incremental_copy;
-use crate::vagga::build::reproducibility::DOCKERFILE_COPY_TIME;
-use crate::vagga::build::step::archives::unpack;
-use crate::vagga::build::step::files::copy::warn_about_skipped;
-use crate::vagga::dockerfile::context::DockerBuildContext;
-use crate::vagga::dockerfile::flag_value::{apply_chmod, DockerfileFlagValue};
-use crate::vagga::dockerfile::instruction::DockerfileCopyInstruction;
-use crate::vagga::dockerfile::sources::{
+use sys::path::ConfinedRootDir;
+
+use super::DockerVariableExpander;
+use crate::account::ImageUserAccount;
+use crate::archive::{decompress, is_tar, ArchiveUnpackOptions, UnpackedFileOwnership};
+use crate::build::builder::ImageBuilder;
+use crate::build::incremental_copy;
+use crate::build::reproducibility::DOCKERFILE_COPY_TIME;
+use crate::build::step::archives::unpack;
+use crate::build::step::files::copy::warn_about_skipped;
+use crate::dockerfile::context::DockerBuildContext;
+use crate::dockerfile::flag_value::{apply_chmod, DockerfileFlagValue};
+use crate::dockerfile::instruction::DockerfileCopyInstruction;
+use crate::dockerfile::sources::{
     follow_symlinks, has_wildcards, normalize, DockerSourceFinder, ResolvedDockerCopySource,
 };
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::selection::{is_transient, walk, FilteredDirWalkError};
-use crate::vagga::version::tree::{FileAttributesToHash, FileTreeToHash};
-use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::selection::{is_transient, walk, FilteredDirWalkError};
+use crate::version::tree::{FileAttributesToHash, FileTreeToHash};
+use crate::version::{VersionHashError, VersionHashInputEncoder};
 
 /// Permission bits (write access for group and others) that are cleared on files copied from the project.
 /// Otherwise the image would depend on the umask of the user who checked out the project.

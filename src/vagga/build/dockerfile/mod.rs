@@ -1,4 +1,4 @@
-//! Executes the Dockerfile instructions that read files or run commands. [`crate::vagga::dockerfile`] parses
+//! Executes the Dockerfile instructions that read files or run commands. [`crate::dockerfile`] parses
 //! them.
 //!
 //! A Dockerfile is treated as untrusted code. Its commands cannot see the project directory, and it can copy
@@ -14,7 +14,7 @@ pub use run::{hash as hash_mounts, run};
 pub use unmounted::without_project_mounts;
 
 use super::builder::ImageBuilder;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// Substitutes the current values of the variables in an instruction's argument.
 type DockerVariableExpander<'a> = &'a dyn Fn(&ImageBuilder, &str) -> Result<String, VaggaError>;

@@ -8,25 +8,25 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{DirTreeCopyOptions, FileKind, LockedTempDir};
-use crate::sys::mount::{self, MountFlags};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::account::ImageUserAccount;
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::{mounts, source_mtimes};
-use crate::vagga::dockerfile::context::DockerBuildContext;
-use crate::vagga::dockerfile::flag_value::DockerfileFlagValue;
-use crate::vagga::dockerfile::instruction::{DockerfileRunInstruction, HEREDOC_SCRIPT_PATH};
-use crate::vagga::dockerfile::mount::{
-    DockerfileCacheMount, DockerfileMountAccess, DockerfileMountKind, DockerfileRunMount,
-};
-use crate::vagga::dockerfile::sources::{DockerSourceFinder, ResolvedDockerCopySource};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
+use sys::fs::{DirTreeCopyOptions, FileKind, LockedTempDir};
+use sys::mount::{self, MountFlags};
+use sys::path::ConfinedRootDir;
 
 use super::copy::{absolute_path, copy_selection, hash_source};
 use super::{secret, DockerVariableExpander};
+use crate::account::ImageUserAccount;
+use crate::build::builder::ImageBuilder;
+use crate::build::command::InContainerBuildCommand;
+use crate::build::{mounts, source_mtimes};
+use crate::dockerfile::context::DockerBuildContext;
+use crate::dockerfile::flag_value::DockerfileFlagValue;
+use crate::dockerfile::instruction::{DockerfileRunInstruction, HEREDOC_SCRIPT_PATH};
+use crate::dockerfile::mount::{
+    DockerfileCacheMount, DockerfileMountAccess, DockerfileMountKind, DockerfileRunMount,
+};
+use crate::dockerfile::sources::{DockerSourceFinder, ResolvedDockerCopySource};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::version::{VersionHashError, VersionHashInputEncoder};
 
 /// The subdirectory of vagga's cache that holds the directories for `RUN --mount=type=cache`.
 const MOUNT_CACHE_DIR: &str = "dockerfile";
@@ -260,7 +260,7 @@ impl ActiveDockerfileRunMounts {
             .map(Path::to_path_buf)
             .collect();
         self.created_mount_points.extend(missing.into_iter().rev());
-        crate::vagga::build::finish::ensure_dir(&b.root, dir)
+        crate::build::finish::ensure_dir(&b.root, dir)
     }
 
     /// Unmounts the mounts of the `RUN` instruction and removes the mount points that were created for them.

@@ -1,11 +1,11 @@
 //! Reads the values of `RUN --mount=type=secret`. A value is read only when its instruction runs, so the
 //! configuration, versions and layer keys never contain it.
 
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::dockerfile::context::{BuildSecretSource, DockerBuildContext};
-use crate::vagga::dockerfile::mount::DockerfileSecretMount;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::selection::CompiledFileFilter;
+use crate::build::builder::ImageBuilder;
+use crate::dockerfile::context::{BuildSecretSource, DockerBuildContext};
+use crate::dockerfile::mount::DockerfileSecretMount;
+use crate::failure::VaggaError;
+use crate::selection::CompiledFileFilter;
 
 /// Returns the value of a secret, or `None` if an optional secret has no value.
 pub fn read(

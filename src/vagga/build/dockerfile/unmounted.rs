@@ -4,11 +4,12 @@
 
 use std::path::Path;
 
-use crate::sys::mount;
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::finish::ensure_dir;
-use crate::vagga::build::mounts;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use sys::mount;
+
+use crate::build::builder::ImageBuilder;
+use crate::build::finish::ensure_dir;
+use crate::build::mounts;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Runs `work` while `/work` and `/run` are unmounted.
 pub fn without_project_mounts<T>(

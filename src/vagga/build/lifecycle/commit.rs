@@ -4,19 +4,20 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use sys::path::ConfinedRootDir;
+use sys::process::ChildWaitStatus;
+
 use super::{fail, ContainerBuildCoordinator};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::build::{changed_files, compaction, spare};
-use crate::vagga::config::VaggaContainerConfig;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids;
-use crate::vagga::image;
-use crate::vagga::layers::image_layers;
-use crate::vagga::sandbox;
-use crate::vagga::storage::metadata::ImageFlag;
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
-use crate::vagga::version::ContainerVersionHash;
+use crate::build::{changed_files, compaction, spare};
+use crate::config::VaggaContainerConfig;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids;
+use crate::image;
+use crate::layers::image_layers;
+use crate::sandbox;
+use crate::storage::metadata::ImageFlag;
+use crate::storage::{ContainerImage, ProjectStorage};
+use crate::version::ContainerVersionHash;
 
 impl ContainerBuildCoordinator<'_> {
     /// Moves a finished image from the build directory to its final directory. If vagga's settings enable
@@ -69,7 +70,7 @@ impl ContainerBuildCoordinator<'_> {
             };
             let status = sandbox::run(&ids::maps_for(&config.uids, &config.gids)?, || {
                 update()
-                    .inspect_err(|e| crate::report!("{}: {e}", image.dir.display()))
+                    .inspect_err(|e| common::report!("{}: {e}", image.dir.display()))
                     .unwrap_or(1)
             })?;
             if !matches!(status, ChildWaitStatus::Exited(0)) {
@@ -186,10 +187,10 @@ pub(super) fn discard_leftover(dir: &Path) -> Result<(), VaggaError> {
     }
     let ids = ids::maximal_maps()?;
     let path = PathBuf::from(dir);
-    let status = sandbox::run(&ids, move || match crate::sys::fs::remove_tree(&path) {
+    let status = sandbox::run(&ids, move || match sys::fs::remove_tree(&path) {
         Ok(()) => 0,
         Err(e) => {
-            crate::report!("cannot remove {path:?}: {e}");
+            common::report!("cannot remove {path:?}: {e}");
             1
         }
     })?;

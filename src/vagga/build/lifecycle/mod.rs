@@ -9,6 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use common::cli::units;
+use sys::fs::FileLock;
+
 use self::commit::discard_leftover;
 use self::versions::write_extra_inputs_digest;
 use super::job::ContainerBuildJob;
@@ -18,16 +21,14 @@ use super::step::repositories::config_checkout::ensure_checkout;
 use super::step::repositories::tracked::{is_tracked, is_tracked_image, with_untracked_cache};
 use super::step::SetupStep;
 use super::{compaction, pull};
-use crate::cli::units;
-use crate::sys::fs::FileLock;
-use crate::vagga::clean;
-use crate::vagga::config::{VaggaContainerConfig, VaggaProject};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::ids::{self, ContainerIdMaps};
-use crate::vagga::layers::image_layers;
-use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::storage::{metadata, ContainerImage, ProjectStorage};
-use crate::vagga::version::{ContainerVersionHash, ContainerVersionHasher, VersionHashCache};
+use crate::clean;
+use crate::config::{VaggaContainerConfig, VaggaProject};
+use crate::failure::{exit, VaggaError};
+use crate::ids::{self, ContainerIdMaps};
+use crate::layers::image_layers;
+use crate::options::ContainerRebuildPolicy;
+use crate::storage::{metadata, ContainerImage, ProjectStorage};
+use crate::version::{ContainerVersionHash, ContainerVersionHasher, VersionHashCache};
 
 /// Builds or downloads the current version of `container` if necessary, including its dependencies, and
 /// points `.vagga/NAME` to the image. Prints nothing if the image is up to date.
@@ -367,7 +368,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             SubConfigFileLocation::Container(name) => images.get(name).map(ContainerImage::root),
             SubConfigFileLocation::Git(git) => Some(self.active_storage().checkout(git)),
         };
-        root.and_then(|root| crate::sys::path::ConfinedRootDir::open(&root).ok())
+        root.and_then(|root| sys::path::ConfinedRootDir::open(&root).ok())
             .and_then(|root| s.steps(&root).ok())
             .unwrap_or_default()
     }
@@ -501,7 +502,7 @@ impl<'a> ContainerBuildCoordinator<'a> {
             write_extra_inputs_digest(&dir, digest)?;
         }
         let committed = self.share_and_commit(name, config, &version, &dir)?;
-        crate::report!(
+        common::report!(
             "Container {name} ({}) built in {}.",
             version.short(),
             units::duration(start.elapsed())

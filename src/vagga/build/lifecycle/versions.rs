@@ -6,15 +6,15 @@ use std::io;
 use std::path::Path;
 
 use super::{fail, ContainerBuildCoordinator};
-use crate::vagga::build::compaction::compacted_dir;
-use crate::vagga::build::input_tracking::BuildInputChangeTiming;
-use crate::vagga::build::step::repositories::tracked::is_tracked_image;
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::layers::{has_layers, image_layers};
-use crate::vagga::storage::metadata::{self, ImageFlag};
-use crate::vagga::storage::ContainerImage;
-use crate::vagga::version::{
+use crate::build::compaction::compacted_dir;
+use crate::build::input_tracking::BuildInputChangeTiming;
+use crate::build::step::repositories::tracked::is_tracked_image;
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::layers::{has_layers, image_layers};
+use crate::storage::metadata::{self, ImageFlag};
+use crate::storage::ContainerImage;
+use crate::version::{
     self, ContainerVersionHash, ContainerVersionHasher, RecordedContainerHashes, VersionHashError,
 };
 
@@ -148,18 +148,18 @@ impl ContainerBuildCoordinator<'_> {
         };
         match metadata::same_maps(&dir, ids) {
             Ok(false) => {
-                crate::report!("warning: {dir:?} was built with different user or group IDs; rebuilding it");
+                common::report!("warning: {dir:?} was built with different user or group IDs; rebuilding it");
             }
             Ok(true) if !self.force && is_tracked_image(&dir) => {
-                crate::report!("warning: {dir:?} was checked out by git, not built here; rebuilding it");
+                common::report!("warning: {dir:?} was checked out by git, not built here; rebuilding it");
             }
             Ok(true) if !self.force && metadata::is_copy(&dir, ids) => {
-                crate::report!(
+                common::report!(
                     "warning: {dir:?} was copied without preserving file ownership; rebuilding it"
                 );
             }
             Ok(true) if !self.force && !self.extra_inputs_match(name, &dir) => {
-                crate::report!("An archive or symlink target used by container {name:?} has changed.");
+                common::report!("An archive or symlink target used by container {name:?} has changed.");
             }
             _ => {}
         }
@@ -219,7 +219,7 @@ impl ContainerBuildCoordinator<'_> {
         let version = input_state.version(before, after).filter(|_| !is_outdated);
         if version.is_none() || after.is_some_and(|after| version != Some(after)) {
             self.outdated.borrow_mut().insert(name.to_string());
-            crate::report!(
+            common::report!(
                 "warning: files that container {name:?} depends on changed during the build; it will be \
                  rebuilt on next use"
             );

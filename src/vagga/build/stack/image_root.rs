@@ -7,17 +7,18 @@ use std::path::Path;
 use std::thread;
 use std::time::SystemTime;
 
+use sys::mount;
+use sys::path::ConfinedRootDir;
+
 use super::{copy_mode_and_owner, BuildOverlayLayerStack};
-use crate::sys::mount;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::job::ContainerBuildJob;
-use crate::vagga::build::spare::{self, SpareImage};
-use crate::vagga::config::SetupStep;
-use crate::vagga::dockerfile::instruction::DockerfileOperation;
-use crate::vagga::failure::IoErrorContextExt;
-use crate::vagga::layers::{self, image_layers, BuildLayerId};
-use crate::vagga::storage::metadata::{self, ImageFlag, ImageVerification};
-use crate::vagga::storage::ContainerImage;
+use crate::build::job::ContainerBuildJob;
+use crate::build::spare::{self, SpareImage};
+use crate::config::SetupStep;
+use crate::dockerfile::instruction::DockerfileOperation;
+use crate::failure::IoErrorContextExt;
+use crate::layers::{self, image_layers, BuildLayerId};
+use crate::storage::metadata::{self, ImageFlag, ImageVerification};
+use crate::storage::ContainerImage;
 
 /// A smaller image gets a new directory tree in a few milliseconds, so its old versions keep theirs.
 const MIN_COMPACTABLE_ENTRIES: u64 = 1000;

@@ -15,24 +15,25 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
+use sys::fs::FileStatMetadata;
+use sys::mount;
+use sys::path::ConfinedRootDir;
+
 use super::finish::STANDARD_DIRS;
 use super::incremental_copy::tolerates_hard_links;
 use super::job::ContainerBuildJob;
 use super::reproducibility;
 use super::snapshot::{self, BuildStateSnapshot};
 use super::step::repositories::tracked::is_tracked;
-use crate::sys::fs::FileStatMetadata;
-use crate::sys::mount;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::layers::{
+use crate::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::layers::{
     self, image_layers, BuildLayerCache, BuildLayerCacheKey, BuildLayerFingerprint, BuildLayerId,
     BuildLayerMetadata, BuildLayerStagingDir, CommonLayerKeyFields, LayerCacheKeyChain, DIFF_DIR,
 };
-use crate::vagga::storage::{metadata, ContainerImage};
-use crate::vagga::version::ContainerVersionHasher;
+use crate::storage::{metadata, ContainerImage};
+use crate::version::ContainerVersionHasher;
 
 /// Maximum number of layers in one overlayfs. If a build has more, all its layers are merged into one. The
 /// kernel allows 500, but the mount options must fit in a memory page.
@@ -145,7 +146,7 @@ impl BuildOverlayLayerStack {
             .iter()
             .skip(stack.steps_done)
             .all(tolerates_hard_links)
-            && layers::copy_method(&stack.draft.root) == crate::sys::fs::FileCopyMethod::HardLink;
+            && layers::copy_method(&stack.draft.root) == sys::fs::FileCopyMethod::HardLink;
         Ok((stack, state))
     }
 

@@ -117,18 +117,18 @@ pub mod systems {
 
 use std::path::PathBuf;
 
+use common::config::keys as declared;
+use common::config::keys::HasConfigSchema;
+use common::config::redact::redact_url_credentials;
+use common::config::schema::{variant, ConfigValueSchema, YamlTagSchema};
 use serde::de::DeserializeOwned;
 use serde_derive::{Deserialize, Serialize};
 
-use crate::config::keys::{self as declared, HasConfigSchema};
-use crate::config::redact::redact_url_credentials;
-use crate::config::schema::{variant, ConfigValueSchema, YamlTagSchema};
-
 // Re-exports that most step modules need.
 pub use super::builder::ImageBuilder;
-pub(crate) use crate::config::keys::keys;
-pub use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-pub use crate::vagga::version::{VersionHashError, VersionHashInputEncoder};
+pub use crate::failure::{IoErrorContextExt, VaggaError};
+pub use crate::version::{VersionHashError, VersionHashInputEncoder};
+pub(crate) use common::config::keys::keys;
 
 /// The behaviour of a build step. The step's YAML keys are the fields of the implementing type, declared with
 /// `keys!`.

@@ -1,17 +1,18 @@
 //! The commands that act on a deployed application, which `--on APP` selects. Except for `_deploy` and
 //! `_secret`, they replace vagga with `verwalter app`.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::{
     backup, deploy, exec, flag, logs, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::application::verwalter::VerwalterInvocation;
-use crate::vagga::application::{plan, release};
-use crate::vagga::cli::dispatch;
-use crate::vagga::cli::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
-use crate::vagga::config::ProjectCommandConfig;
-use crate::vagga::failure::exit;
+use crate::application::verwalter::VerwalterInvocation;
+use crate::application::{plan, release};
+use crate::cli::dispatch;
+use crate::cli::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
+use crate::config::ProjectCommandConfig;
+use crate::failure::exit;
 
 pub(super) const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON instead of a table");
 

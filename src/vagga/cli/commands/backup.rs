@@ -5,8 +5,8 @@ use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::vagga::application::restore::{self, LocalRestoreRequest};
-use crate::vagga::failure::exit;
+use crate::application::restore::{self, LocalRestoreRequest};
+use crate::failure::exit;
 
 pub const BACKUP: BuiltinCommand = BuiltinCommand::new(
     "_backup",

@@ -1,11 +1,12 @@
 //! The `vagga _build` command, which builds a container.
 
+use common::cli::{PositionalArg, PositionalArgArity};
+
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::vagga::build;
+use crate::build;
 
 const FORCE: VaggaCliOptionSpec = flag(&["--force"], "Rebuild even if the container is up to date");
 

@@ -8,17 +8,18 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::{
     names, output, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::build;
-use crate::vagga::build::step::repositories::tracked::with_untracked_cache;
-use crate::vagga::cli::{dispatch, run};
-use crate::vagga::failure::exit;
-use crate::vagga::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
-use crate::vagga::options::ContainerRebuildPolicy;
+use crate::build;
+use crate::build::step::repositories::tracked::with_untracked_cache;
+use crate::cli::{dispatch, run};
+use crate::failure::exit;
+use crate::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
+use crate::options::ContainerRebuildPolicy;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_capsule",

@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::config::problem::sanitize_for_terminal;
+
 use super::{
     flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::config::problem::sanitize_for_terminal;
-use crate::vagga::check::{self, ProjectCheckReport};
-use crate::vagga::cli::dispatch;
-use crate::vagga::failure::exit;
+use crate::check::{self, ProjectCheckReport};
+use crate::cli::dispatch;
+use crate::failure::exit;
 
 const STRICT: VaggaCliOptionSpec = flag(&["--strict"], "Treat warnings as errors");
 

@@ -1,7 +1,7 @@
 //! The `vagga _check_overlayfs_support` command, which tests for rootless overlayfs.
 
 use super::{output, BuiltinCommand, BuiltinCommandHandler};
-use crate::vagga::doctor;
+use crate::doctor;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_check_overlayfs_support",

@@ -1,13 +1,14 @@
 //! The `vagga _clean` command, which frees disk space.
 
+use common::config::number;
+
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::config::number;
-use crate::vagga::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
-use crate::vagga::cli::dispatch;
-use crate::vagga::cli::parser::VaggaCliParseResult;
+use crate::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
+use crate::cli::dispatch;
+use crate::cli::parser::VaggaCliParseResult;
 
 const TMP: VaggaCliOptionSpec = flag(
     &["--tmp", "--tmp-folders"],
@@ -157,8 +158,9 @@ fn clean_options(parsed: &ParsedVaggaArgs) -> Result<StorageCleanupOptions, Vagg
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     fn parse_line(line: &str) -> Result<StorageCleanupOptions, VaggaError> {
         let args: Vec<String> = line

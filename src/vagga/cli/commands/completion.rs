@@ -1,8 +1,9 @@
 //! The `vagga _completion` command, which prints a shell completion script.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::cli::completion;
+use crate::cli::completion;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_completion",

@@ -2,7 +2,7 @@
 //! the networks of services to the host.
 
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec};
-use crate::vagga::network::gateway::{self, NetworkGatewayOptions};
+use crate::network::gateway::{self, NetworkGatewayOptions};
 
 const DRY_RUN: VaggaCliOptionSpec = flag(&["-n", "--dry-run"], "Print the commands without running them");
 const NO_IPTABLES: VaggaCliOptionSpec = flag(&["--no-iptables"], "Do not change the host's firewall rules");

@@ -8,17 +8,18 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use common::daemon::executable;
+use sys::process::ChildWaitStatus;
+
 use super::{
     flag, names, to_lithos::PROCESSES, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
     ProjectStorage, VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::daemon::executable;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::application::cross_build;
-use crate::vagga::application::verwalter::{run_with_image_ids, VerwalterInvocation};
-use crate::vagga::clean::remove_trees;
-use crate::vagga::storage::lock::lock_path;
-use crate::vagga::to_lithos::{self, LithosExportResult};
+use crate::application::cross_build;
+use crate::application::verwalter::{run_with_image_ids, VerwalterInvocation};
+use crate::clean::remove_trees;
+use crate::storage::lock::lock_path;
+use crate::to_lithos::{self, LithosExportResult};
 
 const TO: VaggaCliOptionSpec = flag(
     &["--to"],
@@ -108,7 +109,7 @@ fn run(
     let architecture = cross_build::query_architecture(&cluster, application);
     let project = &*cross_build::select(project, architecture.as_deref())?;
     let storage = ProjectStorage::open(project)?;
-    crate::vagga::storage::check_container_name(name)?;
+    crate::storage::check_container_name(name)?;
     storage.create_dir(&storage.roots())?;
     // The `.tmp.` prefix lets `_clean --tmp` remove the directory if this process is killed.
     let dir = storage

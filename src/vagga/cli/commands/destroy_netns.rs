@@ -3,7 +3,7 @@
 
 use super::create_netns::{options, FLAGS};
 use super::{BuiltinCommand, BuiltinCommandHandler};
-use crate::vagga::network::gateway;
+use crate::network::gateway;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_destroy_netns",

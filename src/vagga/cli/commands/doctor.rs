@@ -1,8 +1,8 @@
 //! The `vagga _doctor` command, which checks that the host can run vagga.
 
 use super::{BuiltinCommand, BuiltinCommandHandler};
-use crate::vagga::cli::dispatch;
-use crate::vagga::doctor;
+use crate::cli::dispatch;
+use crate::doctor;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_doctor",

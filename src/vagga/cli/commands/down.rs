@@ -2,20 +2,21 @@
 
 use std::collections::BTreeSet;
 
+use common::cli::{PositionalArg, PositionalArgArity};
+
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::vagga::clean;
-use crate::vagga::cli::names;
-use crate::vagga::cli::table::COMMANDS;
-use crate::vagga::config::ProjectCommandConfig;
-use crate::vagga::failure::exit;
-use crate::vagga::run::planning::volumes::persistent_volume_names;
-use crate::vagga::run::running_groups::RunningServiceGroups;
-use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
-use crate::vagga::storage::AnonymousVolumeOwner;
+use crate::clean;
+use crate::cli::names;
+use crate::cli::table::COMMANDS;
+use crate::config::ProjectCommandConfig;
+use crate::failure::exit;
+use crate::run::planning::volumes::persistent_volume_names;
+use crate::run::running_groups::RunningServiceGroups;
+use crate::run::supervision::control::ServiceGroupControlRequest;
+use crate::storage::AnonymousVolumeOwner;
 
 const VOLUMES: VaggaCliOptionSpec = flag(
     &["-v", "--volumes"],

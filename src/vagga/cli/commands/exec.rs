@@ -1,14 +1,15 @@
 //! The `vagga _exec` command, which runs a program inside a running service or command.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::running_groups::RunningServiceGroups;
-use crate::vagga::run::session::ServiceSettingOverrides;
-use crate::vagga::run::supervision::container_exec;
+use crate::cli::table::RUNNING;
+use crate::run::running_groups::RunningServiceGroups;
+use crate::run::session::ServiceSettingOverrides;
+use crate::run::supervision::container_exec;
 
 pub const USER: VaggaCliOptionSpec = flag(
     &["-u", "--user"],

@@ -6,11 +6,11 @@ use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::vagga::build;
-use crate::vagga::failure::IoErrorContextExt;
-use crate::vagga::oci::export::{OciExportParams, OciLayerCompression};
-use crate::vagga::run::planning::environ::DEFAULT_PATH;
-use crate::vagga::storage::{metadata, ImageStartupConfig};
+use crate::build;
+use crate::failure::IoErrorContextExt;
+use crate::oci::export::{OciExportParams, OciLayerCompression};
+use crate::run::planning::environ::DEFAULT_PATH;
+use crate::storage::{metadata, ImageStartupConfig};
 
 const OUTPUT: VaggaCliOptionSpec = flag(
     &["-o", "--output"],

@@ -1,7 +1,7 @@
 //! The `vagga _hardlink` command, which deduplicates files across images.
 
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec};
-use crate::vagga::image::dedup;
+use crate::image::dedup;
 
 const GLOBAL: VaggaCliOptionSpec = flag(&["--global"], "Include all projects in storage-dir");
 

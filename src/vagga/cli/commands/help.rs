@@ -1,11 +1,12 @@
 //! The `vagga _help` command, which shows the help of a project command or built-in command.
 
+use common::cli::{PositionalArg, PositionalArgArity};
+use common::config::problem::sanitize_for_terminal;
+
 use super::{names, output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::config::problem::sanitize_for_terminal;
-use crate::vagga::cli::parser::VaggaCliParseResult;
-use crate::vagga::cli::table::COMMANDS;
-use crate::vagga::cli::{arguments, dispatch};
+use crate::cli::parser::VaggaCliParseResult;
+use crate::cli::table::COMMANDS;
+use crate::cli::{arguments, dispatch};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_help",

@@ -1,12 +1,13 @@
 //! The `vagga _import` command, which converts a Docker Compose file or a Procfile.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::cli::dispatch;
-use crate::vagga::cli::import::{write_or_print, STDOUT};
-use crate::vagga::config::compose::ProjectVariableSource;
-use crate::vagga::config::settings_files;
-use crate::vagga::import;
+use crate::cli::dispatch;
+use crate::cli::import::{write_or_print, STDOUT};
+use crate::config::compose::ProjectVariableSource;
+use crate::config::settings_files;
+use crate::import;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_import",

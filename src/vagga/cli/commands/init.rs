@@ -1,9 +1,9 @@
 //! The `vagga _init` command, which creates a starter `vagga.yaml`.
 
 use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::vagga::cli::dispatch;
-use crate::vagga::cli::import::{write_or_print, STDOUT};
-use crate::vagga::import;
+use crate::cli::dispatch;
+use crate::cli::import::{write_or_print, STDOUT};
+use crate::import;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_init",

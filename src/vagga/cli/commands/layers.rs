@@ -2,12 +2,13 @@
 
 use std::io;
 
+use common::cli::{PositionalArg, PositionalArgArity};
+
 use super::{
     flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::vagga::layers;
+use crate::layers;
 
 const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON");
 

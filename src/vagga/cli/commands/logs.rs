@@ -4,20 +4,21 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 
+use common::cli::output::print_colored;
+use common::cli::{PositionalArg, PositionalArgArity};
+use sys::poll;
+
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::output::print_colored;
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::sys::poll;
-use crate::vagga::cli::table::RUNNING;
-use crate::vagga::failure::IoErrorContextExt;
-use crate::vagga::run::running_groups::{RunningServiceGroups, SelectedServiceOrGroup};
-use crate::vagga::run::setup::registry::RegisteredServiceGroup;
-use crate::vagga::run::supervision::control::{self, ServiceGroupControlRequest};
-use crate::vagga::run::supervision::line_prefix::ServiceLinePrefixer;
-use crate::vagga::run::supervision::log::{ServiceLogLine, ServiceLogQuery};
+use crate::cli::table::RUNNING;
+use crate::failure::IoErrorContextExt;
+use crate::run::running_groups::{RunningServiceGroups, SelectedServiceOrGroup};
+use crate::run::setup::registry::RegisteredServiceGroup;
+use crate::run::supervision::control::{self, ServiceGroupControlRequest};
+use crate::run::supervision::line_prefix::ServiceLinePrefixer;
+use crate::run::supervision::log::{ServiceLogLine, ServiceLogQuery};
 
 pub(super) const FOLLOW: VaggaCliOptionSpec = flag(
     &["-f", "--follow"],

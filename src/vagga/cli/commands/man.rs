@@ -1,8 +1,9 @@
 //! The `vagga _man` command, which prints a man page.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::cli::{manual, manual_config};
+use crate::cli::{manual, manual_config};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_man",

@@ -3,18 +3,19 @@
 //! To add a command, create its file, declare the module here and add it to [`ALL`] and `HELP_SECTIONS`. The
 //! parser, help, shell completion, man page and listings are generated from these tables.
 
+use common::cli::{help_section, PositionalArg, PositionalArgArity};
+
 use super::table::CONTAINERS;
-use crate::cli::{help_section, PositionalArg, PositionalArgArity};
 
 // Shared imports for the command modules.
 use super::builtin::{BuiltinCommand, BuiltinCommandHandler};
 use super::parser::ParsedVaggaArgs;
 use super::table::{flag, VaggaCliOptionSpec};
 use super::{names, output};
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::storage::ProjectStorage;
+use crate::config::VaggaProject;
+use crate::failure::VaggaError;
+use crate::options::VaggaGlobalOptions;
+use crate::storage::ProjectStorage;
 
 pub mod application;
 mod backup;

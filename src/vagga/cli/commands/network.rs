@@ -1,8 +1,9 @@
 //! The `vagga _network` command, which simulates network partitions between services.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::{output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::network::partition;
+use crate::network::partition;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_network",

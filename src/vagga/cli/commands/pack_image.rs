@@ -5,18 +5,19 @@ use std::io::{self, IsTerminal};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use sys::fs::FileLock;
+
 use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::sys::fs::FileLock;
-use crate::vagga::build;
-use crate::vagga::cli::globals;
-use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
-use crate::vagga::failure::exit;
-use crate::vagga::image::pack::{pack, PackedImageCompression};
-use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::storage::ContainerImage;
+use crate::build;
+use crate::cli::globals;
+use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
+use crate::failure::exit;
+use crate::image::pack::{pack, PackedImageCompression};
+use crate::options::ContainerRebuildPolicy;
+use crate::storage::ContainerImage;
 
 const FILE: VaggaCliOptionSpec = flag(&["-f", "--file"], "Write the archive to a file instead of stdout")
     .takes("FILE")
@@ -69,7 +70,7 @@ fn run(
     let (image, _image_guard) =
         image_to_pack(project, &globals::with_build_mode(globals, parsed), container)?;
     if compression != PackedImageCompression::None {
-        crate::report!("Packing and compressing the image of {container}, this may take a while...");
+        common::report!("Packing and compressing the image of {container}, this may take a while...");
     }
     let epoch = image.max_mtime(project.settings.source_date_epoch);
     match file {
@@ -148,7 +149,7 @@ fn write_atomically(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::storage::tests::StorageTestDir;
+    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn output_file_is_replaced_atomically() {

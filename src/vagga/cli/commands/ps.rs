@@ -3,20 +3,21 @@
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use common::cli::columns::table;
+use common::config::problem::sanitize_for_terminal;
+use sys::proc::{ProcPidStatFields, ProcfsReader};
+use sys::time::UnixTime;
+use sys::{clock, listeners};
+
 use super::application::JSON;
 use super::{
     output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::cli::columns::table;
-use crate::config::problem::sanitize_for_terminal;
-use crate::sys::proc::{ProcPidStatFields, ProcfsReader};
-use crate::sys::time::UnixTime;
-use crate::sys::{clock, listeners};
-use crate::vagga::network::topology::listen_address;
-use crate::vagga::run::running_groups::RunningServiceGroups;
-use crate::vagga::run::setup::registry::RegisteredServiceGroup;
-use crate::vagga::run::supervision::control::ServiceStatusResponse;
+use crate::network::topology::listen_address;
+use crate::run::running_groups::RunningServiceGroups;
+use crate::run::setup::registry::RegisteredServiceGroup;
+use crate::run::supervision::control::ServiceStatusResponse;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_ps",

@@ -5,13 +5,13 @@ use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaError, VaggaGlobalOptions,
     VaggaProject, CONTAINER,
 };
-use crate::vagga::cli::globals;
-use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
-use crate::vagga::ids;
-use crate::vagga::image::push;
-use crate::vagga::options::ContainerRebuildPolicy;
-use crate::vagga::storage::ContainerImage;
-use crate::vagga::version;
+use crate::cli::globals;
+use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
+use crate::ids;
+use crate::image::push;
+use crate::options::ContainerRebuildPolicy;
+use crate::storage::ContainerImage;
+use crate::version;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_push_image",

@@ -1,19 +1,20 @@
 //! The `vagga _restart` command, which restarts running services.
 
+use common::cli::{PositionalArg, PositionalArgArity};
+
 use super::{
     BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::vagga::cli::prerequisites::{self, ProjectCommandInvocation};
-use crate::vagga::cli::table::RUNNING;
-use crate::vagga::cli::task_images;
-use crate::vagga::config::ProjectCommandConfig;
-use crate::vagga::run::planning::addresses;
-use crate::vagga::run::running_groups::RunningServiceGroups;
-use crate::vagga::run::setup::registry::RegisteredServiceGroup;
-use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
-use crate::vagga::run::UserCommandArguments;
-use crate::vagga::storage::ProjectStorage;
+use crate::cli::prerequisites::{self, ProjectCommandInvocation};
+use crate::cli::table::RUNNING;
+use crate::cli::task_images;
+use crate::config::ProjectCommandConfig;
+use crate::run::planning::addresses;
+use crate::run::running_groups::RunningServiceGroups;
+use crate::run::setup::registry::RegisteredServiceGroup;
+use crate::run::supervision::control::ServiceGroupControlRequest;
+use crate::run::UserCommandArguments;
+use crate::storage::ProjectStorage;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_restart",

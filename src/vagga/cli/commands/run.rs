@@ -1,14 +1,15 @@
 //! The `vagga _run` command, which runs a program in a container.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::exec::{self, ENV, STREAMS, USER, WORK_DIR};
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
-use crate::vagga::cli::{globals, one_off, run};
-use crate::vagga::run::one_off::OneOffCommand;
+use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
+use crate::cli::{globals, one_off, run};
+use crate::run::one_off::OneOffCommand;
 
 const WRITABLE: VaggaCliOptionSpec = flag(
     &["-W", "--writable", "--writeable"],

@@ -6,20 +6,21 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 
+use sys::namespace::{self, UidGidMapRange, UserNamespaceIdMap};
+
 use super::run::POSITIONALS;
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::sys::namespace::{self, UidGidMapRange, UserNamespaceIdMap};
-use crate::vagga::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
-use crate::vagga::cli::{globals, run};
-use crate::vagga::ids;
-use crate::vagga::network::dns;
-use crate::vagga::network::gateway::NetworkGateway;
-use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
-use crate::vagga::run::planning::spec::GeneratedDnsFileContents;
-use crate::vagga::run::setup::spawner::NetworkToJoin;
+use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK};
+use crate::cli::{globals, run};
+use crate::ids;
+use crate::network::dns;
+use crate::network::gateway::NetworkGateway;
+use crate::network::namespaces::JoinableNetworkNamespaces;
+use crate::run::planning::spec::GeneratedDnsFileContents;
+use crate::run::setup::spawner::NetworkToJoin;
 
 const PID: VaggaCliOptionSpec = flag(
     &["--pid"],

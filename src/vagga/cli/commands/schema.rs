@@ -1,9 +1,10 @@
 //! The `vagga _schema` command, which prints a JSON Schema.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+use common::config::json_schema::json_schema;
+
 use super::{output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::config::json_schema::json_schema;
-use crate::vagga::config::schema::{CONFIG, USER_SETTINGS};
+use crate::config::schema::{CONFIG, USER_SETTINGS};
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_schema",

@@ -1,10 +1,11 @@
 //! `vagga --on APP _secret`.
 
+use common::cli::{PositionalArg, PositionalArgArity};
+
 use super::application::{application, optional};
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::vagga::application::{env_file_import, secret};
-use crate::vagga::failure::{exit, VaggaError};
+use crate::application::{env_file_import, secret};
+use crate::failure::{exit, VaggaError};
 
 const RANDOM: VaggaCliOptionSpec = flag(&["--random"], "Generate a random value of 64 hexadecimal digits");
 const ENV_FILE: VaggaCliOptionSpec = flag(&["--env-file"], "Import all variables of an environment file")

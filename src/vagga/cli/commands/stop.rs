@@ -1,13 +1,14 @@
 //! The `vagga _stop` command, which stops running service groups, services or commands.
 
+use common::cli::{PositionalArg, PositionalArgArity};
+
 use super::{
     output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions,
     VaggaProject,
 };
-use crate::cli::{PositionalArg, PositionalArgArity};
-use crate::vagga::cli::table::RUNNING;
-use crate::vagga::run::running_groups::RunningServiceGroups;
-use crate::vagga::run::supervision::control::ServiceGroupControlRequest;
+use crate::cli::table::RUNNING;
+use crate::run::running_groups::RunningServiceGroups;
+use crate::run::supervision::control::ServiceGroupControlRequest;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_stop",

@@ -1,12 +1,13 @@
 //! The `vagga _to_lithos` command, which exports an image and its configuration for lithos, the production
 //! container supervisor.
 
+use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
+
 use super::{
     flag, names, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::vagga::to_lithos;
+use crate::to_lithos;
 
 const OUTPUT: VaggaCliOptionSpec = flag(
     &["-o", "--output"],

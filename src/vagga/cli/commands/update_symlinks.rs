@@ -4,8 +4,8 @@ use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject,
 };
-use crate::vagga::cli::dispatch;
-use crate::vagga::symlinks::{self, CommandSymlinkDirs};
+use crate::cli::dispatch;
+use crate::symlinks::{self, CommandSymlinkDirs};
 
 const LOCAL_ONLY: VaggaCliOptionSpec = flag(
     &["--local-only"],

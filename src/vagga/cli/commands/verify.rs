@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, ProjectStorage, VaggaCliOptionSpec, CONTAINER};
-use crate::vagga::image::verify::verify;
+use crate::image::verify::verify;
 
 const AGAINST: VaggaCliOptionSpec = flag(
     &["--against"],

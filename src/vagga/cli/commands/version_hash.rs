@@ -4,8 +4,8 @@ use super::{
     flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, ProjectStorage, VaggaCliOptionSpec,
     VaggaError, VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
-use crate::vagga::ids;
-use crate::vagga::version::{self, VersionHashPrintOptions};
+use crate::ids;
+use crate::version::{self, VersionHashPrintOptions};
 
 const SHORT: VaggaCliOptionSpec = flag(
     &["-s", "--short"],

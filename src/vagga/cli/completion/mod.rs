@@ -3,6 +3,8 @@
 #[cfg(test)]
 mod tests;
 
+use common::cli::{OptionValueKind, PositionalArg, ShellCompletionKind};
+
 use super::builtin::BuiltinCommand;
 use super::commands::{self, application::WITH_ON};
 use super::names;
@@ -10,10 +12,9 @@ use super::table::{
     VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, GLOBAL, KEEP_RUNNING, ON, RUNNABLE, RUNNING,
     SUPERVISE,
 };
-use crate::cli::{OptionValueKind, PositionalArg, ShellCompletionKind};
-use crate::vagga::application::deploy_file::application_names;
-use crate::vagga::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaProject};
-use crate::vagga::docopt::DocoptSpec;
+use crate::application::deploy_file::application_names;
+use crate::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaProject};
+use crate::docopt::DocoptSpec;
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
 pub fn script(shell: &str) -> Option<&'static str> {

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::vagga::config::samples::{command, config, container, group};
+use crate::config::samples::{command, config, container, group};
 
 fn sample() -> ProjectConfig {
     let mut tagged = command();

@@ -3,14 +3,15 @@
 
 use std::path::PathBuf;
 
+use sys::path::ConfinedRootDir;
+
 use super::paths::DEFAULT_CONTEXT_KEY;
 use super::secrets::build_secrets;
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::variables::InterpolationScope;
-use crate::vagga::import::{auto_clean, read_project_file, ConfigImportWarning};
-use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::import::variables::InterpolationScope;
+use crate::import::{auto_clean, read_project_file, ConfigImportWarning};
+use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A generated container definition, shared by one or more services.
 #[derive(Debug, Clone, PartialEq)]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::service::{string_list, TranslatedComposeService};
 use super::tree::ComposeYamlNode;
 use super::{keys, network, ports, volumes};
-use crate::vagga::import::ConfigImportWarning;
+use crate::import::ConfigImportWarning;
 
 /// Docker refuses a lower memory limit.
 const MIN_MEMORY_BYTES: f64 = 6.0 * 1024.0 * 1024.0;

@@ -1,12 +1,13 @@
 //! Converts the `environment` and `env_file` keys of a Compose service.
 
+use sys::path::ConfinedRootDir;
+
 use super::paths::join;
 use super::tree::ComposeYamlNode;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::dotenv::{self, DotenvAssignment};
-use crate::vagga::import::read_project_file;
-use crate::vagga::import::variables::{InterpolationScope, ReferenceForm, VariableReference, UNSET_MARKER};
-use crate::vagga::run::planning::environ_file;
+use crate::import::dotenv::{self, DotenvAssignment};
+use crate::import::read_project_file;
+use crate::import::variables::{InterpolationScope, ReferenceForm, VariableReference, UNSET_MARKER};
+use crate::run::planning::environ_file;
 
 /// Additional names of template files that users copy to `.env`.
 const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env", "env.sample"];

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::paths::join;
 use super::tree::ComposeYamlNode;
-use crate::vagga::expansion::InputExpansionByteBudget;
+use crate::expansion::InputExpansionByteBudget;
 
 /// Maximum length of a chain of services that extend one another.
 const MAX_CHAIN: usize = 64;

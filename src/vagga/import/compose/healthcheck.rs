@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use common::config::duration;
+
 use super::service::string_list;
 use super::tree::ComposeYamlNode;
-use crate::config::duration;
-use crate::vagga::import::ConfigImportWarning;
-use crate::vagga::yaml::GeneratedYamlValue;
+use crate::import::ConfigImportWarning;
+use crate::yaml::GeneratedYamlValue;
 
 /// The longest duration that the keys of a service accept.
 const MAX_DURATION: Duration = Duration::from_secs(86_400);

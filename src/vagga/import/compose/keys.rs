@@ -1,8 +1,9 @@
 //! Classifies the keys of a Compose service and warns about unsupported or unknown ones.
 
+use common::config::suggest;
+
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
-use crate::config::suggest;
-use crate::vagga::import::ConfigImportWarning;
+use crate::import::ConfigImportWarning;
 
 /// Keys of a Compose service that need no warning, because other import code handles them or vagga does not
 /// need them.

@@ -5,12 +5,13 @@ use std::rc::Rc;
 
 use super::extends::{self, ComposeServiceFile};
 pub use super::paths::join;
+use common::config::YamlDocument;
+use sys::path::ConfinedRootDir;
+
 use super::paths::{rebase, strip_project_root};
 use super::service::string_list;
 use super::tree::{ComposeInterpolator, ComposeYamlNode};
-use crate::config::YamlDocument;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::{read_project_file, ConfigImportWarning};
+use crate::import::{read_project_file, ConfigImportWarning};
 
 /// Maximum nesting depth of `include`. Deeper nesting is reported as a cycle.
 const MAX_INCLUDE_DEPTH: u32 = 20;

@@ -21,13 +21,13 @@ mod watch;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use crate::config::YamlDocument;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::interpolate::interpolate_variables;
-use crate::vagga::import::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
-use crate::vagga::import::{read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
-use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
+use common::config::YamlDocument;
+use sys::path::ConfinedRootDir;
 
+use crate::import::interpolate::interpolate_variables;
+use crate::import::variables::{ComposeHostInputs, InterpolationContext, InterpolationScope};
+use crate::import::{read_project_file, ConfigImportWarning, GeneratedVaggaConfig};
+use crate::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 use containers::ComposeContainerSet;
 pub use environment::find_template;
 use extends::ComposeServiceFile;

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use super::ports;
 use super::service::{string_list, ComposeServiceTranslator};
 use super::tree::ComposeYamlNode;
-use crate::vagga::import::ConfigImportWarning;
-use crate::vagga::network::hosts::is_hostname;
-use crate::vagga::network::topology::HOST_GATEWAY;
-use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::import::ConfigImportWarning;
+use crate::network::hosts::is_hostname;
+use crate::network::topology::HOST_GATEWAY;
+use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 impl ComposeServiceTranslator<'_> {
     /// Builds the `network` key. Each service gets its own network namespace, so services can reach each

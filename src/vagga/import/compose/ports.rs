@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::tree::ComposeYamlNode;
-use crate::vagga::import::variables::UNSET_MARKER;
-use crate::vagga::import::ConfigImportWarning;
+use crate::import::variables::UNSET_MARKER;
+use crate::import::ConfigImportWarning;
 
 /// Maximum number of ports in a range that is expanded into individual mappings.
 const MAX_RANGE_PORTS: u16 = 100;

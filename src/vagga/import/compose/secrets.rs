@@ -6,9 +6,9 @@ use std::path::Path;
 use super::paths::join;
 use super::tree::ComposeYamlNode;
 use super::volumes::{container_path, project_relative};
-use crate::vagga::import::variables::InterpolationScope;
-use crate::vagga::import::ConfigImportWarning;
-use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::import::variables::InterpolationScope;
+use crate::import::ConfigImportWarning;
+use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// Default directory for secrets in a container.
 const SECRETS_DIR: &str = "/run/secrets";

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use sys::path::ConfinedRootDir;
+
 use super::containers::ComposeContainerSet;
 use super::healthcheck;
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes;
 use super::{environment, keys, ports, secrets};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::variables::InterpolationScope;
-use crate::vagga::import::{words, ConfigImportWarning};
-use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::import::variables::InterpolationScope;
+use crate::import::{words, ConfigImportWarning};
+use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A Compose service after translation to vagga configuration.
 #[derive(Debug)]

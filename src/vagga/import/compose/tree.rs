@@ -3,11 +3,12 @@
 
 use std::rc::Rc;
 
-use crate::config::node::{LocatedYamlNode, YamlNodeContent};
-use crate::config::source::ConfigSourceMap;
-use crate::vagga::import::interpolate::interpolate_variables;
-use crate::vagga::import::variables::{InterpolationScope, VariableReference};
-use crate::vagga::import::ConfigImportWarning;
+use common::config::node::{LocatedYamlNode, YamlNodeContent};
+use common::config::source::ConfigSourceMap;
+
+use crate::import::interpolate::interpolate_variables;
+use crate::import::variables::{InterpolationScope, VariableReference};
+use crate::import::ConfigImportWarning;
 
 /// A YAML value from a Compose file, with its source location.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -350,9 +351,10 @@ fn as_map(items: &[ComposeYamlNode]) -> ComposeYamlValue {
 
 #[cfg(test)]
 mod tests {
+    use common::config::YamlDocument;
+
     use super::*;
-    use crate::config::YamlDocument;
-    use crate::vagga::import::variables::InterpolationContext;
+    use crate::import::variables::InterpolationContext;
 
     fn item(text: &str) -> ComposeYamlNode {
         let (node, sources) = YamlDocument::parse("c", text).into_node().unwrap();

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sys::path::ConfinedRootDir;
+
 use super::environment::{self, VariableDefinition};
 use super::service::string_list;
 use super::tree::{ComposeYamlNode, ComposeYamlValue};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::variables::{
+use crate::import::variables::{
     ComposeHostInputs, InterpolationContext, InterpolationScope, ReferenceForm, VariableReference,
 };
 

@@ -2,13 +2,14 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use sys::path::ConfinedRootDir;
+
 use super::tree::ComposeYamlNode;
 use super::UP_COMMAND;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::variables::ComposeHostInputs;
-use crate::vagga::import::ConfigImportWarning;
-use crate::vagga::storage::AnonymousVolumeOwner;
-use crate::vagga::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
+use crate::import::variables::ComposeHostInputs;
+use crate::import::ConfigImportWarning;
+use crate::storage::AnonymousVolumeOwner;
+use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// Returns the entry of a `volumes` list that mounts the Docker daemon's socket, if any.
 pub fn find_docker_socket(list: &ComposeYamlNode) -> Option<&ComposeYamlNode> {

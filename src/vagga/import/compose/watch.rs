@@ -3,8 +3,8 @@
 use super::service::string_list;
 use super::tree::ComposeYamlNode;
 use super::volumes::project_relative;
-use crate::vagga::import::{words, ConfigImportWarning};
-use crate::vagga::yaml::GeneratedYamlValue;
+use crate::import::{words, ConfigImportWarning};
+use crate::yaml::GeneratedYamlValue;
 
 pub fn translate(
     service: &ComposeYamlNode,

@@ -1,11 +1,11 @@
 //! Finds the components of a project. A component is the root directory or a subdirectory, together with a
 //! programming language that is used in it.
 
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::read_project_file;
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
 
 use super::MARKER_FILES;
+use crate::import::read_project_file;
 
 /// Directories that are skipped during language detection, because package manifests in them do not describe
 /// the project's own code.

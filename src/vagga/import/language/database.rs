@@ -1,9 +1,8 @@
 //! Adds a PostgreSQL server to the generated `vagga.yaml` of projects that depend on a PostgreSQL client
 //! library. Development commands use a persistent server, and each test run gets a fresh one.
 
-use crate::vagga::yaml::GeneratedYamlMappingEntry;
-
 use super::{environ, StarterVaggaConfig};
+use crate::yaml::GeneratedYamlMappingEntry;
 
 /// The environment variable that points libraries and frameworks at the database. The development and test
 /// servers use the same URL.

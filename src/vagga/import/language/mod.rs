@@ -11,9 +11,10 @@ mod node;
 mod python;
 mod web;
 
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::import::GeneratedVaggaConfig;
-use crate::vagga::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
+use sys::path::ConfinedRootDir;
+
+use crate::import::GeneratedVaggaConfig;
+use crate::yaml::{render_document, GeneratedYamlMappingEntry, GeneratedYamlValue};
 use component::ProjectLanguageDir;
 
 /// Files that identify a project's language, in order of precedence. `Dockerfile` is the fallback if no

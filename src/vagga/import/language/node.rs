@@ -3,11 +3,10 @@
 
 use serde_json::Value;
 
-use crate::vagga::yaml::GeneratedYamlValue;
-
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;
 use super::{install, pairs, step, StarterVaggaConfig};
+use crate::yaml::GeneratedYamlValue;
 
 /// Common `package.json` scripts that become vagga commands, in the order in which they are generated.
 const COMMON_SCRIPTS: [&str; 9] = [

@@ -1,11 +1,10 @@
 //! Generates the parts of an initial `vagga.yaml` for Python projects. Packages are installed in the image,
 //! from the project's lock file if it has one.
 
-use crate::vagga::yaml::GeneratedYamlValue;
-
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;
 use super::{install, pairs, step, StarterVaggaConfig};
+use crate::yaml::GeneratedYamlValue;
 
 /// Requirements files that list development dependencies.
 const DEV_REQUIREMENTS_FILES: [&str; 4] = [

@@ -1,11 +1,10 @@
 //! Generates the parts of an initial `vagga.yaml` for Ruby and PHP projects. Packages are installed in the
 //! image, at the versions locked by Bundler and Composer.
 
-use crate::vagga::yaml::GeneratedYamlValue;
-
 use super::component::ProjectLanguageDir;
 use super::database::PostgresServerRequirement;
 use super::{install, pairs, step, StarterVaggaConfig};
+use crate::yaml::GeneratedYamlValue;
 
 pub fn add_ruby(
     draft: &mut StarterVaggaConfig,

@@ -6,17 +6,18 @@ mod semantics;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use common::config::YamlDocument;
+use sys::fs::LockedTempDir;
+
 use super::*;
-use crate::config::YamlDocument;
-use crate::sys::fs::LockedTempDir;
-use crate::vagga::config::{load_file, load_project};
+use crate::config::{load_file, load_project};
 
 fn import(dir: &Path, files: &[String]) -> Result<GeneratedVaggaConfig, VaggaError> {
     super::import(dir, files, ComposeHostInputs::default())
 }
 
 fn cases_dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/vagga/import/tests/cases")
+    sys::testing::repository_root().join("src/vagga/import/tests/cases")
 }
 
 #[test]
@@ -250,7 +251,7 @@ fn project_components_get_distinct_names() {
 #[test]
 fn manual_matches_init_output() {
     const MARK: &str = "<!-- test: check=\"made by `vagga _init` in vagga-tests/languages/";
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let sources = sys::testing::repository_root();
     let page = sources.join("docs/development/languages.md");
     let text = fs::read_to_string(&page).unwrap();
     let mut parts = text.split(MARK);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_derive::{Deserialize, Serialize};
 
 use super::conflicts::ServiceGroupRecord;
-use crate::vagga::config::{
+use crate::config::{
     ConfiguredIdRange, ProjectCommandConfig, ProjectConfig, ServiceCommandConfig, VaggaProject,
 };
 

@@ -7,24 +7,24 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
-use crate::sys::interpreter;
-use crate::vagga::config::command::{CommonCommandOptions, Pid1Mode};
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::host_integration;
-use crate::vagga::ids::{self, CommandUidAndGids};
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::run::supervision::background::PrerequisiteServices;
-use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
-use crate::vagga::run::supervision::single;
-use crate::vagga::storage::ProjectStorage;
+use common::container::plan::FileOwnerOverride;
+use common::container::{dev, BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use sys::interpreter;
 
 use super::environ::{self, ConfiguredEnvVars};
 use super::spec::{check_external_volumes, VaggaProcessSpec};
 use super::volumes::PROJECT_MOUNT_POINT;
-use crate::vagga::program::ProgramInvocation;
+use crate::config::command::{CommonCommandOptions, Pid1Mode};
+use crate::config::VaggaProject;
+use crate::failure::VaggaError;
+use crate::host_integration;
+use crate::ids::{self, CommandUidAndGids};
+use crate::options::VaggaGlobalOptions;
+use crate::program::ProgramInvocation;
+use crate::run::supervision::background::PrerequisiteServices;
+use crate::run::supervision::group::DEFAULT_GRACE_PERIOD;
+use crate::run::supervision::single;
+use crate::storage::ProjectStorage;
 
 /// The value of the `PATH` environment variable in `vagga _build_shell`.
 const SHELL_PATH: &str = "/vagga/bin:/bin";

@@ -9,20 +9,20 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
-use crate::sys::interpreter;
-use crate::vagga::config::command::{CapsuleCommandConfig, Pid1Mode};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch;
-use crate::vagga::ids::{self, CommandUidAndGids};
-use crate::vagga::storage::ProjectStorage;
+use common::container::plan::FileOwnerOverride;
+use common::container::{BindMountSource, MountOperation, MountPlan, RootfsBaseFilesystem};
+use sys::interpreter;
 
 use super::build_shell;
 use super::environ::{self, ConfiguredEnvVars};
 use super::spec::{InvocationWideSettings, VaggaProcessSpec};
-use crate::vagga::program::ProgramInvocation;
-use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
+use crate::config::command::{CapsuleCommandConfig, Pid1Mode};
+use crate::failure::VaggaError;
+use crate::fetch;
+use crate::ids::{self, CommandUidAndGids};
+use crate::program::ProgramInvocation;
+use crate::run::supervision::group::DEFAULT_GRACE_PERIOD;
+use crate::storage::ProjectStorage;
 
 /// The value of the `PATH` environment variable in the capsule (vagga's built-in helper container).
 const CAPSULE_PATH: &str = "/vagga/bin:/bin";
@@ -48,7 +48,7 @@ impl InvocationWideSettings<'_> {
             .common
             .pass_tcp_socket
             .as_deref()
-            .map(crate::vagga::run::setup::socket::listen);
+            .map(crate::run::setup::socket::listen);
         Ok(VaggaProcessSpec {
             program: ProgramInvocation::new(&info.run, &[], arguments),
             work_dir: self.work_dir(info.work_dir.as_deref()),

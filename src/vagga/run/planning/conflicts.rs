@@ -19,9 +19,9 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::addresses::NetworkAttachment;
 use super::volumes;
-use crate::vagga::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::storage::base_group_name;
+use crate::config::{ContainerCommandConfig, ProjectConfig, VaggaProject};
+use crate::failure::VaggaError;
+use crate::storage::base_group_name;
 
 /// Describes a service group that is running or about to start, as stored in the registry of running groups.
 /// Newer vagga releases may add fields, so unknown fields are ignored.

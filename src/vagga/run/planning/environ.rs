@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use super::environ_file;
 use super::volumes::PROJECT_MOUNT_POINT;
-use crate::vagga::config::VaggaSettings;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch;
-use crate::vagga::host_integration;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::program::EnvironmentVariableMap;
-use crate::vagga::proxies;
+use crate::config::VaggaSettings;
+use crate::failure::VaggaError;
+use crate::fetch;
+use crate::host_integration;
+use crate::options::VaggaGlobalOptions;
+use crate::program::EnvironmentVariableMap;
+use crate::proxies;
 
 /// The value of `PATH` if the container does not set one.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -6,9 +6,10 @@ use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::program::EnvironmentVariableMap;
+use sys::path::ConfinedRootDir;
+
+use crate::failure::{exit, VaggaError};
+use crate::program::EnvironmentVariableMap;
 
 /// Maximum number of bytes read from `environ-file`.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -185,9 +186,11 @@ fn unescape(value: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use proptest::prelude::*;
     use std::ffi::OsStr;
+
+    use proptest::prelude::*;
+
+    use super::*;
 
     fn value(line: &str) -> String {
         let all = parse(line.as_bytes()).unwrap();

@@ -8,9 +8,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{access, AccessFlags};
-
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::user::parse_passwd;
+use sys::path::ConfinedRootDir;
+use sys::user::parse_passwd;
 
 /// The fallback home directory, which is writable for all users.
 pub const FALLBACK_HOME: &str = "/tmp";

@@ -3,14 +3,15 @@
 
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::volumes::PROJECT_MOUNT_POINT;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::account::ImageUserAccount;
-use crate::vagga::config::command::{ImageEntrypointOptions, Pid1Mode};
-use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
+use crate::account::ImageUserAccount;
+use crate::config::command::{ImageEntrypointOptions, Pid1Mode};
+use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::storage::{ContainerImage, ImageStartupConfig};
 
 /// The UID that images give to the account that stands for the developer, such as `node`.
 const FIRST_REGULAR_UID: u32 = 1000;

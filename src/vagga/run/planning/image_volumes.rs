@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+
 use super::volumes::PROJECT_MOUNT_POINT;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::volume::PersistentVolumeOptions;
-use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::storage::{AnonymousVolumeOwner, ContainerImage, ImageStartupConfig};
+use crate::config::volume::PersistentVolumeOptions;
+use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::storage::{AnonymousVolumeOwner, ContainerImage, ImageStartupConfig};
 
 /// Standard mount points that an image's `VOLUME` must not hide. For example, images with systemd declare a
 /// volume at `/sys/fs/cgroup`.

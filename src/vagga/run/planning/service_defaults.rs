@@ -1,9 +1,10 @@
 //! Applies an image's `HEALTHCHECK` and `STOPSIGNAL` to a service of a `keep-running` group.
 
-use crate::sys::process::signal_by_name;
-use crate::vagga::config::{CommandScriptOrArgv, ContainerCommandConfig};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::storage::{ContainerImage, ImageStartupConfig};
+use sys::process::signal_by_name;
+
+use crate::config::{CommandScriptOrArgv, ContainerCommandConfig};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::storage::{ContainerImage, ImageStartupConfig};
 
 /// Returns `info` with the effective `healthcheck` and `stop-signal`. The result has a `healthcheck` only if
 /// that check has a command and should run.

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::vagga::config::command::RootfsWriteMode;
-use crate::vagga::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions};
-use crate::vagga::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig,
-};
+use crate::config::command::RootfsWriteMode;
+use crate::config::volume::{PersistentVolumeOptions, SnapshotVolumeOptions, TmpfsVolumeOptions};
+use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, VaggaContainerConfig, VaggaVolumeConfig};
 
 /// One mount of a command or service. It hides everything below `point`, except for later mounts.
 #[derive(Debug, Clone)]
@@ -127,7 +125,7 @@ fn default_volumes() -> BTreeMap<PathBuf, VaggaVolumeConfig> {
         files: BTreeMap::new(),
     };
     let mut run = tmpfs(0o755);
-    let shm = crate::vagga::config::volume::TmpfsSubdirOptions { mode: 0o1777 };
+    let shm = crate::config::volume::TmpfsSubdirOptions { mode: 0o1777 };
     run.subdirs.insert("shm".into(), shm);
     BTreeMap::from([
         ("/tmp".into(), VaggaVolumeConfig::Tmpfs(tmpfs(0o1777))),

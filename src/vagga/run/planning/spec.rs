@@ -8,35 +8,35 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use crate::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
-use crate::sys::fs::FileLock;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
-use crate::vagga::config::volume::PersistentVolumeOptions;
-use crate::vagga::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig};
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::host_integration;
-use crate::vagga::ids::{self, CommandUidAndGids, ContainerIdMaps};
-use crate::vagga::masking::{self, MaskedProjectDirs};
-use crate::vagga::network::hosts;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::storage::{metadata, AnonymousVolumeOwner, ContainerImage, ProjectStorage};
+use common::container::{BindMountSource, MountPlan, RootfsBaseFilesystem};
+use sys::fs::FileLock;
+use sys::path::ConfinedRootDir;
 
 use super::environ::{self, ConfiguredEnvVars, LayeredCommandEnvVars};
 use super::volumes::{
     self, ContainerMountPlanParams, DefaultMountConvention, DnsConfigFileOrigin, PROJECT_MOUNT_POINT,
 };
 use super::{image_command, image_volumes};
-use crate::vagga::program::ProgramInvocation;
-use crate::vagga::run::session::{self, InteractiveDefaults};
-use crate::vagga::run::setup::home_cache;
-use crate::vagga::run::setup::persistent::{self, PendingVolumeInit};
-use crate::vagga::run::setup::socket;
-use crate::vagga::run::setup::storage_path::ConfinedStoragePath;
-use crate::vagga::run::setup::storage_task::StorageSetupTask;
-use crate::vagga::run::setup::transient::TransientRootfs;
-use crate::vagga::run::supervision::group::DEFAULT_GRACE_PERIOD;
-use crate::vagga::run::supervision::prober::ServiceProbes;
+use crate::config::command::{ContainerCommandConfig, Pid1Mode, RootfsWriteMode};
+use crate::config::volume::PersistentVolumeOptions;
+use crate::config::{CommandScriptOrArgv, VaggaContainerConfig, VaggaProject, VaggaVolumeConfig};
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::host_integration;
+use crate::ids::{self, CommandUidAndGids, ContainerIdMaps};
+use crate::masking::{self, MaskedProjectDirs};
+use crate::network::hosts;
+use crate::options::VaggaGlobalOptions;
+use crate::program::ProgramInvocation;
+use crate::run::session::{self, InteractiveDefaults};
+use crate::run::setup::home_cache;
+use crate::run::setup::persistent::{self, PendingVolumeInit};
+use crate::run::setup::socket;
+use crate::run::setup::storage_path::ConfinedStoragePath;
+use crate::run::setup::storage_task::StorageSetupTask;
+use crate::run::setup::transient::TransientRootfs;
+use crate::run::supervision::group::DEFAULT_GRACE_PERIOD;
+use crate::run::supervision::prober::ServiceProbes;
+use crate::storage::{metadata, AnonymousVolumeOwner, ContainerImage, ProjectStorage};
 
 /// Environment variable and path for the metrics that a command publishes to cantal, the monitoring agent.
 /// All containers can use the same path, because each has a private `/dev/shm` that is discarded on exit.
@@ -153,7 +153,7 @@ impl InvocationWideSettings<'_> {
         let can_map_user = maps_user && ids.uid != 0 && ids.external.is_none();
         if can_map_user && image_command::user_needs_project_access(self.project, info, &image, ids.uid) {
             (ids.external, ids.swaps_with_root) = (Some(0), true);
-            crate::report!(
+            common::report!(
                 "note: in container {:?}, user {} and root trade places as file owners, so that the user can \
                  write to the project; if the program checks owners, mount the project read-only",
                 info.container,
@@ -346,7 +346,7 @@ impl InvocationWideSettings<'_> {
         ),
         setup_tasks: &RefCell<Vec<StorageSetupTask>>,
         pending_volumes: &RefCell<Vec<PendingVolumeInit>>,
-    ) -> Result<(Vec<crate::container::MountOperation>, Vec<FileLock>), VaggaError> {
+    ) -> Result<(Vec<common::container::MountOperation>, Vec<FileLock>), VaggaError> {
         let binary = std::env::current_exe().unwrap_or_default();
         let cache = &self.storage.cache;
         self.create_cache_dirs(container, info)?;
@@ -560,7 +560,7 @@ fn command_ids(
     maps: &ContainerIdMaps,
 ) -> Result<CommandUidAndGids, VaggaError> {
     let mapped_uid = info.external_user_id.unwrap_or(info.user_id);
-    let check = |map: &crate::sys::namespace::UserNamespaceIdMap, id: u32, key: &str| {
+    let check = |map: &sys::namespace::UserNamespaceIdMap, id: u32, key: &str| {
         map.to_outside(id).map(drop).ok_or_else(|| {
             let failure = VaggaError::new(format!(
                 "{key} {id} does not exist in container {:?}",

@@ -6,7 +6,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
 
 /// The terminfo(5) directories used by various distributions.
 const TERMINFO_DIRS: [&str; 4] = [
@@ -48,8 +48,9 @@ fn has_terminfo(root: &ConfinedRootDir, name: &OsStr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn finds_terminfo_in_letter_and_hex_directories() {

@@ -11,10 +11,9 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{fchown, MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
+use common::container::{BindMountSource, MountOperation};
 use nix::sys::stat::{fchmod, Mode};
-
-use crate::container::{BindMountSource, MountOperation};
-use crate::sys::{at, process, tty};
+use sys::{at, process, tty};
 
 /// Path of the terminal inside the container.
 const CONSOLE_PATH: &str = "/dev/console";

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use crate::sys::proc::{ProcPidStatFields, ProcfsReader};
-use crate::vagga::run::planning::spec::VaggaProcessSpec;
-use crate::vagga::run::supervision::init_channel::{InitProcessChannel, InitToLauncherMessage};
+use sys::proc::{ProcPidStatFields, ProcfsReader};
+
+use crate::run::planning::spec::VaggaProcessSpec;
+use crate::run::supervision::init_channel::{InitProcessChannel, InitToLauncherMessage};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 

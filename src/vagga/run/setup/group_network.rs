@@ -7,22 +7,22 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{BindMountSource, MountOperation};
-use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids::ContainerIdMaps;
-use crate::vagga::network::dns_server::{ServiceDnsServer, DNS_ADDRESS};
-use crate::vagga::network::forward::PublishedPorts;
-use crate::vagga::network::gateway::{GatewayNamespaces, NetworkGateway};
-use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
-use crate::vagga::network::outbound::{UserModeNetworkProgram, DNS_FORWARDER, HOST_LOOPBACK_ALIAS};
-use crate::vagga::network::setup::ServiceGroupNamespaces;
-use crate::vagga::network::steps::HOST_ADDRESS;
-use crate::vagga::network::topology::{validate_service, ServiceNetworkTopology};
-use crate::vagga::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
+use common::container::plan::FileOwnerOverride;
+use common::container::{BindMountSource, MountOperation};
 
-use crate::vagga::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
+use crate::config::{ContainerCommandConfig, ServiceCommandConfig};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids::ContainerIdMaps;
+use crate::network::dns_server::{ServiceDnsServer, DNS_ADDRESS};
+use crate::network::forward::PublishedPorts;
+use crate::network::gateway::{GatewayNamespaces, NetworkGateway};
+use crate::network::namespaces::JoinableNetworkNamespaces;
+use crate::network::outbound::{UserModeNetworkProgram, DNS_FORWARDER, HOST_LOOPBACK_ALIAS};
+use crate::network::setup::ServiceGroupNamespaces;
+use crate::network::steps::HOST_ADDRESS;
+use crate::network::topology::{validate_service, ServiceNetworkTopology};
+use crate::network::{dns, hosts, BRIDGE_INFO_DIR, NAMESPACES_DIR, NETWORK_TABLE_FILE};
+use crate::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
 
 /// Size of the tmpfs in which a `!BridgeCommand` service finds the namespace files of the other services.
 const BRIDGE_TMPFS_BYTES: u64 = 1 << 20;

@@ -13,37 +13,37 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use crate::container::enter::overlay_in_memory;
-use crate::container::{MountOpError, MountOperation, MountPlan};
-use crate::sys::namespace;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{
+use common::container::enter::overlay_in_memory;
+use common::container::{MountOpError, MountOperation, MountPlan};
+use sys::namespace;
+use sys::path::ConfinedRootDir;
+use sys::poll::{self, SignalReceiver};
+use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ExecPlan, ExecPlanError, ForkParentOrChild,
     NamespaceFlags,
 };
-use crate::sys::{descriptors, loopback, mount};
-use crate::vagga::config::command::Pid1Mode;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::ids::{lock_mounts, privileges, start_with_locked_mounts};
-use crate::vagga::repository::GitRepositoryMounts;
-use crate::vagga::sandbox::{hint_for, ContainerSetupStage};
+use sys::{descriptors, loopback, mount};
 
 use super::console;
 use super::exec_report;
 use super::oversized_variables;
-use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
-use crate::vagga::run::planning::environ_file;
-use crate::vagga::run::planning::home;
-use crate::vagga::run::planning::spec::VaggaProcessSpec;
-use crate::vagga::run::planning::terminal_name;
-use crate::vagga::run::session;
-use crate::vagga::run::supervision::init_channel::{
+use crate::config::command::Pid1Mode;
+use crate::failure::{exit, VaggaError};
+use crate::ids::{lock_mounts, privileges, start_with_locked_mounts};
+use crate::program::{EnvironmentVariableMap, ProgramInvocation};
+use crate::repository::GitRepositoryMounts;
+use crate::run::planning::environ_file;
+use crate::run::planning::home;
+use crate::run::planning::spec::VaggaProcessSpec;
+use crate::run::planning::terminal_name;
+use crate::run::session;
+use crate::run::supervision::init_channel::{
     InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,
 };
-use crate::vagga::run::supervision::pid1::{ContainerInitStateMachine, InitProcessAction, InitProcessEvent};
-use crate::vagga::run::supervision::prober;
-use crate::vagga::run::supervision::terminal::{ControllingTerminal, HANDLED_SIGNALS};
+use crate::run::supervision::pid1::{ContainerInitStateMachine, InitProcessAction, InitProcessEvent};
+use crate::run::supervision::prober;
+use crate::run::supervision::terminal::{ControllingTerminal, HANDLED_SIGNALS};
+use crate::sandbox::{hint_for, ContainerSetupStage};
 
 /// The environment variable that names the terminal type.
 const TERM_VARIABLE: &str = "TERM";
@@ -62,7 +62,7 @@ pub fn run(
     match try_run(process, channel, terminal, captured_streams) {
         Ok(code) => code,
         Err(failure) => {
-            crate::report!("vagga: {}", failure.report());
+            common::report!("vagga: {}", failure.report());
             failure.exit
         }
     }
@@ -363,7 +363,7 @@ fn make_group_leader(pid: i32) -> i32 {
 
 /// Prints `failure` and exits a forked child that could not execute the command.
 fn exit_with_failure(failure: &VaggaError) -> ! {
-    crate::report!("vagga: {}", failure.report());
+    common::report!("vagga: {}", failure.report());
     process::exit_now(failure.exit.into())
 }
 

@@ -8,13 +8,13 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
 
-use crate::sys::loopback;
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::ids;
-use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
+use sys::loopback;
+use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
-use crate::vagga::run::supervision::init_channel::{
+use crate::failure::VaggaError;
+use crate::ids;
+use crate::network::namespaces::JoinableNetworkNamespaces;
+use crate::run::supervision::init_channel::{
     InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,
 };
 
@@ -26,7 +26,7 @@ pub fn create() -> Result<JoinableNetworkNamespaces, VaggaError> {
         ForkParentOrChild::Child => {
             drop(ours);
             if let Err(e) = prepare(&theirs) {
-                crate::report!(
+                common::report!(
                     "vagga: cannot set up the isolated network (isolate-network) and its loopback \
                      interface: {e}; run `vagga _doctor` to check this host"
                 );

@@ -11,9 +11,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::container::dev::GENERATED_FILES_DIR;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
+use common::container::dev::GENERATED_FILES_DIR;
+
+use crate::failure::{exit, VaggaError};
+use crate::program::{EnvironmentVariableMap, ProgramInvocation};
 
 /// Maximum length of `NAME=VALUE`: Linux's `MAX_ARG_STRLEN` minus the terminating NUL.
 const MAX_VARIABLE_BYTES: usize = (128 << 10) - 1;
@@ -73,7 +74,7 @@ fn assignment(name: &OsStr, value: &OsStr) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::CommandScriptOrArgv;
+    use crate::config::CommandScriptOrArgv;
 
     #[test]
     fn shell_reads_quoted_value_unchanged() {

@@ -3,15 +3,15 @@
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use crate::sys::fs::{lock, lock_waiting, FileKind, FileLock};
-use crate::vagga::config::volume::PersistentVolumeOptions;
-use crate::vagga::config::{references, VaggaProject};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::storage::volume_protection;
-use crate::vagga::storage::{is_real_dir, ProjectStorage};
+use sys::fs::{lock, lock_waiting, FileKind, FileLock};
 
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;
+use crate::config::volume::PersistentVolumeOptions;
+use crate::config::{references, VaggaProject};
+use crate::failure::{exit, VaggaError};
+use crate::storage::volume_protection;
+use crate::storage::{is_real_dir, ProjectStorage};
 
 /// A persistent volume that has been resolved for one run of a command.
 #[derive(Debug)]
@@ -195,7 +195,7 @@ pub fn is_initialized(storage: &ProjectStorage, name: &str) -> Result<bool, Vagg
     }
     let path = volumes.join(lock_name(name));
     let print_waiting =
-        || crate::report!("vagga: waiting for another process to initialize the volume {name:?} ({path:?})");
+        || common::report!("vagga: waiting for another process to initialize the volume {name:?} ({path:?})");
     let _lock = lock_waiting(&path, print_waiting)
         .map_err(|e| setup_error(format!("cannot lock volume {path:?}: {e}")))?;
     Ok(exists())
@@ -211,10 +211,11 @@ fn setup_error(message: String) -> VaggaError {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::vagga::config::VaggaSettings;
-    use crate::vagga::storage::tests::{project, StorageTestDir};
     use std::fs;
+
+    use super::*;
+    use crate::config::VaggaSettings;
+    use crate::storage::tests::{project, StorageTestDir};
 
     fn volume(name: &str, init: Option<&str>) -> PersistentVolumeOptions {
         PersistentVolumeOptions {

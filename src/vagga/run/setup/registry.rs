@@ -18,11 +18,12 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{lock, lock_waiting, try_lock_file, FileLock};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::network::gateway::check_owner;
-use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
-use crate::vagga::storage::ProjectStorage;
+use sys::fs::{lock, lock_waiting, try_lock_file, FileLock};
+
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::network::gateway::check_owner;
+use crate::run::planning::conflicts::ServiceGroupRecord;
+use crate::storage::ProjectStorage;
 
 /// Maximum number of bytes read from a service group's file in the registry of running groups.
 const MAX_RECORD_BYTES: u64 = 1 << 20;
@@ -61,7 +62,7 @@ impl ServiceGroupRegistry {
     /// Opens and locks the project's registry of running service groups.
     pub fn open(storage: &ProjectStorage) -> Result<ServiceGroupRegistry, VaggaError> {
         ServiceGroupRegistry::open_with_wait_callback(storage, &|path| {
-            crate::report!(
+            common::report!(
                 "vagga: waiting for another vagga process to start or stop a service group ({path:?})"
             );
         })
@@ -319,8 +320,8 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::config::VaggaSettings;
-    use crate::vagga::storage::tests::{project, StorageTestDir};
+    use crate::config::VaggaSettings;
+    use crate::storage::tests::{project, StorageTestDir};
 
     fn group(process: u32) -> ServiceGroupRecord {
         ServiceGroupRecord {

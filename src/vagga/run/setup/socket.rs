@@ -5,8 +5,9 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 
-use crate::sys::hostnames;
-use crate::vagga::failure::VaggaError;
+use sys::hostnames;
+
+use crate::failure::VaggaError;
 
 /// A parsed `pass-tcp-socket` address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +86,7 @@ fn parse(value: &str) -> Result<PassTcpSocketAddress, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::vagga::failure::exit;
+    use crate::failure::exit;
 
     #[test]
     fn parses_documented_address_forms() {

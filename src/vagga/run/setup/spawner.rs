@@ -9,18 +9,18 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::AsFd;
 
-use crate::sys::process::{
+use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
-use crate::sys::{namespace, pidfd};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::ids::{method_inside, translate_to_namespace};
-use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
+use sys::{namespace, pidfd};
 
-use crate::vagga::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
-use crate::vagga::run::supervision::init_channel::{InitProcessChannel, LauncherToInitMessage};
-use crate::vagga::run::supervision::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
-use crate::vagga::run::supervision::terminal::HANDLED_SIGNALS;
+use crate::failure::{exit, VaggaError};
+use crate::ids::{method_inside, translate_to_namespace};
+use crate::network::namespaces::JoinableNetworkNamespaces;
+use crate::run::planning::spec::{GeneratedDnsFileContents, VaggaProcessSpec};
+use crate::run::supervision::init_channel::{InitProcessChannel, LauncherToInitMessage};
+use crate::run::supervision::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
+use crate::run::supervision::terminal::HANDLED_SIGNALS;
 
 /// An existing network that a single command joins instead of the host's network.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub fn start(
                 File::from(pid_writer),
             );
             if let Err(e) = &result {
-                crate::report!(
+                common::report!(
                     "vagga: cannot start the container in its network namespace: {e}; run `vagga \
                     _doctor` to check this host"
                 );

@@ -7,9 +7,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::container::BindMountSource;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::storage::ProjectStorage;
+use common::container::BindMountSource;
+use sys::path::ConfinedRootDir;
+
+use crate::storage::ProjectStorage;
 
 /// A path in the project's storage that is resolved beneath the trusted directory `anchor`. Symlinks cannot
 /// make the path escape from that directory.

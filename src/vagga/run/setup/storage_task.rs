@@ -6,15 +6,14 @@ use std::path::PathBuf;
 
 use nix::errno::Errno;
 use nix::fcntl::{renameat2, RenameFlags};
-
-use crate::sys::fs::{copy_tree, DirTreeCopyOptions, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::random;
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::storage::is_anonymous_name;
-use crate::vagga::storage::volume_seed::VolumeSeedRecord;
+use sys::fs::{copy_tree, DirTreeCopyOptions, FileKind};
+use sys::path::ConfinedRootDir;
+use sys::random;
 
 use super::storage_path::ConfinedStoragePath;
+use crate::failure::{exit, VaggaError};
+use crate::storage::is_anonymous_name;
+use crate::storage::volume_seed::VolumeSeedRecord;
 
 /// A storage operation to run before a container's root file system is built. All UIDs and GIDs are those of
 /// the container's user namespace.

@@ -9,15 +9,15 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::container::RootfsBaseFilesystem;
-use crate::sys::fs::{copy_tree, lock, DirTreeCopyOptions, FileKind, FileLock};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::ids;
-use crate::vagga::storage::{ContainerImage, ProjectStorage};
+use common::container::RootfsBaseFilesystem;
+use sys::fs::{copy_tree, lock, DirTreeCopyOptions, FileKind, FileLock};
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
 use super::storage_path::ConfinedStoragePath;
 use super::storage_task::StorageSetupTask;
+use crate::failure::{exit, VaggaError};
+use crate::ids;
+use crate::storage::{ContainerImage, ProjectStorage};
 
 /// A temporary writable root file system for one command. Its directory is removed on drop.
 #[derive(Debug)]

@@ -12,23 +12,22 @@ use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{shutdown, Shutdown};
-
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process::{
+use sys::fd_passing::FdPassingSocket;
+use sys::poll::{self, SignalReceiver};
+use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
-use crate::sys::{descriptors, tty};
-use crate::vagga::config::{ProjectCommandConfig, ServiceGroupConfig};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids;
-use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
-use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
-use crate::vagga::run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
+use sys::{descriptors, tty};
 
 use super::control_socket::{ServiceGroupControlSocket, NETWORK_MESSAGE, STILL_IN_USE_MESSAGE};
 use super::relay::{OutputRelayProcessHandle, ReplacementOutputStreams};
 use super::terminal::HANDLED_SIGNALS;
+use crate::config::{ProjectCommandConfig, ServiceGroupConfig};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids;
+use crate::network::namespaces::JoinableNetworkNamespaces;
+use crate::run::planning::conflicts::ServiceGroupRecord;
+use crate::run::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 
 /// Delay before printing a message while waiting for services that a vagga command in another terminal has
 /// started.
@@ -188,7 +187,7 @@ fn run_background_launcher(
         .map_err(fail)
         .and_then(run)
         .unwrap_or_else(|failure| {
-            crate::report!("vagga: {}", failure.report());
+            common::report!("vagga: {}", failure.report());
             failure.exit
         })
 }
@@ -239,7 +238,7 @@ impl BackgroundServiceGroupHandle {
                 });
             }
             if let (Some((process, _)), [false, false]) = (announce, &ready[..]) {
-                crate::report!(
+                common::report!(
                     "vagga: waiting for {:?} (started by process {process}) to become ready",
                     self.name
                 );

@@ -16,25 +16,24 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::OFlag;
-
-use crate::sys::namespace::{owner, setns};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::proc::{find_field, parse_numbers, ProcPidStatFields, ProcfsReader};
-use crate::sys::process::{
+use sys::namespace::{owner, setns};
+use sys::path::ConfinedRootDir;
+use sys::proc::{find_field, parse_numbers, ProcPidStatFields, ProcfsReader};
+use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
-use crate::sys::{at, capability, descriptors, pidfd};
-use crate::vagga::account::ImageUserAccount;
-use crate::vagga::config::CommandScriptOrArgv;
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::ids::privileges;
-use crate::vagga::program::{EnvironmentVariableMap, ProgramInvocation};
-use crate::vagga::run::planning::terminal_name;
-use crate::vagga::run::session::{CommandStartSettings, InteractiveDefaults, ServiceSettingOverrides};
+use sys::{at, capability, descriptors, pidfd};
 
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop, ServiceProcessTable};
 use super::terminal::HANDLED_SIGNALS;
+use crate::account::ImageUserAccount;
+use crate::config::CommandScriptOrArgv;
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::ids::privileges;
+use crate::program::{EnvironmentVariableMap, ProgramInvocation};
+use crate::run::planning::terminal_name;
+use crate::run::session::{CommandStartSettings, InteractiveDefaults, ServiceSettingOverrides};
 
 /// Maximum time to wait for a container's setup, which may copy an image or fill a volume.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -220,7 +219,7 @@ fn start(
             drop(pid_reader);
             let result = spawn(target, exec, File::from(pid_writer));
             if let Err(e) = &result {
-                crate::report!(
+                common::report!(
                     "vagga: cannot enter the container: {e}; check with `vagga _ps` that it is still \
                      running"
                 );
@@ -264,7 +263,7 @@ fn spawn(
         ForkParentOrChild::Child => {
             drop(pid_writer);
             let failure = exec();
-            crate::report!("vagga: {}", failure.report());
+            common::report!("vagga: {}", failure.report());
             process::exit_now(failure.exit.into())
         }
     }

@@ -10,9 +10,8 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
-
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::time::UnixTime;
+use sys::fd_passing::FdPassingSocket;
+use sys::time::UnixTime;
 
 use super::group::{ServiceControlRequest, ServiceGroupStateMachine, ServiceStartProgress};
 use super::log::{ServiceGroupLog, ServiceLogLine, ServiceLogQuery};
@@ -87,8 +86,7 @@ pub struct ServiceStatusResponse {
 /// protocol.
 mod unix_seconds {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use crate::sys::time::UnixTime;
+    use sys::time::UnixTime;
 
     pub fn serialize<S: Serializer>(time: &Option<UnixTime>, serializer: S) -> Result<S::Ok, S::Error> {
         time.map(UnixTime::as_secs).serialize(serializer)

@@ -18,11 +18,11 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
-use crate::vagga::run::setup::registry::ServiceGroupRegistration;
+use sys::fd_passing::FdPassingSocket;
 
 use super::control::PendingControlRequest;
+use crate::network::namespaces::JoinableNetworkNamespaces;
+use crate::run::setup::registry::ServiceGroupRegistration;
 
 /// Sent to each command that depends on the service group, once all services are ready.
 pub const READY_MESSAGE: u8 = b'r';

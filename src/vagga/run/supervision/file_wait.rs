@@ -10,9 +10,8 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::statfs::{self, FsType};
-
-use crate::sys::inotify::InotifyWatcher;
-use crate::sys::poll;
+use sys::inotify::InotifyWatcher;
+use sys::poll;
 
 /// Local file systems, on which inotify reports every change. The magic numbers are from `linux/magic.h`,
 /// except for 0x2fc1_2fc1, which is ZFS.
@@ -76,11 +75,12 @@ fn watch_ancestors(path: &Path) -> io::Result<Option<InotifyWatcher>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs;
     use std::os::unix::fs::symlink;
     use std::path::PathBuf;
     use std::time::Instant;
+
+    use super::*;
 
     fn dir(name: &str) -> PathBuf {
         let dir = std::env::temp_dir().join(format!("vagga-appearance-{name}-{}", std::process::id()));

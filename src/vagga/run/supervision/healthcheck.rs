@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
 use super::liveness::succeeds_before;
-use crate::vagga::config::command::ServiceHealthcheckConfig;
-use crate::vagga::failure::VaggaError;
+use crate::config::command::ServiceHealthcheckConfig;
+use crate::failure::VaggaError;
 
 /// The timing of a `healthcheck`, completed with Docker's defaults.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 
-use crate::sys::process::ChildWaitStatus;
+use sys::process::ChildWaitStatus;
 
 /// Size of every message: one byte for the message type and one for its argument.
 const MESSAGE_BYTES: usize = 2;

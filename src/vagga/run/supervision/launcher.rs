@@ -8,13 +8,10 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::time::Instant;
 
-use crate::cli::output::{print, print_stderr_colored};
-use crate::sys::poll::{self, FdPollCondition, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use crate::sys::tty;
-use crate::vagga::config::command::Pid1Mode;
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-use crate::vagga::sandbox::namespaces_refused;
+use common::cli::output::{print, print_stderr_colored};
+use sys::poll::{self, FdPollCondition, SignalReceiver};
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::tty;
 
 use super::background::BackgroundServiceGroupHandle;
 use super::control::{error_response, ControlRequestAction};
@@ -28,8 +25,11 @@ use super::relay::ReplacementOutputStreams;
 use super::status::TerminalStatusBlock;
 use super::terminal::{ControllingTerminal, HANDLED_SIGNALS};
 use super::update::GroupUpdate;
-use crate::vagga::run::planning::spec::VaggaProcessSpec;
-use crate::vagga::run::setup::init_process;
+use crate::config::command::Pid1Mode;
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::run::planning::spec::VaggaProcessSpec;
+use crate::run::setup::init_process;
+use crate::sandbox::namespaces_refused;
 
 /// Signals that terminate vagga. vagga exits only after its child processes have exited.
 const FATAL_SIGNALS: [i32; 3] = [libc::SIGHUP, libc::SIGUSR1, libc::SIGUSR2];
@@ -412,7 +412,7 @@ impl RunningCommandEventLoop {
             let has_exited =
                 poll::wait(&[connection.as_fd()], Some(Instant::now())).is_ok_and(|r| r == [true]);
             if has_exited {
-                crate::report!("vagga: {exit_message}");
+                common::report!("vagga: {exit_message}");
             }
             !has_exited
         });
@@ -574,7 +574,7 @@ impl RunningCommandEventLoop {
                     &self.on_fresh_line(io::stdout().as_fd(), &format!("{line}\n")),
                 )),
                 ServiceGroupAction::PrintStderr(line) => {
-                    crate::report!("{}", self.on_fresh_line(io::stderr().as_fd(), &line))
+                    common::report!("{}", self.on_fresh_line(io::stderr().as_fd(), &line))
                 }
                 ServiceGroupAction::SuspendSelf(signal, whole_group) => {
                     self.suspend(group, processes, signal, whole_group)
@@ -629,7 +629,7 @@ impl RunningCommandEventLoop {
                 ServiceGroupEvent::Started(index, pid)
             }
             Err(e) => {
-                crate::report!("vagga: {}", e.report());
+                common::report!("vagga: {}", e.report());
                 if let Some(output) = self.output.borrow_mut().as_mut() {
                     output.log.add(
                         index,

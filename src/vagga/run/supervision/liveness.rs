@@ -6,11 +6,12 @@ use std::os::fd::OwnedFd;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use common::daemon::ready_notification;
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus};
+
 use super::prober::HealthProbeCondition;
-use crate::daemon::ready_notification;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::program::ProgramInvocation;
+use crate::failure::VaggaError;
+use crate::program::ProgramInvocation;
 
 /// Interval at which a running check program is polled for its exit.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -12,7 +12,7 @@ use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-use crate::sys::{poll, process, tty};
+use sys::{poll, process, tty};
 
 use super::line_prefix::ServiceLinePrefixer;
 use super::log::ServiceGroupLog;

@@ -19,7 +19,7 @@
 //! particular order. A shell does not forward signals, so its children receive SIGTERM after the shell has
 //! exited.
 
-use crate::sys::process::ChildWaitStatus;
+use sys::process::ChildWaitStatus;
 
 /// An input to the state machine of a container's init process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,8 +148,9 @@ impl ContainerInitStateMachine {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use libc::{SIGCONT, SIGINT, SIGTERM, SIGTSTP, SIGTTIN};
+
+    use super::*;
 
     #[test]
     fn forwards_each_signal_to_its_target() {

@@ -15,24 +15,24 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use crate::daemon::http_check::HttpCheckTarget;
-use crate::daemon::ready_notification::{self, listener_owner};
-use crate::sys::fs::{FileKind, FileStatMetadata};
-use crate::sys::listeners::ListenerOwnerCheckResult;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{
+use common::daemon::http_check::HttpCheckTarget;
+use common::daemon::ready_notification::{self, listener_owner};
+use sys::fs::{FileKind, FileStatMetadata};
+use sys::listeners::ListenerOwnerCheckResult;
+use sys::path::ConfinedRootDir;
+use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags,
 };
-use crate::vagga::config::children::tcp_addresses;
-use crate::vagga::config::command::CommandScriptOrArgv;
-use crate::vagga::config::command::ContainerCommandConfig;
-use crate::vagga::failure::VaggaError;
 
 use super::file_wait;
 use super::healthcheck::HealthcheckSchedule;
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
 use super::liveness::{self, LivenessProbeSpec};
-use crate::vagga::program::ProgramInvocation;
+use crate::config::children::tcp_addresses;
+use crate::config::command::CommandScriptOrArgv;
+use crate::config::command::ContainerCommandConfig;
+use crate::failure::VaggaError;
+use crate::program::ProgramInvocation;
 
 /// The exit code with which the prober asks the init process to kill the service.
 pub const EXIT_UNHEALTHY: u8 = 2;
@@ -152,7 +152,7 @@ pub fn start(
             // If the container has no `/dev/null`, the output of the checks remains visible.
             let _ = silence_output();
             let result = process::set_parent_death_signal(libc::SIGKILL)
-                .and_then(|()| crate::sys::descriptors::set_non_dumpable())
+                .and_then(|()| sys::descriptors::set_non_dumpable())
                 .and_then(|()| match &probes.readiness {
                     Some(probe) => probe_until_ready(probe, stale_socket, channel, start),
                     None => Ok(()),
@@ -263,8 +263,9 @@ fn is_listening(address: &SocketAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::TcpListener;
+
+    use super::*;
 
     fn no_program(_: &ProgramInvocation) -> Result<i32, VaggaError> {
         unreachable!("no program is to be started")
@@ -288,7 +289,7 @@ mod tests {
 
     #[test]
     fn ignores_stale_socket_of_killed_server() {
-        let dir = crate::sys::fs::tests::TestTempDir::new();
+        let dir = sys::testing::TestTempDir::new();
         let path = dir.0.join("socket");
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let stale_socket = socket_stat(&path);

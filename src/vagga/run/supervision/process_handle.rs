@@ -5,14 +5,14 @@ use std::cell::Cell;
 use std::io;
 use std::time::Instant;
 
-use crate::sys::poll;
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
-use crate::vagga::config::command::Pid1Mode;
-use crate::vagga::network::helper_process::NetworkHelperProcess;
-use crate::vagga::run::planning::spec::VaggaProcessSpec;
+use sys::poll;
+use sys::process::{self, ChildProcess, ChildWaitStatus};
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage};
 use super::terminal::ControllingTerminal;
+use crate::config::command::Pid1Mode;
+use crate::network::helper_process::NetworkHelperProcess;
+use crate::run::planning::spec::VaggaProcessSpec;
 
 /// The supervising vagga process's handle to the init process of a started container.
 #[derive(Debug)]

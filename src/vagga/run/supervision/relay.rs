@@ -17,9 +17,8 @@ use std::time::{Duration, Instant};
 use nix::pty::{openpty, Winsize};
 use nix::sys::stat::{fstat, SFlag};
 use nix::sys::termios::{tcgetattr, OutputFlags};
-
-use crate::sys::process::{self, ForkParentOrChild, NamespaceFlags};
-use crate::sys::{descriptors, poll, tty};
+use sys::process::{self, ForkParentOrChild, NamespaceFlags};
+use sys::{descriptors, poll, tty};
 
 /// Number of bytes copied at a time, equal to the capacity of a pipe.
 const CHUNK_BYTES: usize = 1 << 16;

@@ -9,33 +9,32 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use sys::fs::FileLock;
+use sys::process::signal_by_name;
+
 use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
 use super::output::ServiceStdinSource;
 use super::update::GroupUpdate;
-use crate::sys::fs::FileLock;
-use crate::sys::process::signal_by_name;
-use crate::vagga::config::command::ServiceRestartPolicy;
-use crate::vagga::config::{settings_files, VaggaProject};
-use crate::vagga::config::{
-    CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig,
-};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::ids;
-use crate::vagga::network::forward::PublishedPorts;
-use crate::vagga::network::helper_process::NetworkHelperProcess;
-use crate::vagga::network::hosts;
-use crate::vagga::network::namespaces::JoinableNetworkNamespaces;
-use crate::vagga::network::setup::ServiceGroupNamespaces;
-use crate::vagga::network::topology::shared_hosts;
-use crate::vagga::options::VaggaGlobalOptions;
-use crate::vagga::run::planning::environ::LOOPBACK_HOSTS;
-use crate::vagga::run::planning::spec::{
+use crate::config::command::ServiceRestartPolicy;
+use crate::config::{settings_files, VaggaProject};
+use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::ids;
+use crate::network::forward::PublishedPorts;
+use crate::network::helper_process::NetworkHelperProcess;
+use crate::network::hosts;
+use crate::network::namespaces::JoinableNetworkNamespaces;
+use crate::network::setup::ServiceGroupNamespaces;
+use crate::network::topology::shared_hosts;
+use crate::options::VaggaGlobalOptions;
+use crate::run::planning::environ::LOOPBACK_HOSTS;
+use crate::run::planning::spec::{
     GeneratedDnsFileContents, InvocationWideSettings, ServiceProcessOptions, VaggaProcessSpec,
 };
-use crate::vagga::run::planning::{image_volumes, service_defaults};
-use crate::vagga::run::setup::group_network::{effective_config, ServiceGroupNetwork};
-use crate::vagga::run::setup::{registry, socket, spawner};
-use crate::vagga::storage::{AnonymousVolumeOwner, ProjectStorage};
+use crate::run::planning::{image_volumes, service_defaults};
+use crate::run::setup::group_network::{effective_config, ServiceGroupNetwork};
+use crate::run::setup::{registry, socket, spawner};
+use crate::storage::{AnonymousVolumeOwner, ProjectStorage};
 
 /// The inputs for planning the services of one group.
 pub struct ServiceGroupPlanner<'a> {

@@ -3,17 +3,16 @@
 
 use std::time::{Duration, Instant};
 
-use crate::vagga::config::command::CommonCommandOptions;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::run::planning::environ::LOOPBACK_HOSTS;
-use crate::vagga::run::planning::spec::VaggaProcessSpec;
-use crate::vagga::run::setup::persistent::PendingVolumeInit;
-use crate::vagga::run::setup::spawner;
-
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
 use super::launcher::{RunningCommandEventLoop, ServiceProcessTable};
+use crate::config::command::CommonCommandOptions;
+use crate::failure::VaggaError;
+use crate::run::planning::environ::LOOPBACK_HOSTS;
+use crate::run::planning::spec::VaggaProcessSpec;
+use crate::run::setup::persistent::PendingVolumeInit;
+use crate::run::setup::spawner;
 
 /// Runs `process` and returns its exit code. `register` is called after the process has started. It returns
 /// the control socket through which vagga commands in other terminals, such as `_stop`, reach the command.

@@ -4,10 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::vagga::config::command::ServiceGroupStopMode;
-use crate::vagga::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
-use crate::vagga::failure::{exit, IoErrorContextExt, VaggaError};
-
 use super::background::PrerequisiteServices;
 use super::control_socket::ServiceGroupControlSocket;
 use super::group::{LauncherSupervisionMode, ServiceGroupStateMachine, ServiceSupervisionRules};
@@ -17,11 +13,14 @@ use super::service_starter::{forward_ports, stdin_source, GroupService, GroupSer
 use super::single::{finish, set_banner};
 use super::status::TerminalStatusBlock;
 use super::update::GroupUpdate;
-use crate::vagga::ids;
-use crate::vagga::run::planning::spec::InvocationWideSettings;
-use crate::vagga::run::setup::group_network::ServiceGroupNetwork;
-use crate::vagga::run::setup::isolated_network;
-use crate::vagga::run::{detach, UserCommandArguments};
+use crate::config::command::ServiceGroupStopMode;
+use crate::config::{ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
+use crate::failure::{exit, IoErrorContextExt, VaggaError};
+use crate::ids;
+use crate::run::planning::spec::InvocationWideSettings;
+use crate::run::setup::group_network::ServiceGroupNetwork;
+use crate::run::setup::isolated_network;
+use crate::run::{detach, UserCommandArguments};
 
 /// Runs the service group and returns its exit code. Other commands that depend on the services connect
 /// through `control_socket`.

@@ -7,7 +7,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
 
-use crate::sys::{poll, process, tty};
+use sys::{poll, process, tty};
 
 /// The signals that both the supervising vagga process and a container's init process handle. Both processes
 /// monitor their children and forward signals from the terminal or the user.

@@ -8,14 +8,14 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fd_passing::FdPassingSocket;
+use sys::handover;
 
 use super::control::{self, ServiceGroupControlRequest};
-use crate::sys::fd_passing::FdPassingSocket;
-use crate::sys::handover;
-use crate::vagga::config::{ProjectConfig, ServiceGroupConfig};
-use crate::vagga::failure::VaggaError;
-use crate::vagga::run::planning::conflicts::ServiceGroupRecord;
-use crate::vagga::run::setup::registry::RegisteredServiceGroup;
+use crate::config::{ProjectConfig, ServiceGroupConfig};
+use crate::failure::VaggaError;
+use crate::run::planning::conflicts::ServiceGroupRecord;
+use crate::run::setup::registry::RegisteredServiceGroup;
 
 const MAX_UPDATE_BYTES: u64 = 64 << 20;
 

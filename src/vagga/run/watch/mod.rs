@@ -10,14 +10,15 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::sys::fs::{FileKind, FileStatMetadata, FileTimestamp};
-use crate::sys::inotify::InotifyWatcher;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::command::ServiceWatchRule;
-use crate::vagga::config::{ContainerCommandConfig, SetupStep, VaggaProject};
-use crate::vagga::dockerfile::sources::normalize;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::selection::{is_transient, CompiledFileFilter, DockerignoreFile};
+use sys::fs::{FileKind, FileStatMetadata, FileTimestamp};
+use sys::inotify::InotifyWatcher;
+use sys::path::ConfinedRootDir;
+
+use crate::config::command::ServiceWatchRule;
+use crate::config::{ContainerCommandConfig, SetupStep, VaggaProject};
+use crate::dockerfile::sources::normalize;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::selection::{is_transient, CompiledFileFilter, DockerignoreFile};
 
 /// Editors and git change several files in quick succession.
 const SETTLE_TIME: Duration = Duration::from_millis(100);

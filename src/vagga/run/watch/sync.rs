@@ -3,15 +3,16 @@
 use std::io;
 use std::path::Path;
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+
 use super::{join, source_metadata, unless_unavailable, WatchedChanges};
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use crate::vagga::config::{ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::run::planning::volumes::{DefaultMountConvention, PROJECT_MOUNT_POINT};
-use crate::vagga::run::session::ServiceSettingOverrides;
-use crate::vagga::run::supervision::container_exec;
+use crate::config::{ContainerCommandConfig, VaggaProject, VaggaVolumeConfig};
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::run::planning::volumes::{DefaultMountConvention, PROJECT_MOUNT_POINT};
+use crate::run::session::ServiceSettingOverrides;
+use crate::run::supervision::container_exec;
 
 /// Applies `changes` to the service whose init process is `pid`, and runs the rule's program.
 pub fn apply(
@@ -43,7 +44,7 @@ fn in_child_process(action: &str, work: impl FnOnce() -> Result<u8, VaggaError>)
     let ForkParentOrChild::Parent(child) = process::fork(NamespaceFlags::empty()).with_action(action)? else {
         process::exit_now(
             work()
-                .inspect_err(|e| crate::report!("vagga: {}", e.report()))
+                .inspect_err(|e| common::report!("vagga: {}", e.report()))
                 .unwrap_or(1)
                 .into(),
         );

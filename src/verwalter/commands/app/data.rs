@@ -3,16 +3,18 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use super::cluster::{ApplicationClusterView, ApplicationTarget};
+use common::cli::columns::table;
+use common::cli::output::print_stderr;
+use common::cli::output::print_text;
+use common::cli::{units, ParsedArgs};
+use sys::time::UnixTime;
+use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
+use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
+
 use super::flags::VerwalterAppOption;
 use super::tables::format_time;
-use super::{print_text, run, ssh, TOOL};
-use crate::cli::columns::table;
-use crate::cli::output::print_stderr;
-use crate::cli::{units, ParsedArgs};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::backups::catalog::{BackupCatalog, VolumeBackup};
-use crate::verwalter::applications::node::protocol::{ApplicationSshAction, DataCommand, RestoreRequest};
+use super::target::{ApplicationClusterView, ApplicationTarget};
+use super::{run, ssh, TOOL};
 
 /// An application, with the state of its nodes at the start of a command.
 pub struct DataClient {
@@ -107,7 +109,7 @@ impl DataClient {
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
             .output()
-            .map_err(ssh::spawn_error)?;
+            .map_err(crate::transport::openssh::spawn_error)?;
         let mut catalog: BackupCatalog =
             serde_json::from_slice(&output.stdout).map_err(|_| format!("{node} cannot list the backups"))?;
         let unreachable = self
@@ -118,7 +120,7 @@ impl DataClient {
             .errors
             .extend(unreachable.map(|node| (node.clone(), "the node is unreachable".into())));
         for (destination, reason) in &catalog.errors {
-            crate::report!("warning: cannot list the backups on {destination}: {reason}");
+            common::report!("warning: cannot list the backups on {destination}: {reason}");
         }
         Ok(catalog)
     }

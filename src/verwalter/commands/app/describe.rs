@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::cluster::ApplicationTarget;
-use crate::application::process::DeployedApplication;
-use crate::cluster::api_client::parse_json_response;
-use crate::image::architecture::HOST_ARCHITECTURE;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::distribution::client::report::{is_unknown_route, signed_get};
-use crate::verwalter::distribution::client::{architecture, read_key};
-use crate::verwalter::distribution::messages::require_upgrade;
-use crate::verwalter::remote::explain_unreachable_node;
+use cluster::api_client::parse_json_response;
+use common::application::process::DeployedApplication;
+use common::image::architecture::HOST_ARCHITECTURE;
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::messages::require_upgrade;
+use verwalter_model::remote::explain_unreachable_node;
+
+use super::target::ApplicationTarget;
+use crate::deploy::report::{is_unknown_route, signed_get};
+use crate::deploy::{architecture, read_key};
 
 /// Covers a busy node, an election and the first schedule of a new application.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
+use common::secrets::{self, openssh, Ed25519PublicKey};
+use verwalter_model::secrets_key::PUBLIC_KEY_FILE;
 use zeroize::Zeroizing;
 
-use super::cluster::ApplicationTarget;
-use crate::secrets::{self, openssh, Ed25519PublicKey};
-use crate::verwalter::secrets_key::PUBLIC_KEY_FILE;
+use super::target::ApplicationTarget;
 
 /// All variables and secrets of a release together are limited to 128 KiB.
 const MAX_SECRET_BYTES: usize = 32 << 10;
@@ -73,8 +73,9 @@ fn encrypt_input(
 
 #[cfg(test)]
 mod tests {
+    use common::secrets::samples::PRIVATE_KEY;
+
     use super::*;
-    use crate::secrets::samples::PRIVATE_KEY;
 
     #[test]
     fn only_plain_input_loses_its_line_ending() {

@@ -6,17 +6,16 @@ use std::os::fd::AsFd;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
-use super::cluster::ApplicationTarget;
+use common::cli::output::{print_colored, stdout_error};
+use sys::calendar::UtcDateTime;
+use sys::poll;
+use sys::time::UnixTime;
+use verwalter_model::application::request_log;
+use verwalter_model::ssh::requests::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
+
 use super::ssh;
-use crate::cli::output::{print_colored, stdout_error};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::poll;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::request_log;
-use crate::verwalter::applications::node::protocol::{
-    ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery,
-};
-use crate::verwalter::transport::openssh::{failure_reason, is_key_refusal};
+use super::target::ApplicationTarget;
+use crate::transport::openssh::{failure_reason, is_key_refusal};
 
 /// Time for which new lines are collected from all nodes before they are sorted and printed.
 const MERGE_INTERVAL: Duration = Duration::from_millis(250);
@@ -83,7 +82,7 @@ pub fn print(
         count: 0,
     };
     if print_backlog(&mut streams, query)? >= query.tail && has_default_tail && !query.follow {
-        crate::report!(
+        common::report!(
             "note: these are the last {} lines; use --since or --tail for more",
             query.tail
         );
@@ -220,7 +219,7 @@ impl NodeLogStream {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        self.ssh = Some(command.spawn().map_err(ssh::spawn_error)?);
+        self.ssh = Some(command.spawn().map_err(crate::transport::openssh::spawn_error)?);
         self.buffer.clear();
         Ok(())
     }
@@ -237,7 +236,7 @@ impl NodeLogStream {
         } in messages.flatten()
         {
             if std::mem::take(&mut self.failures) > 0 {
-                crate::report!("reconnected to {}", self.node);
+                common::report!("reconnected to {}", self.node);
             }
             self.cursor = Some(cursor);
             self.backlog_lines = self.backlog_lines.or(backlog_lines);
@@ -273,7 +272,7 @@ impl NodeLogStream {
         if self.failures == 0 {
             let hint =
                 (code == Some(ssh::SSH_FAILURE)).then(|| format!("; {}", ssh::failure_hint(&self.host)));
-            crate::report!(
+            common::report!(
                 "cannot read the log of {}: {reason}{}",
                 self.node,
                 hint.unwrap_or_default()

@@ -3,60 +3,56 @@
 //! The state of an application comes from the distribution port of each node. Logs and commands always use
 //! OpenSSH, even if the client reaches that port directly.
 
-pub mod cluster;
-mod daemon_dirs;
 pub mod data;
 mod describe;
 pub mod encrypt;
-mod enter;
 mod flags;
 mod logs;
-pub mod owner_commands;
-mod relay;
 mod run;
-mod service_port;
 mod since;
 mod ssh;
 mod stop;
 mod tables;
+pub mod target;
 
-use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::ExitStatus;
 
-use self::cluster::ApplicationTarget;
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
-use super::admission::release_rules::DOWNGRADE_VARIABLE;
-use super::backups::worker;
-use super::client::redeploy::{self, RedeployAction};
-use super::node::protocol::ApplicationLogQuery;
-use crate::cli::output::{print, stdout_error};
-use crate::cli::ParsedArgs;
-use crate::sys::calendar;
-use crate::sys::time::UnixTime;
-use crate::verwalter::ctl::rollout_timeout;
-use crate::verwalter::distribution::accept::DiskSpaceReserve;
-use crate::verwalter::distribution::client::DeployOptions;
-use crate::verwalter::distribution::manifest::is_application_name;
-use crate::verwalter::inventory;
-use crate::verwalter::transport::openssh::SshCredentials;
-use crate::verwalter::transport::sharing;
+use self::target::ApplicationTarget;
+use common::cli::output::print_text;
+use common::cli::ParsedArgs;
+use sys::calendar;
+use sys::time::UnixTime;
+use verwalter_decisions::releases::repeat::RedeployAction;
+use verwalter_model::distribution::accept::DiskSpaceReserve;
+use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::distribution::release_rules::DOWNGRADE_VARIABLE;
+use verwalter_model::ssh::requests::ApplicationLogQuery;
+use verwalter_node::backups::worker;
+
+use crate::ctl::rollout_timeout;
+use crate::deploy::redeploy;
+use crate::deploy::DeployOptions;
+use crate::inventory;
+use crate::transport::openssh::SshCredentials;
+use crate::transport::sharing;
 
 const DEFAULT_TAIL_LINES: usize = 100;
 
 /// Runs `verwalter app` and returns its exit code.
 pub fn main() -> i32 {
     TOOL.run(|parsed| match parsed.positional(0) {
-        "authorized-keys" => enter::print_authorized_keys(),
-        "enter" => enter::serve(parsed.positional(1)),
+        "authorized-keys" => verwalter_node::ssh_access::enter::print_authorized_keys(),
+        "enter" => verwalter_node::ssh_access::enter::serve(parsed.positional(1)),
         _ => run_on_workstation(&parsed),
     })
 }
 
 /// Runs the daemon's backup worker. A node with invalid rules still takes backups, with the default reserve.
 pub fn backup_worker_main() -> i32 {
-    let rules = daemon_dirs::VerwalterDaemonDirs::of_this_node().and_then(|dirs| enter::read_rules(&dirs));
+    let rules = verwalter_node::host::daemon_dirs::VerwalterDaemonDirs::of_this_node()
+        .and_then(|dirs| verwalter_node::ssh_access::enter::read_rules(&dirs));
     worker::main(rules.map_or(DiskSpaceReserve::Percent(10), |rules| rules.disk_reserve))
 }
 
@@ -175,13 +171,4 @@ fn repeat_release(
         "restart" => redeploy::run(&options, RedeployAction::Restart(version_or_service)),
         command => stop::set_stopped(target, options, parsed.positionals_from(2), command == "stop"),
     }
-}
-
-fn print_text(text: &str) -> Result<i32, String> {
-    print(text).map(|()| 0).map_err(stdout_error)
-}
-
-/// Converts `status` to an exit code. As in a shell, a fatal signal maps to 128 plus the signal number.
-pub fn exit_code(status: ExitStatus) -> i32 {
-    status.code().unwrap_or(128 + status.signal().unwrap_or_default())
 }

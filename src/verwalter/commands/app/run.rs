@@ -3,12 +3,14 @@
 use std::io::{self, IsTerminal};
 use std::process::Command;
 
-use super::cluster::{ApplicationClusterView, ApplicationTarget};
-use super::{exit_code, ssh, tables};
-use crate::application::process::{ReleaseProcessKind, RUN_COMMAND_PREFIX};
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::process;
-use crate::verwalter::applications::node::protocol::ApplicationSshAction;
+use common::application::process::{ReleaseProcessKind, RUN_COMMAND_PREFIX};
+use sys::poll::{self, SignalReceiver};
+use sys::process;
+use verwalter_model::ssh::requests::ApplicationSshAction;
+use verwalter_node::host::programs::exit_code;
+
+use super::target::{ApplicationClusterView, ApplicationTarget};
+use super::{ssh, tables};
 
 /// Runs `command` with this process's standard streams, and returns its exit code.
 pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> Result<i32, String> {
@@ -77,7 +79,7 @@ fn resolve_service<'a>(
         None if processes.get(command).is_some_and(|process| process.runs_as.is_none()) => command,
         None => return Err(format!("the running release has no command with the variables and volumes of {service}; use `_exec`, or {hint}")),
     };
-    crate::report!(
+    common::report!(
         "warning: a release of 0.11 runs the program as the first service of its container, which may not be \
          {service}; {hint}"
     );
@@ -95,7 +97,7 @@ fn run_on_node(
     let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let code = wait_for_ssh(&mut ssh::command(target, node, host, action, has_terminal)?)?;
     if code == ssh::SSH_FAILURE {
-        crate::report!(
+        common::report!(
             "ssh exited with code {code}. Unless the program itself exited with that code, the \
              connection to {node} failed or was lost; {}",
             ssh::failure_hint(host)
@@ -106,7 +108,7 @@ fn run_on_node(
 
 /// Runs `ssh`, and closes its connection if this process receives a stop signal.
 pub fn wait_for_ssh(command: &mut Command) -> Result<i32, String> {
-    let mut child = command.spawn().map_err(ssh::spawn_error)?;
+    let mut child = command.spawn().map_err(crate::transport::openssh::spawn_error)?;
     let failure = |e: io::Error| format!("cannot wait for ssh: {e}");
     let signals =
         SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGCHLD]).map_err(failure)?;

@@ -1,8 +1,8 @@
 //! Parses the value of `--since`, in the forms that `docker logs` accepts.
 
-use crate::config::duration;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::UnixTime;
+use common::config::duration;
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
 
 /// Supplies the fields that a time omits. The year is always given.
 const MIDNIGHT: &str = "0000-00-00T00:00:00";

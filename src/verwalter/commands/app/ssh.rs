@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
-use super::cluster::ApplicationTarget;
-use crate::verwalter::applications::node::protocol::{ApplicationSshAction, ApplicationSshRequest};
-pub use crate::verwalter::transport::openssh::spawn_error;
-use crate::verwalter::transport::openssh::{terminal_flag, SshCredentials};
+use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest};
+
+use super::target::ApplicationTarget;
+use crate::transport::openssh::{terminal_flag, SshCredentials};
 
 /// The exit code of `ssh` for its own errors.
 pub const SSH_FAILURE: i32 = 255;

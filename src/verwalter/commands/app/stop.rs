@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use super::cluster::{ApplicationClusterView, ApplicationTarget};
-use super::print_text;
+use common::cli::output::print_text;
+use sys::time::MonotonicTime;
+use verwalter_decisions::releases::repeat::RedeployAction;
+
 use super::tables::{incoming_version, instances};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::client::redeploy::{self, RedeployAction};
-use crate::verwalter::distribution::client::{DeployOptions, EXIT_UNFINISHED};
+use super::target::{ApplicationClusterView, ApplicationTarget};
+use crate::deploy::redeploy;
+use crate::deploy::{DeployOptions, EXIT_UNFINISHED};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which the command prints the reason for its wait.
@@ -54,7 +56,7 @@ pub fn set_stopped(
             ));
         };
         if MonotonicTime::now() >= deadline {
-            crate::report!(
+            common::report!(
                 "cannot confirm that the services are {state}: {reason}; see `vagga --on {application} _ps`"
             );
             return Ok(EXIT_UNFINISHED);

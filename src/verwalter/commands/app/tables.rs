@@ -3,21 +3,21 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use common::application::process::ReleaseProcessKind;
+use common::cli::columns::table;
+use common::cli::units;
 use serde_json::{json, Map, Value};
-
-use super::cluster::ApplicationClusterView;
-use crate::application::process::ReleaseProcessKind;
-use crate::cli::columns::table;
-use crate::cli::units;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::DataStatus;
-use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationJobStatus};
-use crate::verwalter::applications::server::report::{
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
+use verwalter_model::application::data::DataStatus;
+use verwalter_model::application::status::{ApplicationJobState, ApplicationJobStatus};
+use verwalter_model::distribution::application_report::{
     ApplicationReport, ApplicationReportProcess, ApplicationReportRelease,
 };
-use crate::verwalter::instances::ServiceInstanceStatus;
-use crate::verwalter::schedule::diff::sanitize_for_terminal;
+use verwalter_model::instances::ServiceInstanceStatus;
+use verwalter_model::schedule::diff::sanitize_for_terminal;
+
+use super::target::ApplicationClusterView;
 
 const SHORT_COMMIT_CHARS: usize = 10;
 

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use crate::application::process::ReleaseProcessKind;
-use crate::verwalter::applications::server::report::ApplicationReport;
-use crate::verwalter::distribution::client::read_key;
-use crate::verwalter::distribution::client::report::{decode_report, report_request, REPORT_TIMEOUT};
-use crate::verwalter::transport::ClusterConnection;
+use common::application::process::ReleaseProcessKind;
+use verwalter_model::distribution::application_report::ApplicationReport;
+
+use crate::deploy::read_key;
+use crate::deploy::report::{decode_report, report_request, REPORT_TIMEOUT};
+use crate::transport::ClusterConnection;
 
 /// The application that a command addresses, and the means to reach it.
 #[derive(Clone)]
@@ -77,7 +78,7 @@ impl ApplicationTarget {
         // With an invalid `accept.yaml`, sshd refuses every key without giving a reason.
         for (node, report) in &view.reports {
             if let Some(error) = &report.rules_error {
-                crate::report!(
+                common::report!(
                     "warning: {node} may refuse logs and commands until you fix this error there: {error}"
                 );
             }

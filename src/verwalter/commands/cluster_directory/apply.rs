@@ -7,25 +7,28 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::config::YamlDocument;
+use common::lithos_config::application::SandboxApplicationConfig;
 use serde_json::Value;
-
-use super::cluster_dir::fetch_configuration;
-use super::plan::{ConfigurationPlan, DesiredConfiguration};
-use super::{clusters, print_line, read_optional, write_file, yaml_edit};
-use crate::cli::output::print_stderr;
-use crate::config::YamlDocument;
-use crate::lithos_config::application::SandboxApplicationConfig;
-use crate::verwalter::applications::admission::sandbox_rules::{
+use verwalter_model::distribution::listing;
+use verwalter_model::distribution::manifest::CONFIGURATION;
+use verwalter_model::distribution::messages::DeployPreflightResponse;
+use verwalter_model::distribution::revisions::ConfigListings;
+use verwalter_model::distribution::sandbox_rules::{
     startup_fingerprints, validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
 };
-use crate::verwalter::distribution::client::checkout::{ConfigCheckout, ProtectedChanges};
-use crate::verwalter::distribution::client::{check_configuration, DeployOptions};
-use crate::verwalter::distribution::listing;
-use crate::verwalter::distribution::manifest::CONFIGURATION;
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
-use crate::verwalter::distribution::revisions::ConfigListings;
-use crate::verwalter::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
-use crate::verwalter::transport::ClusterConnection;
+use verwalter_node::host::files::{read_optional, write_file};
+
+use super::fetch_configuration;
+use super::plan::{ConfigurationPlan, DesiredConfiguration};
+use super::{clusters, yaml_edit};
+use crate::deploy::checkout::{ConfigCheckout, ProtectedChanges};
+use crate::deploy::configuration::check_configuration;
+use crate::deploy::DeployOptions;
+use crate::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
+use crate::transport::ClusterConnection;
 
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 

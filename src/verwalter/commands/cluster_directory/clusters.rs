@@ -6,13 +6,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::cluster_dir::DEFAULT_DIRECTORY;
+use common::cli::output::print_stderr;
+use common::cli::CliOption;
+use sys::fs::replace_symlink;
+use verwalter_model::distribution::manifest::is_application_name;
+
 use super::vagga_settings;
-use crate::cli::output::print_stderr;
-use crate::cli::CliOption;
-use crate::sys::fs::replace_symlink;
-use crate::verwalter::distribution::manifest::is_application_name;
-use crate::verwalter::inventory::{known_clusters, registry, ClusterInventory, InventoryNode};
+use super::DEFAULT_DIRECTORY;
+use crate::inventory::{known_clusters, registry, ClusterInventory, InventoryNode};
 
 pub const fn option<K: Copy>(key: K) -> CliOption<K> {
     CliOption::new(

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use common::config::keys::HasConfigSchema;
+use common::secrets::openssh;
+use verwalter_model::distribution::accept::DeployKeyConfig;
+use verwalter_model::distribution::manifest::is_application_name;
+
 use super::apply::PendingClusterFile;
-use super::yaml_string;
-use crate::config::keys::HasConfigSchema;
-use crate::secrets::openssh;
-use crate::verwalter::distribution::accept::DeployKeyConfig;
-use crate::verwalter::distribution::manifest::is_application_name;
+use super::yaml_edit::yaml_string;
 
 pub const KEYS_DIR: &str = "keys";
 
@@ -33,7 +34,7 @@ pub fn read_all(directory: &Path) -> Result<BTreeMap<String, DeployKeyConfig>, S
         .flatten()
     {
         if let Some(name) = key_name(&file.file_name().to_string_lossy()) {
-            let key = crate::config::load(&file.path(), &DeployKeyConfig::KIND);
+            let key = common::config::load(&file.path(), &DeployKeyConfig::KIND);
             keys.insert(name.into(), key.map_err(|problems| problems.first_line())?);
         }
     }

@@ -1,19 +1,29 @@
 //! The owner's `cluster/` directory. Its subdirectories are the configuration that is deployed. Its file
 //! `nodes.yaml` records the nodes, and stays on the workstation.
 
+pub mod apply;
+pub mod clusters;
+pub mod key_files;
+mod plan;
+pub mod sandbox;
+pub mod vagga_settings;
+pub mod yaml_edit;
+
 use std::path::Path;
 use std::time::Duration;
 
-use super::{write_file, yaml_list, yaml_string};
-use crate::cluster::api_client::parse_json_response;
-use crate::http::{HttpMethod, OutgoingHttpRequest};
-use crate::secrets::Ed25519PrivateKey;
-use crate::sys::time::UnixTime;
-use crate::verwalter::distribution::auth;
-use crate::verwalter::distribution::manifest::CONFIGURATION;
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
-use crate::verwalter::inventory::{ClusterInventory, NODES_FILE};
-use crate::verwalter::transport::ClusterConnection;
+use cluster::api_client::parse_json_response;
+use cluster::http::{HttpMethod, OutgoingHttpRequest};
+use common::secrets::Ed25519PrivateKey;
+use sys::time::UnixTime;
+use verwalter_model::distribution::auth;
+use verwalter_model::distribution::manifest::CONFIGURATION;
+use verwalter_model::distribution::messages::DeployPreflightResponse;
+use verwalter_node::host::files::write_file;
+
+use crate::cluster_directory::yaml_edit::{yaml_list, yaml_string};
+use crate::inventory::{ClusterInventory, NODES_FILE};
+use crate::transport::ClusterConnection;
 
 pub const DEFAULT_DIRECTORY: &str = "cluster";
 const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::Serialize;
-
-use crate::verwalter::applications::admission::sandbox_rules::ApplicationSettingsByName;
-use crate::verwalter::applications::model::input::ApplicationSettings;
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
-use crate::verwalter::distribution::revisions::{
+use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::distribution::messages::DeployPreflightResponse;
+use verwalter_model::distribution::revisions::{
     changes, is_replaced_by, part_digests, ConfigChange, ConfigListings,
 };
+use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
 
 /// The local configuration, including the files that the command has yet to write.
 pub struct DesiredConfiguration {

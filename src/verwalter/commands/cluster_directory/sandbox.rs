@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use super::{read_optional, write_file, yaml_string};
-use crate::cluster::subnet::IpSubnet;
-use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::YamlDocument;
-use crate::lithos_config::host_resources::SandboxBridgeConfig;
-use crate::lithos_config::images::SandboxImageConfig;
-use crate::lithos_config::sandboxes;
-use crate::verwalter::secrets_key::PRIVATE_KEY_FILE;
+use cluster::subnet::IpSubnet;
+use common::config::keys::{keys, HasConfigSchema};
+use common::config::YamlDocument;
+use common::lithos_config::host_resources::SandboxBridgeConfig;
+use common::lithos_config::images::SandboxImageConfig;
+use common::lithos_config::sandboxes;
+use verwalter_model::secrets_key::PRIVATE_KEY_FILE;
+use verwalter_node::host::files::{read_optional, write_file};
+
+use super::yaml_edit::yaml_string;
 
 /// Host IDs from here to 2^31 are outside the ranges of useradd's subordinate IDs and of systemd-nspawn.
 const FIRST_HOST_ID: u32 = 2_000_000_000;
@@ -37,7 +39,7 @@ impl ReservedHostIds {
                 applications: BTreeMap::new(),
             });
         }
-        crate::config::load(&path, &ReservedHostIds::KIND).map_err(|problems| problems.first_line())
+        common::config::load(&path, &ReservedHostIds::KIND).map_err(|problems| problems.first_line())
     }
 
     pub fn write(&self, directory: &Path) -> Result<(), String> {
@@ -155,8 +157,9 @@ output-rotate-keep: 5
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn a_removed_application_keeps_its_host_ids() {

@@ -4,11 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::{read_optional, with_yaml_key, write_file, yaml_list, yaml_string};
-use crate::config::keys::HasConfigSchema;
-use crate::config::YamlDocument;
-use crate::verwalter::inventory::{home, ClusterInventory};
-use crate::verwalter::transport::destination::ssh_destination;
+use common::config::keys::HasConfigSchema;
+use common::config::YamlDocument;
+use verwalter_node::host::files::{read_optional, write_file};
+
+use super::yaml_edit::{with_yaml_key, yaml_list, yaml_string};
+use crate::inventory::{home, ClusterInventory};
+use crate::transport::destination::ssh_destination;
 
 /// vagga's settings files in the home directory, with the highest precedence first.
 const FILES: [&str; 3] = [

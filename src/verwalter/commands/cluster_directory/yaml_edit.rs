@@ -1,9 +1,7 @@
 //! Changes one nested key of a YAML file that its owner also edits, and keeps the other lines with their comments.
 
+use common::config::YamlDocument;
 use serde_json::{json, Value};
-
-use super::yaml_string;
-use crate::config::YamlDocument;
 
 /// Returns `text` with the key at `path` set to `value`, or without that key if `value` is `None`.
 pub fn with_value(text: &str, path: &[&str], value: Option<Value>) -> Result<String, String> {
@@ -99,9 +97,56 @@ fn format_entry(indent: usize, key: &str, value: &Value) -> String {
     format!("{:indent$}{key}:{value}", "")
 }
 
+/// Formats `text` as a YAML string.
+pub fn yaml_string(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+pub fn yaml_list(items: &[String]) -> String {
+    let items: Vec<String> = items.iter().map(|item| yaml_string(item)).collect();
+    format!("[{}]", items.join(", "))
+}
+
+/// Sets the top-level `key` of the YAML document `text`, and keeps all other lines with their comments.
+/// `value` is the text after the colon.
+pub fn with_yaml_key(text: &str, key: &str, value: &str) -> String {
+    let lines: Vec<&str> = text.lines().collect();
+    let is_key = |line: &&str| line.split(':').next().unwrap_or_default().replace('_', "-") == key;
+    let start = lines.iter().position(is_key).unwrap_or(lines.len());
+    let is_nested = |line: &&str| line.starts_with([' ', '-', ']', '}']);
+    let rest = lines.get(start + 1..).unwrap_or_default();
+    let block_len = rest
+        .iter()
+        .take_while(|line| is_nested(line) || line.is_empty() || line.starts_with('#'))
+        .count();
+    let value_len = rest[..block_len]
+        .iter()
+        .rposition(is_nested)
+        .map_or(0, |last| last + 1);
+    let entry = format!("{key}:{value}");
+    [&lines[..start], &[entry.as_str()], &rest[value_len..]]
+        .concat()
+        .join("\n")
+        + "\n"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn setting_a_key_keeps_the_other_lines() {
+        for (before, after) in [
+            ("", "a-b: 1\n"),
+            ("# note\nc: {a-b: 2}", "# note\nc: {a-b: 2}\na-b: 1\n"),
+            (
+                "a_b:\n- x\n# inner\n- y\n\n# note\nc: 2\n",
+                "a-b: 1\n\n# note\nc: 2\n",
+            ),
+        ] {
+            assert_eq!(with_yaml_key(before, "a-b", " 1"), after);
+        }
+    }
 
     #[test]
     fn only_the_lines_of_the_key_change() {

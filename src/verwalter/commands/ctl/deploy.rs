@@ -5,23 +5,22 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use common::cli::columns::table;
+use common::cli::ParsedArgs;
+use common::config::{duration, number};
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
+use verwalter_model::distribution::ipc::ImageRetentionReason;
+use verwalter_model::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
+use verwalter_model::distribution::release_rules::{SKIP_BACKUP_VARIABLE, SKIP_JOBS_VARIABLE};
+use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::flags::{VerwalterCtlOption, TOOL};
 use super::VerwalterClient;
-use crate::cli::columns::table;
-use crate::cli::ParsedArgs;
-use crate::config::{duration, number};
-use crate::verwalter::applications::admission::release_rules::{SKIP_BACKUP_VARIABLE, SKIP_JOBS_VARIABLE};
-use crate::verwalter::distribution::client::checkout::ProtectedChanges;
-use crate::verwalter::distribution::client::{DeployOptions, LocalBaseImage};
-use crate::verwalter::distribution::ipc::ImageRetentionReason;
-use crate::verwalter::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
-use crate::verwalter::inventory;
-pub use crate::verwalter::remote::resolve_addresses;
-use crate::verwalter::schedule::diff::sanitize_for_terminal;
-use crate::verwalter::transport::ClusterConnection;
+use crate::deploy::checkout::ProtectedChanges;
+use crate::deploy::{DeployOptions, LocalBaseImage};
+use crate::inventory;
+use crate::transport::ClusterConnection;
 
 /// Default time to wait for the rollout.
 const DEFAULT_ROLLOUT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -275,8 +274,9 @@ pub fn images_text(images: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn slashes_create_nested_variables() {

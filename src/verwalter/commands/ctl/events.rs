@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use cluster::api_client::parse_json_response;
+use common::cli::columns::table;
 use serde_json::Value;
+use sys::calendar::UtcDateTime;
+use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::{print_value, VerwalterClient};
-use crate::cli::columns::table;
-use crate::cluster::api_client::parse_json_response;
-use crate::sys::calendar::UtcDateTime;
-use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 /// Number of recent cluster events that are printed with the details of a role.
 const RECENT_EVENT_COUNT: usize = 5;
@@ -55,7 +55,7 @@ pub fn print_audit(client: &mut VerwalterClient, word: Option<&str>, is_json: bo
                 }
             }
             Err(reason) => {
-                crate::report!("cannot read the audit history of {name}: {reason}");
+                common::report!("cannot read the audit history of {name}: {reason}");
                 code = 1;
             }
         }
@@ -119,8 +119,9 @@ fn format_events(events: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn formats_events_and_matches_whole_words() {

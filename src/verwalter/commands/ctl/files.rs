@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{json, Value};
+use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{print_value, VerwalterClient};
-use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 /// Prints how the configuration files of each node differ from the leader's, and returns the exit code.
 pub fn compare(client: &mut VerwalterClient, is_json: bool) -> Result<i32, String> {

@@ -1,6 +1,6 @@
 //! The command line of `verwalter_ctl`.
 
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };

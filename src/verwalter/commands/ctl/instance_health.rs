@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use verwalter_model::instances::{instance_problems, InstancesByRole, ServiceInstanceStatus};
+use verwalter_model::schedule::diff::sanitize_for_terminal;
+use verwalter_node::host::instance_log::{last_lines, LOG_TAIL_BYTES};
 
 use super::VerwalterClient;
-use crate::verwalter::instances::log::{last_lines, LOG_TAIL_BYTES};
-use crate::verwalter::instances::{instance_problems, InstancesByRole, ServiceInstanceStatus};
-use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 /// Parses the instances of `role` from the JSON that describes the role on one node.
 fn parse_services(role: &str, on_node: &Value) -> Option<InstancesByRole> {
@@ -104,13 +104,14 @@ pub fn add_logs(client: &mut VerwalterClient, roles: &mut Value) {
 }
 
 fn remote_address(member: &Value) -> Option<std::net::SocketAddr> {
-    crate::verwalter::remote::parse_address(member["primary_addr"].as_str()?)
+    verwalter_model::remote::parse_address(member["primary_addr"].as_str()?)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn counts_ready_instances_and_lists_problems() {

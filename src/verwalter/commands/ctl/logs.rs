@@ -3,10 +3,11 @@
 use std::thread;
 use std::time::Duration;
 
+use cluster::api_client;
+use common::cli::output;
+use verwalter_model::remote::explain_error;
+
 use super::VerwalterClient;
-use crate::cli::output;
-use crate::cluster::api_client;
-use crate::verwalter::remote::explain_error;
 
 /// Amount of existing log output that is printed first.
 const TAIL_BYTES: u64 = 16 << 10;

@@ -11,21 +11,22 @@ mod rotate;
 pub mod setup;
 mod show;
 
-pub(super) use self::deploy::{resolve_addresses, rollout_timeout};
-
 use std::net::SocketAddr;
 
+use cluster::api_client::{parse_json_response, DaemonApiClient};
+use cluster::{auth, ClusterSecretKey, KEY_FILE};
+use common::cli::output::{print, print_stderr, stdout_error};
+use common::cli::ParsedArgs;
 use serde_json::{json, Map, Value};
+use sys::time::UnixTime;
+use verwalter_model::remote::{self, explain_error};
+use verwalter_model::schedule::diff::{
+    diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
+};
 
+pub use self::deploy::rollout_timeout;
 use self::flags::{VerwalterCtlOption, EXIT_PROBLEMS_FOUND};
 use self::show::NodeStatusResponses;
-use super::remote::{self, explain_error};
-use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange};
-use crate::cli::output::{print, print_stderr, stdout_error};
-use crate::cli::ParsedArgs;
-use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
-use crate::cluster::{auth, ClusterSecretKey, KEY_FILE};
-use crate::sys::time::UnixTime;
 
 /// Error message for commands that cannot run without the cluster key.
 const MISSING_KEY_MESSAGE: &str = "this command needs the cluster key, but none was found in /etc/orchestration.key; pass --cluster-key FILE";

@@ -4,20 +4,20 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use common::cli::output::{print, print_stderr, stdout_error};
+use common::metrics::instance::ServiceInstancePhase;
+use common::metrics::job::JobState;
 use serde_json::{json, Map, Value};
+use verwalter_model::application::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
+use verwalter_model::instances::state::ReportedInstancePhase;
+use verwalter_model::instances::NodeHealthReport;
+use verwalter_model::remote::parse_address;
+use verwalter_model::schedule::diff::{diff_schedules, sanitize_for_terminal};
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
+use verwalter_node::apply::RenderState;
 
 use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{schedule_data, submit_action, VerwalterClient};
-use crate::cli::output::{print, print_stderr, stdout_error};
-use crate::metrics::instance::ServiceInstancePhase;
-use crate::metrics::job::JobState;
-use crate::verwalter::applications::model::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
-use crate::verwalter::apply::RenderState;
-use crate::verwalter::instances::state::ReportedInstancePhase;
-use crate::verwalter::instances::NodeHealthReport;
-use crate::verwalter::remote::parse_address;
-use crate::verwalter::schedule::diff::{diff_schedules, sanitize_for_terminal};
-use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// Interval between two checks of a drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -275,7 +275,9 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
     if let Some(role) = role {
         let leader = client.leader()?;
         let schedule = client.get_from(leader, "/v1/schedule")?;
-        let names = schedule["data"].as_object().map(crate::verwalter::roles::names);
+        let names = schedule["data"]
+            .as_object()
+            .map(verwalter_model::schedule::roles::names);
         if !names.is_some_and(|names| names.iter().any(|name| name == role)) {
             return Err(format!("unknown role {role}; `verwalter roles` lists the roles"));
         }

@@ -7,13 +7,13 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use cluster::{generate_next_key, KEY_FILE};
+use common::cli::output::{print, stdout_error};
+use common::cli::ParsedArgs;
 use serde_json::{json, Value};
 
 use super::flags::VerwalterCtlOption;
 use super::{key_file, VerwalterClient};
-use crate::cli::output::{print, stdout_error};
-use crate::cli::ParsedArgs;
-use crate::cluster::{generate_next_key, KEY_FILE};
 
 /// A node's hostname and machine ID, validated for use in shell commands.
 #[derive(Debug, Clone, PartialEq)]

@@ -12,30 +12,31 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use cluster::api_client::{error_message, get_request, DaemonApiClient};
+use cluster::read_access::REQUIRE_LOGIN_HEADER;
+use cluster::subnet::{is_public, IpSubnet};
+use cluster::{ClusterSecretKey, KEY_FILE};
+use common::cli::output::{print, stdout_error};
+use common::cli::ParsedArgs;
+use common::lithos_config::master::LithosDirectories;
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
+use sys::fs::replace;
+use sys::random;
+use verwalter_model::distribution::messages::ClusterJoinSettings;
+use verwalter_model::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
+use verwalter_model::facts::MAX_ZONE_BYTES;
+use verwalter_model::remote::resolve_addresses;
+use verwalter_model::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
+use verwalter_model::secrets_key;
+use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
+use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
+use verwalter_node::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT};
+use verwalter_node::mesh::{LocalMesh, DEFAULT_STORAGE_DIR};
+use verwalter_node::port_check::PortCheckHost;
 
-use super::deploy::resolve_addresses;
 use super::flags::{VerwalterCtlOption, TOOL};
-use crate::cli::output::{print, stdout_error};
-use crate::cli::ParsedArgs;
-use crate::cluster::api_client::{error_message, get_request, DaemonApiClient};
-use crate::cluster::read_access::REQUIRE_LOGIN_HEADER;
-use crate::cluster::subnet::{is_public, IpSubnet};
-use crate::cluster::{ClusterSecretKey, KEY_FILE};
-use crate::lithos_config::master::LithosDirectories;
-use crate::sys::fs::replace;
-use crate::sys::random;
-use crate::verwalter::distribution::messages::ClusterJoinSettings;
-use crate::verwalter::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
-use crate::verwalter::facts::MAX_ZONE_BYTES;
-pub use crate::verwalter::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT, OPTIONS_FILE};
-use crate::verwalter::mesh::{LocalMesh, DEFAULT_STORAGE_DIR};
-use crate::verwalter::port_check::PortCheckHost;
-use crate::verwalter::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
-use crate::verwalter::secrets_key;
 
-pub const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
 /// The cluster name that the `init` command uses. The cluster key is enough to tell clusters apart, but the
 /// monitoring agent cantal also requires a name.
 const DEFAULT_CLUSTER_NAME: &str = "cluster";

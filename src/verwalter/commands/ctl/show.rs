@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
+use common::cli::columns::table;
 use serde_json::{json, Map, Value};
+use verwalter_model::schedule::diff::sanitize_for_terminal;
+use verwalter_model::schedule::roles;
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
+use verwalter_node::apply::RenderState;
 
 use super::instance_health;
-use crate::cli::columns::table;
-use crate::verwalter::apply::RenderState;
-use crate::verwalter::roles;
-use crate::verwalter::schedule::diff::sanitize_for_terminal;
-use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// Each node's hostname, with its `/v1/status` response or the request error.
 pub type NodeStatusResponses = Vec<(String, Result<Value, String>)>;

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use crate::image::architecture;
-use crate::image::layout::{ImageBlockLayout, ImageFileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
+use common::image::architecture;
+use common::image::layout::{ImageBlockLayout, ImageFileKind};
+use sys::path::ConfinedRootDir;
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+use verwalter_model::distribution::messages::DeployPreflightResponse;
 
 /// Returns the architecture of the image at `path`. It is unknown for a squashfs or erofs file.
 pub fn of_image(path: &Path, layout: &ImageBlockLayout) -> Option<&'static str> {
@@ -100,10 +100,11 @@ pub fn check_nodes(
 
 #[cfg(test)]
 mod tests {
+    use verwalter_model::distribution::manifest::ReleaseManifest;
+    use verwalter_model::testing::application_manifest;
+    use verwalter_model::testing::{keys, sample_manifest};
+
     use super::*;
-    use crate::verwalter::applications::admission::release_rules::tests::application_manifest;
-    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
-    use crate::verwalter::distribution::manifest::ReleaseManifest;
 
     fn check_arm_image(mut manifest: ReleaseManifest, nodes: &[&str]) -> Result<Vec<String>, String> {
         manifest.architectures = [(manifest.images[0].name.clone(), "aarch64".into())].into();

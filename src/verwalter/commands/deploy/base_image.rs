@@ -3,16 +3,16 @@
 use std::cell::LazyCell;
 use std::path::PathBuf;
 
+use common::image::layout::ImageBlockLayout;
 use serde_derive::{Deserialize, Serialize};
+use verwalter_model::distribution::file_times::FileTimeUpdates;
+use verwalter_model::distribution::sandbox::SandboxIdMaps;
+use verwalter_node::distribution::store::{load_state, save_state};
 
 use super::architecture;
 use super::payload::{parse_description, scan_image, LazyImageLayout};
 use super::replaced_images::ReplacedImages;
 use super::upload::{ReleaseUploadError, ReleaseUploader};
-use crate::image::layout::ImageBlockLayout;
-use crate::verwalter::distribution::file_times::FileTimeUpdates;
-use crate::verwalter::distribution::sandbox::SandboxIdMaps;
-use crate::verwalter::distribution::store::{load_state, save_state};
 
 /// An entry of `base_images` in a release file.
 #[derive(Debug, Clone, Deserialize)]

@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::cli::output::print_stderr;
-use crate::sys::fs::replace;
-use crate::verwalter::distribution::revisions::{ConfigChange, ConfigListings, ConfigRevisions};
+use common::cli::output::print_stderr;
+use sys::fs::replace;
+use verwalter_model::distribution::revisions::{ConfigChange, ConfigListings, ConfigRevisions};
 
 const REVISION_FILE: &str = ".revision";
 

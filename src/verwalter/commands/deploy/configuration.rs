@@ -1,12 +1,11 @@
 //! Checks the applications of a configuration before anything is sent.
 
-use crate::lithos_config::sandbox::SandboxConfig;
-use crate::verwalter::applications::admission::replica_rules::check_order;
-use crate::verwalter::applications::admission::sandbox_rules::{
-    parse_directory, validate_directory, SANDBOXES_DIR,
-};
-use crate::verwalter::distribution::client::DeployOptions;
-use crate::verwalter::distribution::messages::{require_upgrade, require_version, DeployPreflightResponse};
+use common::lithos_config::sandbox::SandboxConfig;
+use verwalter_model::application::replica_rules::check_order;
+use verwalter_model::distribution::messages::{require_upgrade, require_version, DeployPreflightResponse};
+use verwalter_model::distribution::sandbox_rules::{parse_directory, validate_directory, SANDBOXES_DIR};
+
+use crate::deploy::DeployOptions;
 
 /// Fails if an application is invalid, needs newer nodes, or would be removed without `--remove`.
 pub fn check_configuration(
@@ -167,8 +166,9 @@ pub fn removal_notices(options: &DeployOptions, preflight: &DeployPreflightRespo
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn a_setting_needs_nodes_that_can_read_it() {

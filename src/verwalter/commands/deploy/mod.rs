@@ -14,13 +14,17 @@
 pub mod architecture;
 mod base_image;
 pub mod checkout;
+pub mod configuration;
 mod omitted;
 pub mod outcome;
 pub mod payload;
+mod plan;
 mod progress;
+pub mod redeploy;
 mod replaced_images;
 pub mod report;
 pub mod upload;
+mod verdict;
 mod verification;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,26 +38,29 @@ pub use self::base_image::LocalBaseImage;
 use self::checkout::{ConfigCheckout, ProtectedChanges};
 use self::outcome::RolloutMonitor;
 pub use self::outcome::EXIT_UNFINISHED;
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::image::layout::ImageBlockLayout;
+use common::secrets::{file, Ed25519PrivateKey};
+use sys::poll::{self, SignalReceiver};
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::listing;
+use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::messages::{DeployPreflightResponse, ReleaseRolloutStatus};
+use verwalter_model::distribution::release_rules::{RESTART_VARIABLE, SKIP_JOBS_VARIABLE};
+use verwalter_model::distribution::release_variables::IGNORED_VARIABLE;
+use verwalter_model::distribution::sandbox_rules::SANDBOXES_DIR;
+
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
 use self::upload::{ReleaseUploadError, ReleaseUploader};
 use self::verification::DeployedConfigVerifier;
-use super::listing;
-use super::manifest::{SignedReleaseManifest, CONFIGURATION};
-use super::messages::{DeployPreflightResponse, ReleaseRolloutStatus};
-use super::release_variables::IGNORED_VARIABLE;
-use crate::cli::output::{print, print_stderr};
-use crate::image::layout::ImageBlockLayout;
-use crate::secrets::{file, Ed25519PrivateKey};
-use crate::sys::poll::{self, SignalReceiver};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::admission::release_rules::{RESTART_VARIABLE, SKIP_JOBS_VARIABLE};
-use crate::verwalter::applications::admission::sandbox_rules::SANDBOXES_DIR;
-use crate::verwalter::applications::client::configuration;
-pub use crate::verwalter::applications::client::configuration::check_configuration;
-use crate::verwalter::applications::client::plan;
-use crate::verwalter::applications::client::redeploy::RepeatedRelease;
-use crate::verwalter::applications::model::status::ReleasePhase;
-use crate::verwalter::transport::ClusterConnection;
+
+pub use crate::deploy::configuration::check_configuration;
+
+use verwalter_model::application::status::ReleasePhase;
+
+use crate::deploy::redeploy::RepeatedRelease;
+use crate::transport::ClusterConnection;
 
 /// Interval between two requests for the rollout status.
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -206,11 +213,6 @@ pub fn read_key(path: &std::path::Path) -> Result<Ed25519PrivateKey, String> {
 /// Returns a polling interval that grows with the time since `started_at`, so that short work is noticed quickly.
 fn poll_interval(started_at: MonotonicTime, max: Duration) -> Duration {
     (MonotonicTime::now().duration_since(started_at) / 8).clamp(MIN_POLL_INTERVAL, max)
-}
-
-pub fn print_line(line: &str) {
-    // Ignore write errors: a closed stdout must not abort a deployment.
-    let _ = print(&format!("{line}\n"));
 }
 
 /// Prints the last output of `job`, which only the node that ran the job has.

@@ -5,7 +5,7 @@
 //! directory is therefore reported and left unchanged on the nodes, unless the operator has clearly removed
 //! `keys/`.
 
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
+use verwalter_model::distribution::messages::DeployPreflightResponse;
 
 /// Name of the configuration directory that holds the deploy keys.
 pub const KEYS_DIR: &str = "keys";
@@ -87,8 +87,9 @@ fn files<'a>(preflight: &'a DeployPreflightResponse, directory: &str) -> Vec<&'a
 
 #[cfg(test)]
 mod tests {
+    use verwalter_model::testing::sample_manifest;
+
     use super::*;
-    use crate::verwalter::distribution::manifest::tests::sample_manifest;
 
     const ALL: &str = "keys sandboxes scheduler templates";
     const ALL_BUT_KEYS: &str = "sandboxes scheduler templates";

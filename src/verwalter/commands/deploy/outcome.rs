@@ -4,14 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::cli::units;
-use crate::lithos_config::log_markers::PROCESS_MARKER;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::admission::release_rules::CANCEL_VARIABLE;
-use crate::verwalter::applications::client::verdict;
-use crate::verwalter::distribution::ipc::RoleHealthLevel;
-use crate::verwalter::distribution::manifest::{ReleaseManifest, CONFIGURATION};
-use crate::verwalter::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
+use common::cli::units;
+use common::lithos_config::log_markers::PROCESS_MARKER;
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::ipc::RoleHealthLevel;
+use verwalter_model::distribution::manifest::{ReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::messages::{NodeRolloutStatus, ReleaseRolloutStatus};
+use verwalter_model::distribution::release_rules::CANCEL_VARIABLE;
+
+use crate::deploy::verdict;
 
 /// Exit code for a release that failed and was rolled back.
 pub const EXIT_ROLLED_BACK: i32 = 10;

@@ -7,34 +7,34 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use common::application::process::PROCESSES_VARIABLE;
+use common::cli::output::print_stderr;
+use common::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
+use common::image::digest_cache::FileDigestCache;
+use common::image::layout::{ImageBlockLayout, ImageFileKind};
+use common::image::scan::{describe_file, describe_filtered};
+use common::image::signature::{self, ImageSignature};
+use common::image::BASE_IMAGE_LINK;
+use common::secrets::{openssh, Ed25519PrivateKey};
 use serde_json::{Map, Value};
+use sys::fs::{DirWalkEntry, FileKind};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
+use verwalter_model::application::variable_sets;
+use verwalter_model::distribution::listing;
+use verwalter_model::distribution::manifest::generate_version_name;
+use verwalter_model::distribution::manifest::{
+    image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
+    MANIFEST_FORMAT,
+};
+use verwalter_model::distribution::messages::DeployPreflightResponse;
+use verwalter_model::distribution::release_rules::{has_0_11_format, SKIP_BACKUP_VARIABLE};
+use verwalter_model::distribution::revisions::ConfigListings;
 
 use super::replaced_images::ReplacedImages;
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::{architecture, read_key, DeployOptions};
-use crate::application::process::PROCESSES_VARIABLE;
-use crate::cli::output::print_stderr;
-use crate::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
-use crate::image::digest_cache::FileDigestCache;
-use crate::image::layout::{ImageBlockLayout, ImageFileKind};
-use crate::image::scan::{describe_file, describe_filtered};
-use crate::image::signature::{self, ImageSignature};
-use crate::image::BASE_IMAGE_LINK;
-use crate::secrets::{openssh, Ed25519PrivateKey};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::fs::{DirWalkEntry, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::admission::release_rules::{has_0_11_format, SKIP_BACKUP_VARIABLE};
-use crate::verwalter::applications::client::configuration::{require_0_12, require_0_13};
-use crate::verwalter::applications::model::variable_sets;
-use crate::verwalter::distribution::listing;
-use crate::verwalter::distribution::manifest::{
-    image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
-    MANIFEST_FORMAT,
-};
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
-use crate::verwalter::distribution::revisions::ConfigListings;
+use crate::deploy::configuration::{require_0_12, require_0_13};
 
 /// Maximum total size of a configuration deployment.
 const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
@@ -507,16 +507,6 @@ fn scan_configuration(path: &Path, names: &mut Vec<String>) -> io::Result<ImageI
             .is_none_or(|top| names.iter().any(|name| **name == *top))
     };
     describe_filtered(&root, &|_, _| (0, 0), &is_chosen, &mut FileDigestCache::default())
-}
-
-/// Returns a name such as `v20261224.103105.042`, which sorts by time. The milliseconds distinguish
-/// two deployments that reach different nodes within one second.
-pub fn generate_version_name(signed_at_secs: u64) -> String {
-    let date = UtcDateTime::from_seconds(signed_at_secs as i64).to_string();
-    let digits: String = date.chars().filter(char::is_ascii_digit).take(14).collect();
-    let (day, time) = digits.split_at(digits.len().min(8));
-    let millis = UnixTime::now().as_millis() % 1000;
-    format!("v{day}.{time}.{millis:03}")
 }
 
 /// Reads the `.sig` file that `lithos_crypt sign` writes next to an image, if it exists.

@@ -3,18 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use common::application::data_store::{is_data_store, is_image_change};
+use common::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
 use serde_derive::Serialize;
-
-use crate::application::data_store::{is_data_store, is_image_change};
-use crate::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
-use crate::verwalter::applications::admission::release_rules::{
+use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use verwalter_model::distribution::manifest::ReleaseManifest;
+use verwalter_model::distribution::messages::ApplicationReleaseHistory;
+use verwalter_model::distribution::release_rules::{
     decode_processes, has_0_11_format, repeated_version, stopped_services, DOWNGRADE_VARIABLE,
     ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE,
 };
-use crate::verwalter::applications::admission::volume_rules::detached;
-use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationReleaseOutcome};
-use crate::verwalter::distribution::manifest::ReleaseManifest;
-use crate::verwalter::distribution::messages::ApplicationReleaseHistory;
+use verwalter_node::distribution::volume_rules::detached;
 
 #[derive(Debug, Serialize)]
 pub struct ReleasePlan {
@@ -393,9 +392,9 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use serde_json::{json, Value};
+    use verwalter_model::testing::{application_manifest, WEB_IMAGE};
 
     use super::*;
-    use crate::verwalter::applications::admission::release_rules::tests::{application_manifest, WEB_IMAGE};
 
     fn manifest(version: &str, value: &str, port: u16, volumes: Value) -> ReleaseManifest {
         let environ = json!({"TOKEN": value});

@@ -3,10 +3,10 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use crate::cli::output::{print_stderr, replace_line};
-use crate::cli::units::{seconds, size};
-use crate::sys::time::{self, MonotonicTime};
-use crate::sys::tty;
+use common::cli::output::{print_stderr, replace_line};
+use common::cli::units::{seconds, size};
+use sys::time::{self, MonotonicTime};
+use sys::tty;
 
 /// Width of the progress bar in characters.
 const BAR_WIDTH: usize = 20;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use common::image::layout::ImageBlockLayout;
+use verwalter_model::application::variable_sets;
+use verwalter_model::distribution::file_times::{FileTimeTable, FileTimeUpdates, ImagePart};
+use verwalter_model::distribution::manifest::image_name;
+use verwalter_model::distribution::messages::DeployPreflightResponse;
+
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::DeployOptions;
-use crate::image::layout::ImageBlockLayout;
-use crate::verwalter::applications::model::variable_sets;
-use crate::verwalter::distribution::file_times::{FileTimeTable, FileTimeUpdates, ImagePart};
-use crate::verwalter::distribution::manifest::image_name;
-use crate::verwalter::distribution::messages::DeployPreflightResponse;
 
 /// The images that the processes of one new image have in the application's newest release.
 pub struct ReplacedImages<'a> {

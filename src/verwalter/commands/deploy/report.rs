@@ -3,14 +3,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::cluster::api_client::{parse_json_response, DaemonResponseResult};
-use crate::http::{HttpMethod, OutgoingHttpRequest, ReceivedHttpResponse};
-use crate::secrets::Ed25519PrivateKey;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::server::report::ApplicationReport;
-use crate::verwalter::distribution::auth;
-use crate::verwalter::remote::explain_unreachable_node;
-use crate::verwalter::transport::ClusterConnection;
+use cluster::api_client::{parse_json_response, DaemonResponseResult};
+use cluster::http::{HttpMethod, OutgoingHttpRequest, ReceivedHttpResponse};
+use common::secrets::Ed25519PrivateKey;
+use sys::time::UnixTime;
+use verwalter_model::distribution::application_report::ApplicationReport;
+use verwalter_model::distribution::auth;
+use verwalter_model::remote::explain_unreachable_node;
+
+use crate::transport::ClusterConnection;
 
 /// Time without data after which a node counts as unreachable.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(3);

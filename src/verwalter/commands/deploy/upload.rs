@@ -5,27 +5,26 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use cluster::api_client::{parse_json_response, DaemonApiClient, DaemonApiError, DaemonResponseResult};
+use cluster::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest};
+use common::application::process::ReleaseProcessKind;
+use common::cli::output::print_line;
+use common::cli::units::size;
+use common::image::layout::{block_digest, ImageBlockLayout};
+use common::secrets::Ed25519PrivateKey;
 use serde::de::DeserializeOwned;
+use sys::time::{self, MonotonicTime, UnixTime};
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+use verwalter_model::distribution::messages::ImagePartsToUpload;
+use verwalter_model::distribution::rate_limit::TransferRateLimiter;
+use verwalter_model::distribution::reader::{self, ImageBlockReader};
+use verwalter_model::distribution::{auth, block_ranges, index_delta};
+use verwalter_model::remote::ENCRYPTED_CLUSTER_HINT;
 
 use super::payload::ImageToUpload;
+use super::poll_interval;
 use super::progress::UploadProgressBar;
-use super::{poll_interval, print_line};
-use crate::application::process::ReleaseProcessKind;
-use crate::cli::units::size;
-use crate::cluster::api_client::{
-    parse_json_response, DaemonApiClient, DaemonApiError, DaemonResponseResult,
-};
-use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest};
-use crate::image::layout::{block_digest, ImageBlockLayout};
-use crate::secrets::Ed25519PrivateKey;
-use crate::sys::time::{self, MonotonicTime, UnixTime};
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-use crate::verwalter::distribution::messages::ImagePartsToUpload;
-use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
-use crate::verwalter::distribution::reader::{self, ImageBlockReader};
-use crate::verwalter::distribution::{auth, block_ranges, index_delta};
-use crate::verwalter::remote::ENCRYPTED_CLUSTER_HINT;
-use crate::verwalter::transport::ClusterConnection;
+use crate::transport::ClusterConnection;
 
 /// Time without data from the node after which a request fails.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::model::status::{
+use sys::time::MonotonicTime;
+use verwalter_model::application::status::{
     ApplicationJobState, ApplicationJobStatus, ApplicationReleaseOutcome, ApplicationStatus, ReleasePhase,
     STABILITY_PERIOD,
 };
-use crate::verwalter::distribution::client::outcome::{
-    count_running, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED,
-};
-use crate::verwalter::distribution::messages::ReleaseRolloutStatus;
+use verwalter_model::distribution::messages::ReleaseRolloutStatus;
+
+use crate::deploy::outcome::{count_running, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED};
 
 /// Time that Caddy gets to serve the domains on every node, after all instances are running.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(15);

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::ipc::ConfigActivationReport;
+use verwalter_model::distribution::manifest::ReleaseManifest;
+use verwalter_model::distribution::messages::ReleaseRolloutStatus;
+
 use super::outcome::EXIT_UNFINISHED;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::distribution::ipc::ConfigActivationReport;
-use crate::verwalter::distribution::manifest::ReleaseManifest;
-use crate::verwalter::distribution::messages::ReleaseRolloutStatus;
 
 /// Time allowed for a leader to be elected and to send its report.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -259,9 +260,10 @@ fn unverified(status: &ReleaseRolloutStatus, reason: &str) -> ConfigVerification
 
 #[cfg(test)]
 mod tests {
+    use verwalter_model::distribution::messages::NodeRolloutStatus;
+    use verwalter_model::testing::sample_manifest;
+
     use super::*;
-    use crate::verwalter::distribution::manifest::tests::sample_manifest;
-    use crate::verwalter::distribution::messages::NodeRolloutStatus;
 
     /// Returns a status in which the leader alpha and the follower beta have applied the configuration.
     /// `change` modifies beta's report.

@@ -2,17 +2,16 @@
 
 use std::path::Path;
 
-use serde::de::DeserializeOwned;
-
-use super::node_files::ClusterBackupSetup;
-use super::{restore, save, storage};
-use crate::cli::{
+use common::cli::output::print_line;
+use common::cli::{
     CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
-use crate::verwalter::applications::backups::repository::ResticRepository;
-use crate::verwalter::applications::backups::settings::{BackupSettings, STORAGE_USER};
-use crate::verwalter::mesh::DEFAULT_STORAGE_DIR;
-use crate::verwalter::provision::print_line;
+use serde::de::DeserializeOwned;
+use verwalter_node::backups::repository::ResticRepository;
+use verwalter_node::backups::settings::{BackupSettings, STORAGE_USER};
+use verwalter_node::cluster_backup::node_files::ClusterBackupSetup;
+use verwalter_node::cluster_backup::{restore, save, storage};
+use verwalter_node::mesh::DEFAULT_STORAGE_DIR;
 
 const MAX_ERROR_CHARS: usize = 1000;
 
@@ -51,7 +50,7 @@ fn run(parsed: &ParsedArgs<()>) -> Result<i32, String> {
             print_line("saved the configuration, keys and releases off-site");
         }
         ["refresh"] => {
-            crate::sys::inheritance::lower_priority();
+            sys::inheritance::lower_priority();
             // The daemon reads the error only after this process has exited, so it must fit into the pipe.
             save::run(storage_dir, false)
                 .map_err(|reason| String::from_iter(reason.chars().take(MAX_ERROR_CHARS)))?;

@@ -5,32 +5,33 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use serde_derive::{Deserialize, Serialize};
-use serde_json::{json, Value};
-
-use crate::cli::output::{print, print_stderr, stdout_error};
-use crate::cli::{
+use cluster::api_client::{parse_json_response, DaemonApiClient};
+use cluster::{ClusterSecretKey, KEY_FILE};
+use common::cli::output::{print, print_stderr, stdout_error};
+use common::cli::{
     CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
-use crate::cluster::api_client::{parse_json_response, DaemonApiClient};
-use crate::cluster::{ClusterSecretKey, KEY_FILE};
-use crate::config::keys::HasConfigSchema;
-use crate::lithos_config::master::LithosDirectories;
-use crate::secrets::openssh;
-use crate::verwalter::applications::admission::sandbox_rules;
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::applications::node::wireguard_key;
-use crate::verwalter::applications::templates::topology::SavedNetworkState;
-use crate::verwalter::ctl::flags::EXIT_PROBLEMS_FOUND;
-use crate::verwalter::ctl::setup::{ACCEPT_FILE, CANTAL_PORT};
-use crate::verwalter::distribution::accept::{parse_owner_key, DeployAcceptanceConfig};
-use crate::verwalter::mesh::links::{self, LinkState};
-use crate::verwalter::mesh::{
+use common::config::keys::HasConfigSchema;
+use common::lithos_config::master::LithosDirectories;
+use common::secrets::openssh;
+use serde_derive::{Deserialize, Serialize};
+use serde_json::{json, Value};
+use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::distribution::accept::{parse_owner_key, DeployAcceptanceConfig};
+use verwalter_model::distribution::sandbox_rules;
+use verwalter_model::remote::DEFAULT_PORT;
+use verwalter_model::schedule::exclusion::EXCLUSION_FILE;
+use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
+use verwalter_node::host::wireguard_key;
+use verwalter_node::mesh::daemon_options::CANTAL_PORT;
+use verwalter_node::mesh::links::{self, LinkState};
+use verwalter_node::mesh::{
     daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR,
 };
-use crate::verwalter::remote::DEFAULT_PORT;
-use crate::verwalter::schedule::disk;
-use crate::verwalter::schedule::exclusion::EXCLUSION_FILE;
+use verwalter_node::network::topology::SavedNetworkState;
+use verwalter_node::schedule_store::disk;
+
+use crate::ctl::flags::EXIT_PROBLEMS_FOUND;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -105,7 +106,7 @@ fn run(parsed: &ParsedArgs<MeshOption>) -> Result<i32, String> {
         ["record-exclusion"] => {
             let time: u64 = serde_json::from_reader(std::io::stdin())
                 .map_err(|e| format!("invalid time on standard input: {e}"))?;
-            super::write_file(&storage.join(EXCLUSION_FILE), &time.to_string(), 0o644)?;
+            verwalter_node::host::files::write_file(&storage.join(EXCLUSION_FILE), &time.to_string(), 0o644)?;
         }
         ["close-ports"] => daemon_options::write(&mesh()?, true, storage)?,
         ["open-ports"] => daemon_options::write(&mesh()?, false, storage)?,
@@ -260,7 +261,7 @@ fn fetch_newer_list(mesh: &LocalMesh, storage: &Path) -> Result<(), String> {
 
 fn check_owner(signer: &str) -> Result<(), String> {
     let accept: DeployAcceptanceConfig =
-        crate::config::load(Path::new(ACCEPT_FILE), &DeployAcceptanceConfig::KIND)
+        common::config::load(Path::new(ACCEPT_FILE), &DeployAcceptanceConfig::KIND)
             .map_err(|problems| problems.first_line())?;
     let mut owners = accept.owners.iter().filter_map(|line| parse_owner_key(line).ok());
     if owners.any(|owner| openssh::public_key_line(&owner.key) == signer) {

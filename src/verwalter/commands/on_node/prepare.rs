@@ -7,18 +7,21 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use self::backup_storage::BACKUP_PROGRAMS;
-use super::{host_firewall, print_line, read_optional, write_file};
-use crate::cli::output::print_stderr;
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::backups::settings::BackupSettings;
-use crate::verwalter::applications::node::programs::{
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+use sys::time::MonotonicTime;
+use verwalter_node::backups::settings::BackupSettings;
+use verwalter_node::host::files::{read_optional, write_file};
+use verwalter_node::host::programs::{
     PackagedProgram, CADDY, CONNTRACK, IP, NFT, SSHD, SUDO, SYSTEM_PATH, WG, WIREGUARD_GO,
 };
-use crate::verwalter::applications::templates::CADDY_OPTIONS_DIR;
+use verwalter_node::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
 
-pub(super) const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
+use self::backup_storage::BACKUP_PROGRAMS;
+use super::host_firewall;
+
+pub const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
 const EXIT_WOULD_CHANGE: i32 = 10;
 const APT_LOCK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const APT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -31,12 +34,15 @@ const CADDY_RESTART_SETTINGS: &str =
 const NEEDRESTART_RULE: &str = "/etc/needrestart/conf.d/lithos.conf";
 const HEADER: &str = "# Written by `verwalter prepare`, which overwrites changes to this file.\n";
 const UNITS: [(&str, &str); 4] = [
-    ("cantal", include_str!("../../../packaging/cantal.service")),
-    ("lithos", include_str!("../../../packaging/lithos.service")),
-    ("verwalter", include_str!("../../../packaging/verwalter.service")),
+    ("cantal", include_str!("../../../../packaging/cantal.service")),
+    ("lithos", include_str!("../../../../packaging/lithos.service")),
+    (
+        "verwalter",
+        include_str!("../../../../packaging/verwalter.service"),
+    ),
     (
         "verwalter-network",
-        include_str!("../../../packaging/verwalter-network.service"),
+        include_str!("../../../../packaging/verwalter-network.service"),
     ),
 ];
 
@@ -103,7 +109,7 @@ pub fn main() -> i32 {
 }
 
 /// Runs `program` and returns its standard output.
-pub(super) fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
+pub fn run<'a>(program: &str, arguments: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
     let arguments = Vec::from_iter(arguments);
     let path = std::env::var("PATH").map_or(SYSTEM_PATH.into(), |path| format!("{path}:{SYSTEM_PATH}"));
     let output = Command::new(program)
@@ -284,7 +290,7 @@ impl NodePreparation {
         )?;
         let rule = Path::new(NEEDRESTART_RULE);
         if rule.parent().is_some_and(Path::is_dir) && !rule.exists() {
-            let text = include_str!("../../../packaging/lithos.needrestart");
+            let text = include_str!("../../../../packaging/lithos.needrestart");
             self.change_file(rule, text, || write_file(rule, text, 0o644))?;
         }
         Ok(())

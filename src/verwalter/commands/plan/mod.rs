@@ -4,19 +4,23 @@ pub mod flags;
 
 use std::path::Path;
 
+use cluster::api_client::{DaemonApiClient, DaemonApiError};
+use cluster::ClusterSecretKey;
+use common::cli::output::{print, print_stderr, stdout_error};
 use serde_json::{json, Map, Value};
+use sys::time::UnixTime;
+use verwalter_model::remote;
+use verwalter_model::schedule::diff::{
+    diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
+};
+use verwalter_model::schedule::roles;
+use verwalter_node::scheduler::runtime;
+use verwalter_node::scheduler::runtime::cache::RuntimeMetadataCache;
+use verwalter_node::scheduler::standalone::{self, StandaloneScheduler};
+use verwalter_node::scheduler::worker::unread::UNREAD_FIELD;
+use verwalter_node::scheduler::SchedulerResourceLimits;
 
 use self::flags::{VerwalterPlanFlag, EXIT_CHANGES, TOOL};
-use super::runtime::{self, cache::RuntimeMetadataCache};
-use super::schedule::diff::{diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange};
-use super::scheduler::standalone::{self, StandaloneScheduler};
-use super::scheduler::worker::unread::UNREAD_FIELD;
-use super::scheduler::SchedulerResourceLimits;
-use super::{remote, roles};
-use crate::cli::output::{print, print_stderr, stdout_error};
-use crate::cluster::api_client::{DaemonApiClient, DaemonApiError};
-use crate::cluster::ClusterSecretKey;
-use crate::sys::time::UnixTime;
 
 /// Runs `verwalter_plan` and returns its exit code.
 pub fn main() -> i32 {

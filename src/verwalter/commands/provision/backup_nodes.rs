@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
+use sys::time::UnixTime;
+use verwalter_node::backups::settings::{BackupNode, NODE_KEY_FILE, OFF_SITE};
+use verwalter_node::cluster_backup::node_files::{ClusterBackupSetup, DISABLED_FILE};
+use verwalter_node::mesh::MemberList;
 
 use super::server::SetupServer;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::backups::settings::{BackupNode, NODE_KEY_FILE, OFF_SITE};
-use crate::verwalter::mesh::MemberList;
-use crate::verwalter::provision::cluster_backup::node_files::{ClusterBackupSetup, DISABLED_FILE};
 
 impl SetupServer {
     pub fn backup_setup(&self) -> Option<ClusterBackupSetup> {

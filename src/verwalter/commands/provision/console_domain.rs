@@ -3,11 +3,12 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::print_line;
+use common::cli::output::print_line;
+use verwalter_model::application::network_settings::validate_domain;
+use verwalter_node::proxy::console_site::{site_start, DOMAIN_FILE};
+
 use super::server::SetupServer;
 use super::ssh::quote;
-use crate::verwalter::applications::model::network_settings::validate_domain;
-use crate::verwalter::applications::templates::console_site::{site_start, DOMAIN_FILE};
 
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

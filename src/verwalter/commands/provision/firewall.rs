@@ -5,14 +5,15 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
+use cluster::subnet::is_public;
+use common::cli::output::print_stderr;
+use verwalter_model::distribution::DISTRIBUTION_PORT_OFFSET;
+use verwalter_model::remote::resolve_addresses;
+use verwalter_model::remote::DEFAULT_PORT;
+use verwalter_node::port_check::{firewall_rules, BlockedPorts, NodePort, PortCheckHost};
+
 use super::server::SetupServer;
-use crate::cli::output::print_stderr;
-use crate::cluster::subnet::is_public;
-use crate::verwalter::ctl::resolve_addresses;
-use crate::verwalter::ctl::setup::ports::PortCheckResult;
-use crate::verwalter::distribution::DISTRIBUTION_PORT_OFFSET;
-use crate::verwalter::port_check::{firewall_rules, BlockedPorts, NodePort, PortCheckHost};
-use crate::verwalter::remote::DEFAULT_PORT;
+use crate::ctl::setup::ports::PortCheckResult;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -6,19 +6,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use cluster::subnet::IpSubnet;
+use common::cli::output::print_line;
+use common::secrets::{openssh, Ed25519PrivateKey};
 use rustc_serialize::hex::ToHex;
+use sys::hostnames;
+use sys::random;
+use verwalter_node::host::files::{read_optional, write_file};
+use verwalter_node::mesh::links::MeshLink;
+use verwalter_node::mesh::{wireguard, MemberList, MeshMember, MeshStage, SignedMemberList};
 
-use super::mesh_command::NodeMeshState;
 use super::server::SetupServer;
 use super::ssh::quote;
-use super::{print_line, read_optional, write_file};
-use crate::cluster::subnet::IpSubnet;
-use crate::secrets::{openssh, Ed25519PrivateKey};
-use crate::sys::hostnames;
-use crate::sys::random;
-use crate::verwalter::mesh::links::MeshLink;
-use crate::verwalter::mesh::{wireguard, MemberList, MeshMember, MeshStage, SignedMemberList};
-use crate::verwalter::transport::openssh::known_hosts_text;
+use crate::on_node::mesh_command::NodeMeshState;
+use crate::transport::openssh::known_hosts_text;
 
 /// The candidates for the mesh. Applications get their networks from 10.201.0.0 upwards.
 const MESH_NETWORKS: [[u8; 4]; 4] = [

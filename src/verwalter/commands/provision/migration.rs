@@ -5,14 +5,16 @@
 
 use std::net::IpAddr;
 
-use super::mesh_command::NodeMeshState;
+use common::cli::output::print_line;
+use common::secrets::Ed25519PrivateKey;
+use verwalter_model::remote::DEFAULT_PORT;
+use verwalter_node::mesh::daemon_options::CANTAL_PORT;
+use verwalter_node::mesh::{MemberList, MeshStage};
+
 use super::server::SetupServer;
 use super::wait::{wait_for_leader, wait_until};
-use super::{firewall, members, print_line};
-use crate::secrets::Ed25519PrivateKey;
-use crate::verwalter::ctl::setup::CANTAL_PORT;
-use crate::verwalter::mesh::{MemberList, MeshStage};
-use crate::verwalter::remote::DEFAULT_PORT;
+use super::{firewall, members};
+use crate::on_node::mesh_command::NodeMeshState;
 
 /// cantal would otherwise contact its peers at their previous addresses.
 const CANTAL_PEERS_FILE: &str = "/var/lib/cantal/peers.json";

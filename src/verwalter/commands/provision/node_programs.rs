@@ -5,12 +5,12 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use common::image::architecture::{self, HOST_ARCHITECTURE};
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
+use sys::fs::LockedTempDir;
 
 use super::server::SetupServer;
-use crate::image::architecture::{self, HOST_ARCHITECTURE};
-use crate::sys::fs::LockedTempDir;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PROGRAM_NAMES: [&str; 3] = ["verwalter", "lithos", "cantal-agent"];

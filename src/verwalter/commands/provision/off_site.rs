@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{stdin, IsTerminal};
 
+use common::cli::output::print_stderr;
 use nix::sys::termios::{tcgetattr, tcsetattr, LocalFlags, SetArg};
+use verwalter_node::backups::settings::{OffSiteLocation, OffSiteStorage, OFF_SITE};
+use verwalter_node::cluster_backup::node_files::ClusterBackupSetup;
 
-use super::prepare::run;
-use crate::cli::output::print_stderr;
-use crate::verwalter::applications::backups::settings::{OffSiteLocation, OffSiteStorage, OFF_SITE};
-use crate::verwalter::provision::cluster_backup::node_files::ClusterBackupSetup;
+use crate::on_node::prepare::run;
 
 /// The port of a URL that has none, until the user's SSH configuration has been read.
 const UNSPECIFIED_PORT: u16 = 0;

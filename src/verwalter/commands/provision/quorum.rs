@@ -2,13 +2,16 @@
 //!
 //! The nodes stay in the member list and keep their keys, so they rejoin when they boot.
 
-use super::apply::OwnedCluster;
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::cli::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
+use sys::time::UnixTime;
+
 use super::server::SetupServer;
 use super::wait::{wait_for_leader, wait_until};
-use super::{clusters, confirm, print_line};
-use crate::cli::output::print_stderr;
-use crate::cli::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
-use crate::sys::time::UnixTime;
+use crate::cluster_directory::apply::OwnedCluster;
+use crate::cluster_directory::clusters;
+use crate::prompt::confirm;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeExclusionOption {

@@ -4,18 +4,22 @@
 
 use std::path::PathBuf;
 
-use super::server::SetupServer;
-use super::ssh::quote;
-use super::wait::{wait_for_leader, wait_until};
-use super::{backup_nodes, clusters, confirm, members, print_line, rotate_key, vagga_settings};
-use crate::cli::output::print_stderr;
-use crate::cli::{
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
-use crate::secrets::Ed25519PrivateKey;
-use crate::verwalter::inventory::ClusterInventory;
-use crate::verwalter::mesh::{MemberList, MeshStage};
+use common::secrets::Ed25519PrivateKey;
+use verwalter_node::mesh::{MemberList, MeshStage};
+
+use super::server::SetupServer;
+use super::ssh::quote;
+use super::wait::{wait_for_leader, wait_until};
+use super::{backup_nodes, members, rotate_key};
+use crate::cluster_directory::{clusters, vagga_settings};
+use crate::inventory::ClusterInventory;
+use crate::prompt::confirm;
 
 const EXIT_UNFINISHED: i32 = 11;
 /// cantal announces its departure through the tunnel, so the tunnel goes last.

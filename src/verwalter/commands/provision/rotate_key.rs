@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use cluster::KEY_FILE;
+use common::cli::output::print_line;
 use rustc_serialize::hex::ToHex;
+use sys::random;
 use zeroize::Zeroizing;
 
-use super::print_line;
 use super::ssh::SshConnection;
-use crate::cluster::KEY_FILE;
-use crate::sys::random;
 
 /// The daemons check the key files at least every 10 seconds.
 const RELOAD_DELAY: Duration = Duration::from_secs(13);

@@ -2,28 +2,28 @@
 
 use std::net::IpAddr;
 
+use cluster::subnet::is_public;
+use common::cli::output::print_stderr;
+use common::secrets::{openssh, Ed25519PrivateKey};
 use rustc_serialize::hex::ToHex;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
+use verwalter_node::port_check::{NodePort, NODE_PORTS};
 
 use super::node_programs::{LocalNodeProgram, NodePrograms, VERSION};
 use super::operating_system::{is_supported, SUPPORTED_SYSTEMS};
-use super::prepare::REQUIRED_PROGRAMS;
 use super::ssh::{quote, SshConnection};
-use crate::cli::output::print_stderr;
-use crate::cluster::subnet::is_public;
-use crate::secrets::{openssh, Ed25519PrivateKey};
-use crate::verwalter::ctl::setup::network::is_host_only;
-use crate::verwalter::ctl::setup::ports::PortCheckResult;
-use crate::verwalter::inventory::InventoryNode;
-use crate::verwalter::port_check::{NodePort, NODE_PORTS};
+use crate::ctl::setup::network::is_host_only;
+use crate::ctl::setup::ports::PortCheckResult;
+use crate::inventory::InventoryNode;
+use crate::on_node::prepare::REQUIRED_PROGRAMS;
 
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
 /// restarted, so it also marks an interrupted upgrade.
 const STAGING_DIR: &str = ".verwalter-setup";
 const CANNOT_RUN_HINT: &str = "the program does not run on this server, so no program was replaced; \
     build statically linked programs with `make` instead of `cargo install`";
-const RESTART: &str = include_str!("../../../packaging/restart-daemons");
+const RESTART: &str = include_str!("../../../../packaging/restart-daemons");
 
 fn check_version(version: &str) -> Result<(), String> {
     if version == VERSION {

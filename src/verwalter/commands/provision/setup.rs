@@ -9,29 +9,33 @@ mod rebuild;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use cluster::subnet::{is_public, IpSubnet};
+use cluster::KEY_FILE;
+use common::cli::output::print_line;
+use common::cli::output::{print, print_stderr};
+use common::cli::{
+    CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
+    ShellCompletionKind,
+};
+use common::secrets::openssh;
+use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
+use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
+use verwalter_node::host::files::write_file;
+use verwalter_node::mesh::MemberList;
 use zeroize::Zeroizing;
 
 use self::backups::BackupChange;
 use self::mesh::{ClusterTransport, TransportOptions};
-use super::cluster_dir::{fetch_configuration, DEFAULT_DIRECTORY};
 use super::node_programs::NodePrograms;
 use super::server::SetupServer;
 use super::ssh::{is_destination, quote};
 use super::wait::{wait_for_leader, wait_until};
-use super::{clusters, confirm, console_domain, firewall, print_line, vagga_settings, webhook, write_file};
-use crate::cli::output::{print, print_stderr};
-use crate::cli::{
-    CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
-    ShellCompletionKind,
-};
-use crate::cluster::subnet::{is_public, IpSubnet};
-use crate::cluster::KEY_FILE;
-use crate::secrets::openssh;
-use crate::verwalter::ctl::setup::OPTIONS_FILE;
-use crate::verwalter::inventory::{pinned_host_keys, ClusterInventory};
-use crate::verwalter::mesh::MemberList;
-use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
-use crate::verwalter::transport::ClusterConnection;
+use super::{console_domain, firewall, webhook};
+use crate::cluster_directory::{clusters, vagga_settings};
+use crate::cluster_directory::{fetch_configuration, DEFAULT_DIRECTORY};
+use crate::inventory::{pinned_host_keys, ClusterInventory};
+use crate::prompt::confirm;
+use crate::transport::ClusterConnection;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterSetupOption {

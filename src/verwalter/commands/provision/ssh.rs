@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::sys::fs::LockedTempDir;
+use sys::fs::LockedTempDir;
 
 /// Runs the script `$1` as root, with the connection's addresses as its argument. The lock makes a repeated
 /// `setup` wait for a step that an interrupted one has left running.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use sys::time::MonotonicTime;
+
 use super::server::SetupServer;
-use crate::sys::time::MonotonicTime;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -3,10 +3,11 @@
 //! The URL is a secret. It is therefore read from standard input and passed to the nodes over SSH, and is not
 //! stored in the cluster directory.
 
-use super::print_line;
+use cluster::webhook::{parse_webhook_url, WEBHOOK_FILE_NAME};
+use common::cli::output::print;
+use common::cli::output::print_line;
+
 use super::server::SetupServer;
-use crate::cli::output::print;
-use crate::cluster::webhook::{parse_webhook_url, WEBHOOK_FILE_NAME};
 
 /// The agent sends its requests with curl. Without apt-get, the test alert reports that curl is missing.
 const INSTALL_CURL: &str = "if ! command -v curl && command -v apt-get; then

@@ -1,6 +1,6 @@
 //! The command line definition of `verwalter_simulate`.
 
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 

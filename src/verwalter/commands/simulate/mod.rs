@@ -14,18 +14,18 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 use std::path::Path;
 
+use common::cli::output::{print, print_stderr, replace_line, stdout_error};
 use serde_json::{json, Map, Value};
+use verwalter_model::schedule::diff::{diff_schedules, format_changes};
+use verwalter_model::schedule::roles;
+use verwalter_node::scheduler::standalone::StandaloneScheduler;
+use verwalter_node::scheduler::worker::SchedulerRunReport;
+use verwalter_node::scheduler::SchedulerResourceLimits;
 
 use self::flags::{VerwalterSimulateFlag, EXIT_FAILED, TOOL};
 use self::scenarios::{check_condition, RandomScenarioRules};
 use self::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
 use self::world::SimulatedCluster;
-use super::roles;
-use super::schedule::diff::{diff_schedules, format_changes};
-use super::scheduler::standalone::StandaloneScheduler;
-use super::scheduler::worker::SchedulerRunReport;
-use super::scheduler::SchedulerResourceLimits;
-use crate::cli::output::{print, print_stderr, replace_line, stdout_error};
 
 /// The output format of the simulator.
 #[derive(Clone, Copy, PartialEq, Eq)]

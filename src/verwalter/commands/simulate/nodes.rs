@@ -3,8 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use verwalter_model::facts::NodeZoneAndCapacity;
+
 use super::script::expand_range;
-use crate::verwalter::facts::NodeZoneAndCapacity;
 
 /// Parses a node list such as `alpha beta zone=east | rack{1..3} zone=west memory=4096 cpus=2`. Fails on a
 /// duplicate name or an invalid attribute.

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cluster::SeededRng;
+use sys::time::MonotonicTime;
+
 use super::script::{InstanceCountCondition, RandomScenarioParams, SimulatorStatement};
 use super::world::{SchedulerCallback, SimulatedCluster};
-use crate::cluster::SeededRng;
-use crate::sys::time::MonotonicTime;
 
 /// The number of events in a random scenario.
 const EVENTS_PER_SCENARIO: usize = 20;

@@ -2,11 +2,11 @@
 //! of faulty schedulers.
 
 use serde_json::{json, Map, Value};
+use verwalter_node::scheduler::worker::SchedulerRunReport;
 
 use super::scenarios::RandomScenarioRules;
 use super::script::{parse, RandomScenarioParams, SimulatorStatement};
 use super::world::SimulatedCluster;
-use crate::verwalter::scheduler::worker::SchedulerRunReport;
 
 fn report_with_nodes(nodes: Value) -> Result<SchedulerRunReport, String> {
     Ok(SchedulerRunReport {

@@ -10,19 +10,19 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::MachineId;
 use serde_json::{json, Value};
+use sys::time::UnixTime;
+use verwalter_decisions::election::majority;
+use verwalter_decisions::schedule_exchange::ParentSchedules;
+use verwalter_model::facts::NodeZoneAndCapacity;
+use verwalter_model::schedule::diff::{first_difference, RoleVariableChange};
+use verwalter_model::schedule::ClusterSchedule;
+use verwalter_node::scheduler::worker::SchedulerRunReport;
+use verwalter_node::scheduler::{SchedulerClusterSnapshot, SchedulerSnapshotPeer};
 
 use super::nodes;
 use super::script::{expand_range, InstanceCountCondition, SimulatorStatement};
-use crate::cluster::MachineId;
-use crate::sys::time::UnixTime;
-use crate::verwalter::election::majority;
-use crate::verwalter::exchange::ParentSchedules;
-use crate::verwalter::facts::NodeZoneAndCapacity;
-use crate::verwalter::schedule::diff::{first_difference, RoleVariableChange};
-use crate::verwalter::schedule::ClusterSchedule;
-use crate::verwalter::scheduler::worker::SchedulerRunReport;
-use crate::verwalter::scheduler::{SchedulerClusterSnapshot, SchedulerSnapshotPeer};
 
 /// The time at which a simulation starts: 1 January 2030.
 const START_TIME: UnixTime = UnixTime::from_secs(1_893_456_000);

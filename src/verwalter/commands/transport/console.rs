@@ -4,11 +4,12 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use common::cli::output::{print, stdout_error};
+use verwalter_model::ssh::relay::{RelayRequest, RelayService};
+
 use super::openssh::{failure_reason, spawn_error};
-use super::protocol::{RelayRequest, RelayService};
 use super::streams::forward_port;
 use super::ClusterConnection;
-use crate::cli::output::{print, stdout_error};
 
 /// Prints a link to the console domain. Without a domain, or with a `port`, serves the web UI on loopback instead.
 pub fn run(connection: &ClusterConnection, port: Option<u16>, opens_browser: bool) -> Result<i32, String> {
@@ -41,7 +42,7 @@ pub fn run(connection: &ClusterConnection, port: Option<u16>, opens_browser: boo
     let failure = |e| format!("cannot listen on 127.0.0.1:{port}: {e}; choose another port with --port");
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(failure)?;
     show(format!("http://{}", listener.local_addr().map_err(failure)?))?;
-    crate::report!("the link works until you press Ctrl-C");
+    common::report!("the link works until you press Ctrl-C");
     forward_port(&listener, || {
         let request = RelayRequest::Connect {
             node: &ssh.entry_node()?,

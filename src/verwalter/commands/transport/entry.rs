@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::LockedTempDir;
+use sys::poll;
+use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest};
 
 use super::destination::SshDestination;
 use super::openssh::{is_key_refusal, SshCredentials};
-use super::protocol::{RelayGreeting, RelayRequest};
 use super::streams::SshProcess;
-use crate::sys::fs::LockedTempDir;
-use crate::sys::poll;
 
 /// Time after which the next destination is tried in addition to the earlier ones.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);

@@ -10,16 +10,13 @@
 //! | `entry` | selects the entry node and keeps its connection open |
 //! | `sharing` | shares that connection between the processes of one vagga command |
 //! | `sessions` | opens HTTP connections and runs commands through the entry node |
-//! | `protocol`, `login` | the relay's messages and its login tokens |
-//! | `streams` | the two ends of a forwarded TCP connection |
+//! | `streams` | the workstation's end of a forwarded TCP connection |
 //! | `console` | `verwalter console` |
 
 pub mod console;
 pub mod destination;
 mod entry;
-pub mod login;
 pub mod openssh;
-pub mod protocol;
 mod sessions;
 pub mod sharing;
 pub mod streams;
@@ -34,8 +31,8 @@ use self::entry::EntrySelector;
 use self::openssh::SshCredentials;
 use self::sessions::EntrySource;
 pub use self::sessions::SshTransport;
-use super::remote::{resolve_addresses, DEFAULT_DEPLOY_PORT};
-use crate::cluster::api_client::DaemonApiClient;
+use cluster::api_client::DaemonApiClient;
+use verwalter_model::remote::{resolve_addresses, DEFAULT_DEPLOY_PORT};
 
 /// The route to a cluster's nodes. Clones share one SSH connection. The default connects directly.
 #[derive(Debug, Clone, Default)]

@@ -6,14 +6,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
+use cluster::http::{HttpStream, HttpTunnel};
+use sys::fs::replace;
+use verwalter_model::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
+use verwalter_model::ssh::relay::{is_node_name, RelayGreeting, RelayRequest, RelayService};
+
 use super::entry::{EntryConnection, EntrySelector};
 use super::openssh::{known_hosts_text, terminal_flag, SshCredentials};
-use super::protocol::{is_node_name, RelayGreeting, RelayRequest, RelayService};
 use super::sharing;
 use super::streams::SshProcess;
-use crate::http::{HttpStream, HttpTunnel};
-use crate::sys::fs::replace;
-use crate::verwalter::remote::{DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 
 /// If the master has exited, `ProxyCommand` keeps ssh from opening a connection of its own.
 const SESSION_OPTIONS: [&str; 3] = ["-F/dev/null", "-oProxyCommand=false", "-oLogLevel=QUIET"];

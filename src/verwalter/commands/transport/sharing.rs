@@ -8,11 +8,12 @@ use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
+use common::cli::output::{print, stdout_error};
+use sys::poll;
+
 use super::destination::SshDestination;
 use super::entry::{EntryConnection, EntrySelector};
 use super::openssh::SshCredentials;
-use crate::cli::output::{print, stdout_error};
-use crate::sys::poll;
 
 const SCHEME: &str = "shared://";
 

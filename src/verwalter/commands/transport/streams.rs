@@ -1,21 +1,15 @@
 //! Carries a TCP connection over the standard input and output of an SSH session.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::TcpListener;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
-use std::time::Duration;
+
+use sys::{poll, process};
 
 use super::openssh::{failure_reason, spawn_error};
-use crate::sys::{poll, process};
-
-/// Interval at which a node checks that the key of an open session is still authorized.
-pub const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-const COPY_BUFFER_BYTES: usize = 64 << 10;
 
 /// An `ssh` process as a non-blocking stream, whose errors have the message that ssh or the relay printed.
 #[derive(Debug)]
@@ -121,45 +115,7 @@ pub fn forward_port(
         children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         match session().and_then(|mut ssh| spawn_on_socket(&mut ssh, client.into()).map_err(spawn_error)) {
             Ok(child) => children.push(child),
-            Err(reason) => crate::report!("{reason}"),
-        }
-    }
-}
-
-/// On a node, connects standard input and output to `service`, until either side closes or `check_key` fails.
-/// The process must exit afterwards.
-pub fn pipe(service: TcpStream, check_key: impl Fn() -> Result<(), String>) -> Result<i32, String> {
-    let (finished, has_finished) = mpsc::channel();
-    // Each direction has a thread, so that a slow reader blocks neither the other direction nor the key check.
-    let start = || {
-        service.set_nodelay(true)?;
-        let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-        let sender = service.try_clone()?;
-        thread::Builder::new().spawn(move || {
-            copy(&input, &sender);
-            sender.shutdown(Shutdown::Write)
-        })?;
-        thread::Builder::new().spawn(move || {
-            copy(&service, &output);
-            finished.send(())
-        })
-    };
-    start().map_err(|e| format!("cannot relay the connection: {e}"))?;
-    while has_finished.recv_timeout(KEY_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout)
-        && !poll::has_hung_up(io::stdout().as_fd())
-    {
-        check_key()?;
-    }
-    Ok(0)
-}
-
-/// Unlike `io::copy`, this avoids splice(2), which locks sshd's pipe while it waits for the socket.
-fn copy(mut from: impl Read, mut to: impl Write) {
-    let mut buffer = vec![0; COPY_BUFFER_BYTES];
-    while let Ok(count @ 1..) = from.read(&mut buffer) {
-        if to.write_all(&buffer[..count]).is_err() {
-            return;
+            Err(reason) => common::report!("{reason}"),
         }
     }
 }

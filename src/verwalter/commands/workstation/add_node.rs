@@ -3,10 +3,11 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use common::cli::CliOption;
+use common::daemon::executable;
+
 use super::flags::{required, rest, WorkstationOption, WorkstationProgram, CLUSTER, YES};
 use super::select_cluster;
-use crate::cli::CliOption;
-use crate::daemon::executable;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     flags: &[

@@ -4,8 +4,8 @@ use super::flags::{
     configuring_program, WorkstationArgs, WorkstationOption, WorkstationProgram, CLUSTER, DRY_RUN, FORCE,
 };
 use super::select_cluster;
-use crate::verwalter::provision::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
-use crate::verwalter::provision::confirm;
+use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use crate::prompt::confirm;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     flags: &[CLUSTER, DRY_RUN, FORCE],

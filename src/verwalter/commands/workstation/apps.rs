@@ -1,16 +1,16 @@
 //! `verwalter apps`, which lists and removes applications.
 
+use common::cli::CliSubcommandSpec;
 use serde_json::json;
+use verwalter_model::application::sites::whole_domains;
 
 use super::apply::apply_change;
 use super::flags::{
     configuring_program, list_command, WorkstationArgs, WorkstationProgram, APP, CLUSTER, DRY_RUN, FORCE, YES,
 };
 use super::{active_applications, print_list, select_cluster};
-use crate::cli::CliSubcommandSpec;
-use crate::verwalter::applications::model::sites::whole_domains;
-use crate::verwalter::provision::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
-use crate::verwalter::provision::key_files;
+use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use crate::cluster_directory::key_files;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     commands: &[

@@ -2,13 +2,14 @@
 
 use std::path::Path;
 
+use common::cli::output::print_line;
+use common::cli::{CliSubcommandSpec, PositionalArg};
 use serde_json::json;
 
 use super::flags::{list_command, required, WorkstationArgs, WorkstationProgram, JSON};
 use super::print_list;
-use crate::cli::{CliSubcommandSpec, PositionalArg};
-use crate::verwalter::inventory::{known_clusters, ClusterInventory};
-use crate::verwalter::provision::{clusters, print_line, vagga_settings};
+use crate::cluster_directory::{clusters, vagga_settings};
+use crate::inventory::{known_clusters, ClusterInventory};
 
 const NAME: PositionalArg = required("NAME", "Name of the cluster on this workstation");
 

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use common::cli::CliOption;
+
 use super::flags::{WorkstationOption, WorkstationProgram, CLUSTER};
 use super::session;
-use crate::cli::CliOption;
-use crate::verwalter::transport::{console, ClusterConnection};
+use crate::transport::{console, ClusterConnection};
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     flags: &[

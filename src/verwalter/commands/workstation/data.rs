@@ -1,14 +1,16 @@
 //! `verwalter move`, `recover` and `drain --move-data`, which give an application another data node.
 
+use common::cli::output::print_line;
+use common::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity};
+use verwalter_model::ssh::requests::{DataCommand, RestoreRequest};
+use verwalter_node::data_operations::EXIT_NOT_READY;
+
 use super::flags::{required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER, YES};
 use super::{active_applications, select_cluster};
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity};
-use crate::verwalter::applications::cli::cluster::ApplicationTarget;
-use crate::verwalter::applications::cli::data::{describe, require_answer, DataClient};
-use crate::verwalter::applications::data::EXIT_NOT_READY;
-use crate::verwalter::applications::node::protocol::{DataCommand, RestoreRequest};
-use crate::verwalter::provision::apply::OwnedCluster;
-use crate::verwalter::provision::{print_line, quorum};
+use crate::app::data::{describe, require_answer, DataClient};
+use crate::app::target::ApplicationTarget;
+use crate::cluster_directory::apply::OwnedCluster;
+use crate::provision::quorum;
 
 const EXIT_NO_BACKUP: i32 = 3;
 
@@ -148,7 +150,7 @@ fn move_data(client: &DataClient, requested: Option<&str>) -> Result<i32, String
             .as_ref()
             .is_some_and(|outcome| !outcome.is_serving)
         {
-            crate::report!(
+            common::report!(
                 "the data is on {source}, but the services are not ready yet; see `verwalter status`"
             );
             return Ok(EXIT_NOT_READY);
@@ -183,7 +185,7 @@ fn recover(parsed: &WorkstationArgs) -> Result<i32, String> {
     let nodes = candidates(&client, parsed.positionals.get(1).map(String::as_str))?;
     let catalog = client.catalog()?;
     if catalog.backups.is_empty() && catalog.errors.is_empty() {
-        crate::report!("{application} has no backup; to start with empty volumes, run `verwalter new {application} --data NODE`");
+        common::report!("{application} has no backup; to start with empty volumes, run `verwalter new {application} --data NODE`");
         return Ok(EXIT_NO_BACKUP);
     }
     let backup = catalog.find(application, parsed.last(WorkstationOption::Backup))?;

@@ -1,6 +1,9 @@
 //! `verwalter domains`, which lists, adds and removes the domains of applications.
 
+use common::cli::{CliOption, CliSubcommandSpec};
 use serde_json::json;
+use verwalter_model::application::own_certificate;
+use verwalter_model::application::sites::split_route;
 use zeroize::Zeroizing;
 
 use super::apply::apply_files;
@@ -9,13 +12,10 @@ use super::flags::{
     CLUSTER, DRY_RUN, FORCE,
 };
 use super::{active_applications, print_list, select_cluster};
-use crate::cli::{CliOption, CliSubcommandSpec};
-use crate::verwalter::applications::cli::cluster::ApplicationTarget;
-use crate::verwalter::applications::cli::encrypt::fetch_secrets_key;
-use crate::verwalter::applications::model::own_certificate;
-use crate::verwalter::applications::model::sites::split_route;
-use crate::verwalter::provision::apply::OwnedCluster;
-use crate::verwalter::provision::new::{add_domains, parse_domains, warn_about_dns};
+use crate::app::encrypt::fetch_secrets_key;
+use crate::app::target::ApplicationTarget;
+use crate::cluster_directory::apply::OwnedCluster;
+use crate::workstation::new::{add_domains, parse_domains, warn_about_dns};
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     commands: &[

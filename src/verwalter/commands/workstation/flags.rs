@@ -1,10 +1,11 @@
 //! The options, arguments and exit codes that the workstation commands share.
 
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, CliSubcommandSpec, ManPageContent, ParsedArgs, PositionalArg,
     PositionalArgArity, ShellCompletionKind,
 };
-use crate::verwalter::provision::clusters;
+
+use crate::cluster_directory::clusters;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WorkstationOption {

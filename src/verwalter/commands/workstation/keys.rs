@@ -3,7 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use common::cli::{CliOption, CliSubcommandSpec};
+use common::secrets::openssh;
 use serde_json::json;
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
+use verwalter_model::distribution::listing;
+use verwalter_model::distribution::messages::require_version;
+use verwalter_model::distribution::revisions::{part_digests, ConfigChange, ConfigListings};
 
 use super::apply::apply_files;
 use super::flags::{
@@ -11,16 +18,9 @@ use super::flags::{
     WorkstationProgram, CLUSTER, DRY_RUN, FORCE,
 };
 use super::{print_list, select_cluster};
-use crate::cli::{CliOption, CliSubcommandSpec};
-use crate::secrets::openssh;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::UnixTime;
-use crate::verwalter::distribution::client::checkout::ConfigCheckout;
-use crate::verwalter::distribution::listing;
-use crate::verwalter::distribution::messages::require_version;
-use crate::verwalter::distribution::revisions::{part_digests, ConfigChange, ConfigListings};
-use crate::verwalter::provision::apply::PendingClusterFile;
-use crate::verwalter::provision::key_files::{self, KEYS_DIR};
+use crate::cluster_directory::apply::PendingClusterFile;
+use crate::cluster_directory::key_files::{self, KEYS_DIR};
+use crate::deploy::checkout::ConfigCheckout;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     commands: &[

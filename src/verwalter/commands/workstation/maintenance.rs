@@ -1,11 +1,12 @@
 //! `verwalter maintenance`, which switches an application's maintenance page on and off.
 
+use common::cli::CliOption;
+
 use super::apply::apply_files;
 use super::flags::{
     configuring_program, required, WorkstationOption, WorkstationProgram, APP, CLUSTER, DRY_RUN, FORCE,
 };
 use super::select_cluster;
-use crate::cli::CliOption;
 
 const SETTING: &[&str] = &["application", "maintenance"];
 

@@ -1,6 +1,6 @@
 //! The commands with which an owner operates a cluster from a workstation.
 //!
-//! A plural noun lists its objects, and its verbs `add` and `remove` change them. `provision::clusters` selects the cluster.
+//! A plural noun lists its objects, and its verbs `add` and `remove` change them. `cluster_directory::clusters` selects the cluster.
 
 pub mod add_node;
 pub mod apply;
@@ -12,20 +12,21 @@ pub mod domains;
 mod flags;
 pub mod keys;
 pub mod maintenance;
+pub mod new;
 pub mod node_programs;
 pub mod port_forward;
 pub mod remote_ctl;
 mod rotate_key;
 mod session;
 
+use common::cli::columns;
+use common::cli::output::{print, stdout_error};
 use serde_json::Value;
+use verwalter_model::distribution::messages::require_upgrade;
+use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
 
 use self::flags::{WorkstationArgs, WorkstationOption};
-use crate::cli::columns;
-use crate::cli::output::{print, stdout_error};
-use crate::verwalter::applications::admission::sandbox_rules::ApplicationSettingsByName;
-use crate::verwalter::distribution::messages::require_upgrade;
-use crate::verwalter::provision::apply::OwnedCluster;
+use crate::cluster_directory::apply::OwnedCluster;
 
 fn select_cluster(parsed: &WorkstationArgs) -> Result<OwnedCluster, String> {
     OwnedCluster::select(parsed.last(WorkstationOption::Cluster))

@@ -4,27 +4,29 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use super::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
-use super::sandbox::{ReservedHostIds, SandboxAllocation};
-use super::{clusters, key_files, print_line, read_optional, vagga_settings};
-use crate::application::process::is_process_name;
-use crate::cli::output::print_stderr;
-use crate::cli::{
+use common::application::process::is_process_name;
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
-use crate::config::YamlDocument;
-use crate::lithos_config::application::SandboxApplicationConfig;
-use crate::sys::hostnames;
-use crate::verwalter::applications::admission::sandbox_rules::{
-    parse_directory, validate_directory, SANDBOXES_DIR,
-};
-use crate::verwalter::applications::client::redeploy::{self, RedeployAction};
-use crate::verwalter::applications::model::sites::{split_route, validate_route};
-use crate::verwalter::applications::model::variables::NETWORK_ROLE;
-use crate::verwalter::distribution::client::DeployOptions;
-use crate::verwalter::distribution::manifest::is_application_name;
-use crate::verwalter::inventory::ClusterInventory;
+use common::config::YamlDocument;
+use common::lithos_config::application::SandboxApplicationConfig;
+use sys::hostnames;
+use verwalter_decisions::releases::repeat::RedeployAction;
+use verwalter_model::application::sites::{split_route, validate_route};
+use verwalter_model::application::variables::NETWORK_ROLE;
+use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::distribution::sandbox_rules::{parse_directory, validate_directory, SANDBOXES_DIR};
+use verwalter_node::host::files::read_optional;
+
+use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use crate::cluster_directory::sandbox::{ReservedHostIds, SandboxAllocation};
+use crate::cluster_directory::{clusters, key_files, vagga_settings};
+use crate::deploy::redeploy;
+use crate::deploy::DeployOptions;
+use crate::inventory::ClusterInventory;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewApplicationOption {

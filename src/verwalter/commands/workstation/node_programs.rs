@@ -1,10 +1,12 @@
 //! `verwalter alerts` and `read-token`, which run cantal's own commands on a node.
 
+use common::cli::{CliOption, CliSubcommandSpec, ManPageContent};
+use verwalter_node::host::programs::exit_code;
+use verwalter_node::ssh_access::owner_commands;
+
 use super::flags::{list_command, required, rest, WorkstationOption, WorkstationProgram, CLUSTER};
 use super::session;
-use crate::cli::{CliOption, CliSubcommandSpec, ManPageContent};
-use crate::verwalter::applications::cli::{exit_code, owner_commands};
-use crate::verwalter::transport::openssh::spawn_error;
+use crate::transport::openssh::spawn_error;
 
 pub const ALERTS: WorkstationProgram = WorkstationProgram {
     commands: &[

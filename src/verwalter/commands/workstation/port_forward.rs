@@ -2,12 +2,13 @@
 
 use std::net::{Ipv4Addr, TcpListener};
 
+use common::cli::output::print_line;
+use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest};
+
 use super::flags::{required, WorkstationOption, WorkstationProgram, APP, CLUSTER};
 use super::session;
-use crate::verwalter::applications::node::protocol::{ApplicationSshAction, ApplicationSshRequest};
-use crate::verwalter::provision::print_line;
-use crate::verwalter::transport::openssh::{failure_reason, spawn_error};
-use crate::verwalter::transport::streams::forward_port;
+use crate::transport::openssh::{failure_reason, spawn_error};
+use crate::transport::streams::forward_port;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     flags: &[CLUSTER],

@@ -3,11 +3,13 @@
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 
+use cluster::KEY_FILE;
+use common::cli::ParsedArgs;
+use verwalter_model::remote;
+
 use super::{data, node_programs, rotate_key, session};
-use crate::cli::ParsedArgs;
-use crate::cluster::KEY_FILE;
-use crate::verwalter::ctl::flags::{VerwalterCtlOption, TOOL};
-use crate::verwalter::{ctl, remote};
+use crate::ctl;
+use crate::ctl::flags::{VerwalterCtlOption, TOOL};
 
 pub fn main() -> i32 {
     TOOL.run(|parsed| {

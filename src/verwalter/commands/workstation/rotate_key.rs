@@ -1,8 +1,10 @@
 //! `verwalter rotate-key` on a workstation. Like `setup`, it logs in to every node as root.
 
-use crate::verwalter::provision::apply::OwnedCluster;
-use crate::verwalter::provision::server::SetupServer;
-use crate::verwalter::provision::{print_line, rotate_key};
+use common::cli::output::print_line;
+
+use crate::cluster_directory::apply::OwnedCluster;
+use crate::provision::rotate_key;
+use crate::provision::server::SetupServer;
 
 pub fn run(selected: Option<&str>, lost: &[String]) -> Result<i32, String> {
     if let Some(name) = lost.first() {

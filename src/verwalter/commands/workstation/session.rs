@@ -1,10 +1,10 @@
 //! Logs in to a node as the user `app`, for the commands that do not edit the cluster directory.
 
-use crate::verwalter::inventory::known_clusters;
-use crate::verwalter::provision::apply::OwnedCluster;
-use crate::verwalter::provision::{clusters, vagga_settings};
-use crate::verwalter::transport::destination::ssh_destination;
-use crate::verwalter::transport::{ClusterConnection, SshTransport};
+use crate::cluster_directory::apply::OwnedCluster;
+use crate::cluster_directory::{clusters, vagga_settings};
+use crate::inventory::known_clusters;
+use crate::transport::destination::ssh_destination;
+use crate::transport::{ClusterConnection, SshTransport};
 
 /// Returns whether this host has a cluster to which [`connect`] can log in.
 pub fn is_configured() -> bool {

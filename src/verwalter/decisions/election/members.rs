@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cluster::MachineId;
+use sys::time::MonotonicTime;
+
 use super::timing::{MEMBERSHIP_RETENTION, PEER_TIMEOUT};
-use crate::cluster::MachineId;
-use crate::sys::time::MonotonicTime;
 
 /// A peer that takes part in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq)]

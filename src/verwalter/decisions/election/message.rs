@@ -1,7 +1,7 @@
 //! The messages of the leader election protocol.
 
-use crate::cluster::MachineId;
-use crate::sys::time::MonotonicTime;
+use cluster::MachineId;
+use sys::time::MonotonicTime;
 
 /// A leader election message, without its sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

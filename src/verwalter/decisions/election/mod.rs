@@ -17,9 +17,9 @@
 //!
 //! ```no_run
 //! # use std::net::{IpAddr, UdpSocket};
-//! # use orchestration::cluster::{MachineId, SeededRng};
-//! # use orchestration::verwalter::election::*;
-//! # use orchestration::sys::time::MonotonicTime;
+//! # use cluster::{MachineId, SeededRng};
+//! # use verwalter_decisions::election::*;
+//! # use sys::time::MonotonicTime;
 //! # fn wait(_: MonotonicTime) -> MonotonicTime { todo!() }
 //! # fn load() -> PersistedElectionVote { PersistedElectionVote::default() }
 //! # fn store(_: PersistedElectionVote) -> std::io::Result<()> { Ok(()) }

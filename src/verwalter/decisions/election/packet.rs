@@ -3,15 +3,15 @@
 
 use std::fmt;
 
+use cluster::{ClusterKeyring, MachineId, MAC_LEN};
 use minicbor::data::Type;
 use minicbor::{Decoder, Encoder};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::facts::NodeZoneAndCapacity;
+use verwalter_model::schedule::order::SchedulePosition;
+use verwalter_model::schedule::ScheduleIdentityStamp;
 
 use super::message::{ElectionMessage, ElectionMessageBody};
-use crate::cluster::{ClusterKeyring, MachineId, MAC_LEN};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::facts::NodeZoneAndCapacity;
-use crate::verwalter::schedule::order::SchedulePosition;
-use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 /// Maximum size of a datagram. Receive into a buffer that is one byte larger to detect oversized datagrams.
 pub const MAX_PACKET_BYTES: usize = 512;

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cluster::{ClusterKeyring, MachineId};
+use sys::time::MonotonicTime;
+
 use super::packet::{ElectionPacket, ElectionPacketCodec, ElectionPacketError};
 use super::timing::SLOW_ATTEMPT_TIMEOUT_RANGE;
-use crate::cluster::{ClusterKeyring, MachineId};
-use crate::sys::time::MonotonicTime;
 
 /// Minimum interval between two warnings about the same kind of rejection.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);

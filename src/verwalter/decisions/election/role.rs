@@ -1,7 +1,7 @@
 //! The roles that a node can have in the leader election.
 
-use crate::cluster::MachineId;
-use crate::sys::time::MonotonicTime;
+use cluster::MachineId;
+use sys::time::MonotonicTime;
 
 /// The role of this node in the leader election.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

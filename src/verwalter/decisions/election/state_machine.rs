@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use cluster::{MachineId, SeededRng};
 use serde_derive::{Deserialize, Serialize};
+use sys::time::MonotonicTime;
 
 use super::members::{majority, ElectionMembership};
 use super::message::{ElectionMessage, ElectionMessageBody};
@@ -12,8 +14,6 @@ use super::timing::{
     MINORITY_LEADER_DELAY, PEER_LIST_MAX_AGE, RESIGN_BACKOFF, SINGLE_NODE_DELAY, SLOW_ATTEMPT_TIMEOUT_RANGE,
     STEP_DOWN_TIMEOUT, VOTE_LOCK,
 };
-use crate::cluster::{MachineId, SeededRng};
-use crate::sys::time::MonotonicTime;
 
 /// The operator's leader election settings for this node.
 #[derive(Debug, Clone, Copy)]

@@ -1,13 +1,13 @@
 //! The public view of the election state, used by the scheduler, `/v1/election` and the web UI.
 
+use cluster::MachineId;
 use serde_derive::Serialize;
+use sys::time::MonotonicTime;
 
 use super::members::{majority, ElectionMember};
 use super::message::{ElectionMessage, ElectionMessageBody};
 use super::role::ElectionRole;
 use super::state_machine::LeaderElectionStateMachine;
-use crate::cluster::MachineId;
-use crate::sys::time::MonotonicTime;
 
 /// The number of nodes that the leader can reach, and the total number of nodes. The scheduler receives these
 /// counts in the `partition` field of its input.

@@ -14,8 +14,8 @@
 
 use std::time::Duration;
 
-use crate::cluster::SeededRng;
-use crate::sys::time::millis;
+use cluster::SeededRng;
+use sys::time::millis;
 
 /// Interval between two pings of the leader.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);

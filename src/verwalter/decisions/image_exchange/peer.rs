@@ -4,11 +4,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::SeededRng;
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::messages::NodeReleaseAnnouncement;
+
 use super::{ImagePeerRequestResult, ImageTransferPeerRequest};
-use crate::cluster::SeededRng;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::distribution::messages::NodeReleaseAnnouncement;
-use crate::verwalter::election::timing::random_duration;
+use crate::election::timing::random_duration;
 
 /// The interval between two announcements to the same peer grows with the number of peers, because every node
 /// sends every change to all of them.

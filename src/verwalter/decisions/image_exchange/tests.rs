@@ -2,7 +2,7 @@
 //! takes.
 
 use super::*;
-use crate::verwalter::election::timing::random_duration;
+use crate::election::timing::random_duration;
 
 const IMAGE: &str = "shop.1";
 /// Number of pieces in the simulated image. Each piece stands for `BLOCKS_PER_STRIPE` consecutive blocks and

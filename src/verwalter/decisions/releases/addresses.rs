@@ -2,8 +2,9 @@
 
 use std::net::Ipv4Addr;
 
+use common::application::replicas::is_replica_name;
+
 use super::ReleaseMachine;
-use crate::application::replicas::is_replica_name;
 
 const FIRST_BYTE: u8 = 2;
 const LAST_BYTE: u8 = 254;

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::cli::units;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::data::{DataOutcome, SnapshotRequest, BACKUP_SUBJECT};
 
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
-use crate::cli::units;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::{DataOutcome, SnapshotRequest, BACKUP_SUBJECT};
 
 const STALE_AFTER_INTERVALS: u32 = 3;
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use verwalter_model::application::data::{
+    ActiveData, DataAssignment, DataReport, DataStatus, RetirementReason,
+};
 
 use super::input::ObservedNode;
 use super::ReleaseMachine;
-use crate::verwalter::applications::model::data::{
-    ActiveData, DataAssignment, DataReport, DataStatus, RetirementReason,
-};
 
 /// A node reports files that were copied to it within this time.
 const REPORT_DELAY: Duration = Duration::from_secs(4);

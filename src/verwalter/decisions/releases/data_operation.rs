@@ -5,17 +5,15 @@
 //! after a majority of the nodes has stored the commit or the abort, so no later leader can decide differently.
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::data::DataOperationKind::{Move, Recovery, Restore};
+use verwalter_model::application::data::DataOperationPhase::{Aborted, Committed, Stopped, Stopping};
+use verwalter_model::application::data::{
+    ActiveData, DataOperation, DataOutcome, DataRequest, RetirementReason, OPERATION_ACTION, OPERATION_LEASE,
+};
 
 use super::process::ScheduledProcess;
 use super::ReleaseMachine;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::DataOperationKind::{Move, Recovery, Restore};
-use crate::verwalter::applications::model::data::DataOperationPhase::{
-    Aborted, Committed, Stopped, Stopping,
-};
-use crate::verwalter::applications::model::data::{
-    ActiveData, DataOperation, DataOutcome, DataRequest, RetirementReason, OPERATION_ACTION, OPERATION_LEASE,
-};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PendingDataOperation {

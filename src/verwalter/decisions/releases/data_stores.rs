@@ -2,14 +2,14 @@
 //!
 //! The restored release gets a copy of the newer definition, so each of its services has a version of its own.
 
+use common::application::data_store;
+use common::application::process::ReleaseProcessKind;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::status::STABILITY_PERIOD;
 
 use super::process::{ScheduledProcess, ScheduledRelease};
 use super::{period_start, ReleaseMachine};
-use crate::application::data_store;
-use crate::application::process::ReleaseProcessKind;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::status::STABILITY_PERIOD;
 
 /// The image with which a service on the data node is ready, or has been stable.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use common::application::process::ReleaseProcessKind;
+use verwalter_model::application::status::ApplicationJobState;
+use verwalter_model::application::variables::ScheduledProcessKind;
+
 use super::jobs::RunCleanup;
 use super::output::{NodeRole, PlacedService};
 use super::process::ScheduledProcess;
 use super::ReleaseMachine;
-use crate::application::process::ReleaseProcessKind;
-use crate::verwalter::applications::model::status::ApplicationJobState;
-use crate::verwalter::applications::model::variables::ScheduledProcessKind;
 
 /// This many one-off commands of an application can run on a node at the same time.
 const COMMAND_ADDRESSES: u32 = 8;

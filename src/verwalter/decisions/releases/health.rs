@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::input::ServiceInstanceCounts;
+use verwalter_model::application::variables::ScheduledProcessKind;
 
 use super::process::dependencies;
 use super::{period_start, ReleaseMachine};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::input::ServiceInstanceCounts;
-use crate::verwalter::applications::model::variables::ScheduledProcessKind;
 
 /// A failure must last this long to cause a rollback. A node retries a role five seconds after an error.
 pub const MIN_FAILURE_DURATION: Duration = Duration::from_secs(10);

@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::Deserialize;
+use sys::time::UnixTime;
+use verwalter_model::application::data::DataReport;
+use verwalter_model::application::input::{ApplicationSettings, ReportedJobRun, ServiceInstanceCounts};
+use verwalter_model::application::variables::ScheduledProcessEntry;
 
 use super::output::ApplicationSchedule;
 use super::process::{ScheduledRelease, VariableSets};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::DataReport;
-use crate::verwalter::applications::model::input::{
-    ApplicationSettings, ReportedJobRun, ServiceInstanceCounts,
-};
-use crate::verwalter::applications::model::variables::ScheduledProcessEntry;
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

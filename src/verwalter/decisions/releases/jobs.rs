@@ -6,15 +6,15 @@
 
 use std::time::Duration;
 
+use common::application::process::{scheduled_run_name, ReleaseProcess, ReleaseProcessKind};
+use common::metrics::job::JobState;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::input::ReportedJobRun;
+use verwalter_model::application::status::ApplicationJobState;
 
 use super::input::ObservedNode;
 use super::{period_start, ReleaseMachine};
-use crate::application::process::{scheduled_run_name, ReleaseProcess, ReleaseProcessKind};
-use crate::metrics::job::JobState;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::input::ReportedJobRun;
-use crate::verwalter::applications::model::status::ApplicationJobState;
 
 /// A run is lost if its node is up but has not reported it for this long.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(45);

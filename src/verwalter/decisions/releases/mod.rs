@@ -11,14 +11,15 @@ mod data_operation;
 mod data_stores;
 mod entries;
 mod health;
-pub mod input;
+mod input;
 mod jobs;
 mod network;
-pub mod output;
+mod output;
 pub mod placement;
 mod prepare;
 mod process;
 mod removal;
+pub mod repeat;
 mod replica_updates;
 mod replicas;
 mod requests;
@@ -33,13 +34,14 @@ mod verdict;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use sys::time::UnixTime;
+use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::application::variables::APPLICATION_TEMPLATE;
+
 use self::input::StepInput;
 use self::output::{ApplicationSchedule, SharedRoleVariables, StepEffects, StepOutput};
 use self::placement::{ServicePlacement, ServicePlacer};
 use self::state::{ApplicationRecords, ReleaseState};
-use super::model::input::ApplicationSettings;
-use super::model::variables::APPLICATION_TEMPLATE;
-use crate::sys::time::UnixTime;
 
 /// One application during one step.
 struct ReleaseMachine<'a> {

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use common::application::process::ReleaseProcessKind;
+use common::application::replicas::replica_name;
+use sys::time::UnixTime;
+use verwalter_model::application::variables::{
+    ApplicationNetwork, NetworkService, ScheduledProcessKind, ServiceInstancesOnNode, ServiceRollout,
+};
+
 use super::output::NodeRole;
 use super::process::ScheduledRelease;
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
-use crate::application::process::ReleaseProcessKind;
-use crate::application::replicas::replica_name;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::variables::{
-    ApplicationNetwork, NetworkService, ScheduledProcessKind, ServiceInstancesOnNode, ServiceRollout,
-};
 
 /// A node keeps forwarding a service's address for this long after its last instance there was unscheduled.
 const FORWARDING_GRACE_PERIOD: Duration = Duration::from_secs(10);

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::data::DataAssignment;
+use verwalter_model::application::status::{ApplicationProblemSeverity, ApplicationStatus};
+use verwalter_model::application::variables::{ApplicationNetwork, ScheduledProcessEntry};
 
 use super::process::VariableSets;
 use super::state::CrashWatch;
 use super::stored::{StoredRollout, StoredState};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::DataAssignment;
-use crate::verwalter::applications::model::status::{ApplicationProblemSeverity, ApplicationStatus};
-use crate::verwalter::applications::model::variables::{ApplicationNetwork, ScheduledProcessEntry};
 
 #[derive(Debug, Default, Serialize)]
 pub struct StepOutput {

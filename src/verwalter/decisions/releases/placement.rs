@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
 use super::output::NodeRole;
 use super::state::Phase;
 use super::ReleaseMachine;
-use crate::sys::time::UnixTime;
 
 /// A node that has returned must stay up for this long before it gets instances back.
 const RETURN_DELAY: Duration = Duration::from_secs(60);

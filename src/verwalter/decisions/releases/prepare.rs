@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use common::application::process::ReleaseProcessKind;
+use sys::time::UnixTime;
+use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+
 use super::jobs::JobRun;
 use super::process::{ScheduledProcess, ScheduledRelease};
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
-use crate::application::process::ReleaseProcessKind;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationReleaseOutcome};
 
 /// The first placement is permanent, so it waits this long for all nodes to become usable.
 const FIRST_PLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);

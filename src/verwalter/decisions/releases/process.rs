@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::application::process::{ReleaseProcess, ReleaseProcessKind};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::json;
+use verwalter_model::application::variable_sets::{VariableField, VariableSet};
+use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
 
 use super::state::ApplicationRecords;
 use super::ReleaseMachine;
-use crate::application::process::{ReleaseProcess, ReleaseProcessKind};
-use crate::verwalter::applications::model::variable_sets::{VariableField, VariableSet};
-use crate::verwalter::applications::model::variables::{ScheduledProcessEntry, ScheduledProcessKind};
 
 pub type ScheduledRelease = BTreeMap<String, ScheduledProcess>;
 pub type VariableSets = BTreeMap<String, VariableSet>;

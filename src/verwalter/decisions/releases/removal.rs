@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::status::ApplicationJobState;
+use verwalter_model::application::variables::ApplicationNetwork;
 
 use super::data_node::DataNodeRecord;
 use super::input::StepInput;
@@ -10,9 +13,6 @@ use super::output::{ApplicationSchedule, StepOutput};
 use super::period_start;
 use super::state::{ApplicationRecords, Phase, ReleaseState};
 use super::stored::{self, StoredState};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::status::ApplicationJobState;
-use crate::verwalter::applications::model::variables::ApplicationNetwork;
 
 /// A new leader that lacks a sandbox waits this long, because its configuration may be outdated.
 const REMOVAL_DELAY: Duration = Duration::from_secs(60);

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use common::application::replicas::{replica_name, NAME_VARIABLE};
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
 use super::output::NodeRole;
 use super::process::expand_variables;
 use super::{period_start, ReleaseMachine};
-use crate::application::replicas::{replica_name, NAME_VARIABLE};
-use crate::sys::time::UnixTime;
 
 /// A restarted replica must be ready for this long, because an earlier report may describe its predecessor.
 const MIN_READY_TIME: Duration = Duration::from_secs(5);

@@ -4,10 +4,10 @@
 //! therefore cannot give a volume another identity, or replace it with an empty one.
 
 use serde_derive::{Deserialize, Serialize};
+use verwalter_model::application::replica_rules::check_order;
 
 use super::placement::PlacementRequest;
 use super::ReleaseMachine;
-use crate::verwalter::applications::admission::replica_rules::check_order;
 
 /// The identity of the replicated volumes on one node.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -3,10 +3,11 @@
 //! A workstation sends every request as a signed release. A rollback, a restart and a cancellation are copies of
 //! an earlier release with a marker, so they are authorized, ordered and replicated like a deployment.
 
+use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+
 use super::input::UploadedRelease;
 use super::state::Phase;
 use super::ReleaseMachine;
-use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationReleaseOutcome};
 
 const MAX_ARCHIVED_RESULTS: usize = 100;
 

@@ -4,11 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use sys::time::UnixTime;
+use verwalter_model::application::status::ApplicationReleaseOutcome;
+
 use super::health::MIN_FAILURE_DURATION;
 use super::state::{CrashWatch, Phase, Rollout, SupersededNode};
 use super::{period_start, ReleaseMachine};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::status::ApplicationReleaseOutcome;
 
 /// The rollout continues when the new instances have been ready for this long.
 const MIN_READY_TIME: Duration = Duration::from_secs(1);

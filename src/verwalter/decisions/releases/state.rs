@@ -5,6 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::data::DataOutcome;
+use verwalter_model::application::status::ApplicationReleaseResult;
 
 use super::backups::BackupRecords;
 use super::data_node::DataNodeRecord;
@@ -18,9 +21,6 @@ use super::removal::RetainedState;
 use super::replica_updates::ReplicaRestart;
 use super::replicas::ReplicaRecord;
 use super::timers::CommandTimer;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::DataOutcome;
-use crate::verwalter::applications::model::status::ApplicationReleaseResult;
 
 /// The progress of the newest release.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -4,10 +4,10 @@
 //! only those fields, and would leave a stored name outdated.
 
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
 use super::output::ApplicationSchedule;
 use super::state::{ApplicationRecords, FailedRelease, Phase, ReleaseState, Rollout};
-use crate::sys::time::UnixTime;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use common::application::job_schedule::JobSchedule;
+use common::application::process::{ReleaseProcess, ReleaseProcessKind};
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::status::ApplicationProblemSeverity;
 
 use super::ReleaseMachine;
-use crate::application::job_schedule::JobSchedule;
-use crate::application::process::{ReleaseProcess, ReleaseProcessKind};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::status::ApplicationProblemSeverity;
 
 /// If the clock goes back by up to this much, no run is repeated. After a larger jump, the earlier time counts as
 /// wrong, because waiting for it could suspend a command for days.

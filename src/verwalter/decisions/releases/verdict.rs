@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use super::health::MIN_FAILURE_DURATION;
-use super::state::{FailedRelease, Phase};
-use super::{period_start, ReleaseMachine};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::status::{
+use sys::time::UnixTime;
+use verwalter_model::application::status::{
     ApplicationJobStatus, ApplicationReleaseOutcome, ApplicationReleaseResult, ApplicationStatus,
     NewestRelease, ReleasePhase, STABILITY_PERIOD,
 };
+
+use super::health::MIN_FAILURE_DURATION;
+use super::state::{FailedRelease, Phase};
+use super::{period_start, ReleaseMachine};
 
 /// A crash loop that starts within this time after the rollout still causes a rollback.
 const WATCH_PERIOD: Duration = Duration::from_secs(180);

@@ -14,11 +14,11 @@
 //!
 //! ```no_run
 //! # use std::rc::Rc;
-//! # use orchestration::cluster::{MachineId, SeededRng};
-//! # use orchestration::verwalter::election::{ElectionPacket, ElectionStatus};
-//! # use orchestration::verwalter::exchange::*;
-//! # use orchestration::verwalter::schedule::ClusterSchedule;
-//! # use orchestration::sys::time::MonotonicTime;
+//! # use cluster::{MachineId, SeededRng};
+//! # use verwalter_decisions::election::{ElectionPacket, ElectionStatus};
+//! # use verwalter_decisions::schedule_exchange::*;
+//! # use verwalter_model::schedule::ClusterSchedule;
+//! # use sys::time::MonotonicTime;
 //! # struct Inputs { now: MonotonicTime, peers: Option<Vec<MachineId>>, packets: Vec<ElectionPacket>,
 //! #     status: ElectionStatus, responses: Vec<(MachineId, Vec<u8>)>, computed: Option<Rc<ClusterSchedule>> }
 //! # fn wait(_: MonotonicTime) -> Inputs { todo!() }

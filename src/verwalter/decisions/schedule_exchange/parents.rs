@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::cluster::MachineId;
-use crate::verwalter::schedule::order::sort_newest_first;
-use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
+use cluster::MachineId;
+use verwalter_model::schedule::order::sort_newest_first;
+use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 /// Maximum number of parents (earlier schedules) that one scheduler run receives as input. Unless there was a
 /// network partition, a run has only one parent.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use cluster::{MachineId, SeededRng};
+use sys::time::MonotonicTime;
+use verwalter_model::schedule::ScheduleIdentityStamp;
+
 use super::{FETCH_BACKOFF_RANGE, HEDGE_DELAY, MAX_BACKOFF_DOUBLINGS, REPORT_MAX_AGE};
-use crate::cluster::{MachineId, SeededRng};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::election::timing::random_duration;
-use crate::verwalter::schedule::ScheduleIdentityStamp;
+use crate::election::timing::random_duration;
 
 /// The latest schedule status that a peer has reported.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,7 +2,11 @@
 
 use std::rc::Rc;
 
+use cluster::{MachineId, SeededRng};
 use serde_derive::Serialize;
+use sys::time::MonotonicTime;
+use verwalter_model::schedule::order::SchedulePosition;
+use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 use super::parents::ParentSchedules;
 use super::sources::{PeerScheduleReport, ScheduleProvidingPeerTable};
@@ -10,11 +14,7 @@ use super::{
     ABSENCE_THRESHOLD, COLLECT_TIMEOUT, FETCH_POLL_INTERVAL, REJOIN_GRACE_PERIOD, REPORT_MAX_AGE,
     REPORT_WAIT, RESIGN_TIMEOUT,
 };
-use crate::cluster::{MachineId, SeededRng};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::election::{majority, ElectionMessageBody, ElectionPacket, ElectionStatus};
-use crate::verwalter::schedule::order::SchedulePosition;
-use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
+use crate::election::{majority, ElectionMessageBody, ElectionPacket, ElectionStatus};
 
 /// An input of the state machine that replicates schedules between nodes.
 #[derive(Debug, Clone)]

@@ -3,18 +3,18 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::{MachineId, SeededRng};
 use serde_json::{Map, Value};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::schedule::order::SchedulePosition;
+use verwalter_model::schedule::ClusterSchedule;
 
 use super::{
     ScheduleReplicationAction, ScheduleReplicationEvent, ScheduleReplicationStateMachine,
     ScheduleReplicationStatus,
 };
 use super::{ABSENCE_THRESHOLD, COLLECT_TIMEOUT, HEDGE_DELAY, REJOIN_GRACE_PERIOD, REPORT_WAIT};
-use crate::cluster::{MachineId, SeededRng};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::election::{ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionStatus};
-use crate::verwalter::schedule::order::SchedulePosition;
-use crate::verwalter::schedule::ClusterSchedule;
+use crate::election::{ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionStatus};
 
 const START_TIME: MonotonicTime = MonotonicTime::from_millis(10_000);
 

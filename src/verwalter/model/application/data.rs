@@ -5,10 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use common::lithos_config::backup::BackupConfig;
 use serde_derive::{Deserialize, Serialize};
-
-use crate::lithos_config::backup::BackupConfig;
-use crate::sys::time::UnixTime;
+use sys::time::UnixTime;
 
 /// The scheduler action whose argument `request` is a [`DataRequest`] as JSON text.
 pub const OPERATION_ACTION: &str = "data-operation";

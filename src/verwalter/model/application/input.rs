@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use common::lithos_config::backup::BackupConfig;
+use common::lithos_config::sites::SiteConfig;
+use common::metrics::job::JobState;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
 use super::data::DataReport;
 use super::published_ports::PublishedPort;
-use crate::lithos_config::backup::BackupConfig;
-use crate::lithos_config::sites::SiteConfig;
-use crate::metrics::job::JobState;
-use crate::sys::time::UnixTime;
 
 /// An entry of `state.applications`: the settings from a sandbox file that has the key `application`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ pub mod network_settings;
 pub mod output_log;
 pub mod own_certificate;
 pub mod published_ports;
+pub mod replica_rules;
 pub mod request_log;
 pub mod sites;
 pub mod status;

@@ -5,7 +5,7 @@
 
 use std::net::Ipv4Addr;
 
-use crate::application::process::is_process_name;
+use common::application::process::is_process_name;
 
 /// The prefix of an application's bridge name. It keeps a sandbox from naming one of the host's own interfaces.
 const BRIDGE_PREFIX: &str = "app-";

@@ -2,15 +2,14 @@
 
 use std::path::PathBuf;
 
+use common::application::process::scheduled_run_name;
+use common::lithos_config::log_markers::{START_FAILURE_MARKER, START_MARKER};
+use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::output_log::PrefixedLogLine;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
 use super::request_log::{self, LoggedRequest};
-use crate::application::process::scheduled_run_name;
-use crate::lithos_config::log_markers::{START_FAILURE_MARKER, START_MARKER};
-use crate::lithos_config::master::LithosDirectories;
-pub use crate::lithos_config::output_log::read_end;
-use crate::lithos_config::output_log::PrefixedLogLine;
-use crate::sys::time::UnixTime;
 
 /// One line of an output log.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 //!
 //! The key is encrypted like an application's secret, so the sandbox file and the schedule need not be secret.
 
+use common::secrets::{self, Ed25519PublicKey};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -9,8 +10,7 @@ use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
 use super::sites::example_host;
-use crate::secrets::{self, Ed25519PublicKey};
-use crate::verwalter::secrets_key;
+use crate::secrets_key;
 
 /// No application can have this name, so no container can decrypt the key.
 const NAMESPACE: &str = "proxy/certificate";

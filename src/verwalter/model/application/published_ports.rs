@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use common::application::process::is_process_name;
 use serde_derive::{Deserialize, Serialize};
-
-use crate::application::process::is_process_name;
 
 /// The ports of SSH, Caddy, verwalter, cantal and WireGuard.
 const RESERVED_PORTS: [u16; 7] = [22, 80, 443, 8379, 8380, 22682, 51820];

@@ -1,7 +1,8 @@
 //! The rules for the sandbox key `replica-nodes`.
 
-use crate::application::replicas::MAX_REPLICAS;
-use crate::verwalter::applications::model::input::ApplicationSettings;
+use common::application::replicas::MAX_REPLICAS;
+
+use crate::application::input::ApplicationSettings;
 
 pub fn validate(settings: &ApplicationSettings) -> Result<(), String> {
     let nodes = &settings.replica_nodes;

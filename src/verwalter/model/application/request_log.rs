@@ -9,11 +9,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use common::lithos_config::output_log::rotated_path;
 use serde_derive::Deserialize;
-
-use crate::lithos_config::output_log::rotated_path;
-use crate::sys::fs::try_lock_file;
-use crate::sys::time::UnixTime;
+use sys::fs::try_lock_file;
+use sys::time::UnixTime;
 
 pub const PROXY_LOG_DIR: &str = "/var/log/caddy";
 pub const PROXY_LOG: &str = "/var/log/caddy/verwalter.log";
@@ -112,8 +111,9 @@ impl LoggedRequest<'_> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn rotation_keeps_the_newest_files() {

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use common::lithos_config::sites::SiteConfig;
+
 use super::network_settings::validate_domain;
 use super::own_certificate;
-use crate::lithos_config::sites::SiteConfig;
 
 const BCRYPT_HASH_BYTES: usize = 60;
 

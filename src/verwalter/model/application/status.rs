@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use sys::time::UnixTime;
 
 use super::data::{DataOutcome, DataStatus};
-use crate::sys::time::UnixTime;
-use crate::verwalter::events::ClusterEvent;
+use crate::events::ClusterEvent;
 
 /// The schedule key that maps application names to [`ApplicationStatus`].
 pub const KEY: &str = "application_status";

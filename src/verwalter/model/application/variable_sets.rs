@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use common::application::process::{ReleaseProcess, ReleaseProcesses, PROCESSES_VARIABLE};
+use common::image::layout::block_digest;
 use rustc_serialize::hex::ToHex;
 use serde::Deserialize as _;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
-
-use crate::application::process::{ReleaseProcess, ReleaseProcesses, PROCESSES_VARIABLE};
-use crate::image::layout::block_digest;
 
 pub const VARIABLE_SETS_KEY: &str = "variable_sets";
 const DIGEST_BYTES: usize = 12;

@@ -14,13 +14,13 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
+use common::lithos_config::sites::SiteConfig;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
 use super::data::DataAssignment;
 use super::published_ports::PublishedPort;
 use super::variable_sets::VariableSet;
-use crate::lithos_config::sites::SiteConfig;
-use crate::sys::time::UnixTime;
 
 /// The `template` of an application's role, which has the application's name.
 pub const APPLICATION_TEMPLATE: &str = "builtin/application";

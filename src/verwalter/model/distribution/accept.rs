@@ -10,15 +10,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-use crate::config::document::read_limited;
-use crate::config::keys::{keys, HasConfigSchema};
-use crate::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
-use crate::config::source::FILE_START;
-use crate::config::{number, ConfigValueSchema, YamlDocument};
-use crate::secrets::{openssh, Ed25519PublicKey};
-
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::UnixTime;
+use common::config::document::read_limited;
+use common::config::keys::{keys, HasConfigSchema};
+use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
+use common::config::source::FILE_START;
+use common::config::{number, ConfigValueSchema, YamlDocument};
+use common::secrets::{openssh, Ed25519PublicKey};
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
 
 use super::ipc::ImageDistributionSettings;
 use super::manifest::{is_application_name, SignedReleaseManifest, CONFIGURATION};
@@ -49,7 +48,7 @@ keys! {
     /// The deployments that this node accepts, and from which keys.
     pub struct DeployAcceptanceConfig {
         /// Public keys of the owners, as in a `.pub` file. An owner may deploy every application and the configuration.
-        owners: Vec<String> as OWNERS_KIND = crate::config::ConfigKeyDefault::Required,
+        owners: Vec<String> as OWNERS_KIND = common::config::ConfigKeyDefault::Required,
         /// Applications whose images this node accepts. `*` matches every application that has a sandbox.
         applications: BTreeMap<String, ApplicationDeploySettings>,
         /// Directories that owners may replace. Each key is the name of the directory in the deployed configuration.
@@ -217,7 +216,7 @@ impl DeployAcceptanceRules {
                 "expected an application name, or \"*\" for all applications",
             ));
         }
-        let key = key_file.unwrap_or(crate::cluster::KEY_FILE);
+        let key = key_file.unwrap_or(cluster::KEY_FILE);
         let daemon_paths = [&path, Path::new(key), storage];
         for (name, dir) in &accept.configuration {
             let others = accept.configuration.iter().filter(|(other, _)| *other != name);
@@ -520,4 +519,4 @@ fn format_error_at(path: &Path, bytes: &[u8], keys: &[&str], reason: &str) -> St
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use common::application::process::ReleaseProcessKind;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
-use crate::application::process::ReleaseProcessKind;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::status::{ApplicationReleaseOutcome, ApplicationStatus};
-use crate::verwalter::instances::ServiceInstanceStatus;
-use crate::verwalter::schedule::rollout::RolloutSummary;
+use crate::application::status::{ApplicationReleaseOutcome, ApplicationStatus};
+use crate::instances::ServiceInstanceStatus;
+use crate::schedule::rollout::RolloutSummary;
 
 /// The state of one application, as seen by one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

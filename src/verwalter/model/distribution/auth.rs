@@ -8,17 +8,17 @@
 
 use std::time::Duration;
 
+use cluster::http::HttpRequest;
+use cluster::ClusterSecretKey;
+use common::cli::units;
+use common::image::layout::block_digest;
+use common::secrets::{base64, openssh, Ed25519PrivateKey};
 use rustc_serialize::hex::ToHex;
+use sys::time::UnixTime;
 
 use super::accept::{AuthorizedSigner, DeployAcceptanceRules};
-use crate::cli::units;
-use crate::cluster::ClusterSecretKey;
-use crate::http::HttpRequest;
-use crate::image::layout::block_digest;
-use crate::secrets::{base64, openssh, Ed25519PrivateKey};
-use crate::sys::time::UnixTime;
 
-pub(super) const AUTH_SCHEME: &str = "Deploy ";
+pub const AUTH_SCHEME: &str = "Deploy ";
 /// Lifetime of a request signature.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -136,11 +136,12 @@ pub fn verify_response_mac<'a>(
 
 #[cfg(test)]
 mod tests {
+    use cluster::http::{headers, HttpMethod};
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::http::{headers, HttpMethod};
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::verwalter::distribution::accept::tests::load_rules;
-    use crate::verwalter::distribution::manifest::tests::keys;
+    use crate::testing::keys;
+    use crate::testing::load_rules;
 
     #[test]
     fn response_mac_is_bound_to_key_and_path() {

@@ -8,11 +8,10 @@
 use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStrExt;
 
+use common::application::process::ReleaseProcess;
+use common::image::is_python_module;
+use common::image::layout::{block_digest, ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
 use serde_derive::{Deserialize, Serialize};
-
-use crate::application::process::ReleaseProcess;
-use crate::image::is_python_module;
-use crate::image::layout::{block_digest, ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
 
 /// One of the two images of a process.
 #[derive(Debug, Clone, Copy)]
@@ -101,8 +100,9 @@ fn file_key(entry: &ImageLayoutFileNode) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use common::image::description::{ImageFileExtraAttributes, ImageMetadataWriter};
+
     use super::*;
-    use crate::image::description::{ImageFileExtraAttributes, ImageMetadataWriter};
 
     /// Builds an image from the name, content and time of each file.
     fn image(files: &[(&str, u8, i64)]) -> ImageBlockLayout {

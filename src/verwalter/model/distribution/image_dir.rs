@@ -7,7 +7,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
+use common::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
 
 /// Returns whether users other than the owner and root's group can enter `dir`.
 ///
@@ -62,8 +62,9 @@ fn privilege_kind(entry: &ImageLayoutFileNode) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use common::image::description::ImageFileExtraAttributes;
+
     use super::*;
-    use crate::image::description::ImageFileExtraAttributes;
 
     #[test]
     fn only_regular_files_carry_privileges() {

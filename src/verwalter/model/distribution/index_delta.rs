@@ -7,10 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::image::description::MAX_DESCRIPTION_BYTES;
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest as _, Sha256};
-
-use crate::image::description::MAX_DESCRIPTION_BYTES;
 
 const REFERENCE_PREFIX: char = '=';
 const MIN_CHUNK_BYTES: usize = 1024;

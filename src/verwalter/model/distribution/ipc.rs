@@ -12,14 +12,13 @@ use serde::de::DeserializeOwned;
 use serde::Serialize;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use sys::time::UnixTime;
 
 use super::manifest::is_image_name;
-use super::volumes::StatefulContainerConfigPaths;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::input::ApplicationSettings;
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::applications::model::variables::NETWORK_ROLE;
-use crate::verwalter::schedule::rollout::RolloutSummary;
+use crate::application::input::ApplicationSettings;
+use crate::application::status::ApplicationStatus;
+use crate::application::variables::NETWORK_ROLE;
+use crate::schedule::rollout::RolloutSummary;
 
 const READ_BUFFER_BYTES: usize = 64 << 10;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -391,6 +390,13 @@ impl AsFd for JsonLineChannel {
         self.stream.as_fd()
     }
 }
+
+/// For each image name, the absolute paths of the lithos container configuration files that declare a
+/// persistent volume.
+///
+/// An image has no entry if it could not be scanned, because it is incomplete, unreadable, or an erofs or
+/// squashfs file.
+pub type StatefulContainerConfigPaths = BTreeMap<String, BTreeSet<String>>;
 
 #[cfg(test)]
 mod tests {

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use common::image::layout::{ImageBlockLayout, ImageFileKind};
+use common::image::scan::describe;
 use rustc_serialize::hex::ToHex;
-
-use crate::image::layout::{ImageBlockLayout, ImageFileKind};
-use crate::image::scan::describe;
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
 
 /// Maps each path in a directory to a string that describes the entry. For a file, the string has its mode
 /// and content digest. For a symlink, it has the target.
@@ -83,9 +82,11 @@ pub fn describe_changes(before: Option<&ConfigDirListing>, after: &ConfigDirList
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn comparison_detects_renames_and_edits_but_ignores_timestamps() {

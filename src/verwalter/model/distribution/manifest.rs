@@ -11,18 +11,19 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::application::process::ReleaseProcesses;
+use common::image::description::SHORT_ID_LEN;
+use common::image::layout::block_digest;
+use common::secrets::{base64, Ed25519PrivateKey, Ed25519PublicKey};
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
 
 use super::revisions::ConfigRevisions;
 use super::sandbox::SandboxIdMaps;
-use crate::application::process::ReleaseProcesses;
-use crate::image::description::SHORT_ID_LEN;
-use crate::image::layout::block_digest;
-use crate::secrets::{base64, Ed25519PrivateKey, Ed25519PublicKey};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::admission::release_rules::{decode_processes, TYPED_VARIABLES};
+use crate::distribution::release_rules::{decode_processes, TYPED_VARIABLES};
 
 /// The newest manifest format that this program supports.
 pub const MANIFEST_FORMAT: u64 = 2;
@@ -415,43 +416,23 @@ pub fn is_version_name(name: &str) -> bool {
         && digit.is_some_and(|first| first.is_ascii_digit())
 }
 
+/// Returns a name such as `v20261224.103105.042`, which sorts by time. The milliseconds distinguish
+/// two deployments that reach different nodes within one second.
+pub fn generate_version_name(signed_at_secs: u64) -> String {
+    let date = UtcDateTime::from_seconds(signed_at_secs as i64).to_string();
+    let digits: String = date.chars().filter(char::is_ascii_digit).take(14).collect();
+    let (day, time) = digits.split_at(digits.len().min(8));
+    let millis = UnixTime::now().as_millis() % 1000;
+    format!("v{day}.{time}.{millis:03}")
+}
+
 #[cfg(test)]
-pub mod tests {
-    use super::*;
-    use crate::secrets::openssh;
-    use crate::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY};
+mod tests {
     use serde_json::json;
 
-    pub fn keys() -> Vec<Ed25519PrivateKey> {
-        openssh::parse_private_keys(&[PRIVATE_KEY, OTHER_PRIVATE_KEY].concat()).unwrap()
-    }
-
-    pub fn sample_manifest(version: &str) -> ReleaseManifest {
-        let id = "3f9a12c4d5e6".repeat(6)[..64].to_string();
-        ReleaseManifest {
-            format: 1,
-            application: "shop".into(),
-            version: version.into(),
-            images: vec![ReleaseManifestImageRef {
-                name: image_name("shop", &id),
-                id,
-                signature: None,
-            }],
-            architectures: BTreeMap::new(),
-            variables: json!({"image": "shop.3f9a12c4d5e6", "n": [1, {"a": "b c"}]})
-                .as_object()
-                .cloned()
-                .unwrap(),
-            directories: Vec::new(),
-            based_on: None,
-            revisions: None,
-            ids: None,
-            key: "SHA256:x".into(),
-            signed_at_secs: 100,
-            supersedes: true,
-            detached_volumes: None,
-        }
-    }
+    use super::*;
+    use crate::testing::keys;
+    use crate::testing::sample_manifest;
 
     #[test]
     fn signature_is_bound_to_key_and_content() {

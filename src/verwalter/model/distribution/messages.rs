@@ -8,14 +8,14 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::accept::DeployKeyGrants;
+use super::ipc::StatefulContainerConfigPaths;
 use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel};
 use super::manifest::ReleaseManifest;
 use super::revisions::{ConfigListings, ConfigRevisions};
 use super::sandbox::SandboxIdMaps;
-use super::volumes::StatefulContainerConfigPaths;
-use crate::verwalter::applications::admission::sandbox_rules::ApplicationSettingsByName;
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::schedule::rollout::RolloutSummary;
+use crate::application::status::ApplicationStatus;
+use crate::distribution::sandbox_rules::ApplicationSettingsByName;
+use crate::schedule::rollout::RolloutSummary;
 
 /// A node's announcement of its releases, images and running versions to its peers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::sys::time::MonotonicTime;
+use sys::time::MonotonicTime;
 
 /// A bandwidth limiter.
 #[derive(Debug, Default, Clone, Copy)]

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::image::layout::{ImageBlockLayout, SINGLE_FILE_ENTRY_NAME};
-use crate::sys::path::ConfinedRootDir;
+use common::image::layout::{ImageBlockLayout, SINGLE_FILE_ENTRY_NAME};
+use sys::path::ConfinedRootDir;
 
 /// Reads image blocks by number. Keeps the last file open, because the next block is usually in the same
 /// file.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use common::application::job_schedule;
+use common::application::process::{self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
 use serde_json::{Map, Value};
 
-use crate::application::job_schedule;
-use crate::application::process::{self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
-use crate::verwalter::applications::model::input::ApplicationSettings;
-use crate::verwalter::applications::model::variable_sets::{self, VARIABLE_SETS_KEY};
-use crate::verwalter::distribution::manifest::{is_version_name, ReleaseManifest, SignedReleaseManifest};
+use crate::application::input::ApplicationSettings;
+use crate::application::variable_sets::{self, VARIABLE_SETS_KEY};
+use crate::distribution::manifest::{is_version_name, ReleaseManifest, SignedReleaseManifest};
 
 pub const AUTHOR_VARIABLE: &str = "author";
 pub const ROLLBACK_VARIABLE: &str = "rollback_of";
@@ -224,30 +224,14 @@ pub fn check_base<'a>(
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
-    use crate::verwalter::distribution::manifest::{image_name, ReleaseManifestImageRef};
-    use crate::verwalter::distribution::release_variables::violations;
-
-    pub const WEB_IMAGE: &str = "shop.3f9a12c4d5e6";
-
-    /// Returns a release with two images, the service `db` and `processes`.
-    pub fn application_manifest(version: &str, mut processes: Value) -> ReleaseManifest {
-        let (mut manifest, id) = (sample_manifest(version), "d".repeat(64));
-        let name = image_name("shop", &id);
-        processes["db"] = json!({"image": name, "instances": 1});
-        manifest.format = 2;
-        manifest.images.push(ReleaseManifestImageRef {
-            name,
-            id,
-            signature: None,
-        });
-        manifest.variables.insert(PROCESSES_VARIABLE.into(), processes);
-        manifest
-    }
+    use crate::distribution::release_variables::violations;
+    use crate::testing::application_manifest;
+    use crate::testing::WEB_IMAGE;
+    use crate::testing::{keys, sample_manifest};
 
     fn parse(manifest: ReleaseManifest) -> Result<SignedReleaseManifest, String> {
         SignedReleaseManifest::parse(&SignedReleaseManifest::new(manifest, &keys()[0]).unwrap().text)

@@ -145,9 +145,10 @@ fn adds_yaml_key(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
     use serde_json::json;
+
+    use super::*;
+    use crate::testing::{keys, sample_manifest};
 
     fn record_with(name: &str, value: Value) -> SignedReleaseManifest {
         let mut manifest = sample_manifest("v7");

@@ -8,11 +8,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use common::image::layout::block_digest;
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 
 use super::listing::ConfigDirListing;
-use crate::image::layout::block_digest;
 
 /// Keeps the record within the size limit of a manifest.
 const MAX_PARTS: usize = 400;

@@ -3,17 +3,16 @@
 
 use std::path::PathBuf;
 
+use common::config::document::read_limited;
+use common::image::description::ImageFileExtraAttributes;
+use common::image::layout::ImageBlockLayout;
+use common::image::signature::ImageSignature;
+use common::lithos_config::ids::IdMappingConfig;
+use common::lithos_config::images::SandboxImageConfig;
+use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::sandboxes;
+use common::secrets::openssh;
 use serde_derive::{Deserialize, Serialize};
-
-use crate::config::document::read_limited;
-use crate::image::description::ImageFileExtraAttributes;
-use crate::image::layout::ImageBlockLayout;
-use crate::image::signature::ImageSignature;
-use crate::lithos_config::ids::IdMappingConfig;
-use crate::lithos_config::images::SandboxImageConfig;
-use crate::lithos_config::master::LithosDirectories;
-use crate::lithos_config::sandboxes;
-use crate::secrets::openssh;
 
 use super::image_dir;
 use super::manifest::{is_application_name, ReleaseManifestImageRef, SignedReleaseManifest};
@@ -186,8 +185,9 @@ impl SandboxImageSettings {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     /// Writes a master file that has the sandbox files in its own directory, instead of in `sandboxes/`.
     fn directories(dir: &TestTempDir) -> LithosDirectories {

@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use crate::application::process::is_process_name;
-use crate::config::document::read_limited;
-use crate::config::keys::HasConfigSchema;
-use crate::config::YamlDocument;
-use crate::lithos_config::application::SandboxApplicationConfig;
-use crate::lithos_config::host_resources::SandboxBridgeConfig;
-use crate::lithos_config::sandbox::{SandboxConfig, FINGERPRINT_EXCLUDED_KEYS};
-use crate::lithos_config::sandboxes;
-use crate::verwalter::applications::model::input::ApplicationSettings;
-use crate::verwalter::applications::model::network_settings::{validate_bridge, ApplicationSubnet};
-use crate::verwalter::applications::model::variables::NETWORK_ROLE;
-use crate::verwalter::applications::model::{published_ports, sites};
-use crate::verwalter::distribution::manifest::is_application_name;
+use common::application::process::is_process_name;
+use common::config::document::read_limited;
+use common::config::keys::HasConfigSchema;
+use common::config::YamlDocument;
+use common::lithos_config::application::SandboxApplicationConfig;
+use common::lithos_config::host_resources::SandboxBridgeConfig;
+use common::lithos_config::sandbox::{SandboxConfig, FINGERPRINT_EXCLUDED_KEYS};
+use common::lithos_config::sandboxes;
+
+use crate::application::input::ApplicationSettings;
+use crate::application::network_settings::{validate_bridge, ApplicationSubnet};
+use crate::application::variables::NETWORK_ROLE;
+use crate::application::{published_ports, sites};
+use crate::distribution::manifest::is_application_name;
 
 /// The name of the configuration directory that holds the sandbox files.
 pub const SANDBOXES_DIR: &str = "sandboxes";
@@ -168,7 +169,7 @@ fn validate(name: &str, settings: &ApplicationSettings) -> Result<(), String> {
     }
     ApplicationSubnet::parse(&settings.network)?;
     validate_bridge(&settings.bridge)?;
-    super::replica_rules::validate(settings)?;
+    crate::application::replica_rules::validate(settings)?;
     sites::validate(&settings.domains, &settings.sites)?;
     for (domain, service) in &settings.domains {
         if !service.is_empty() && !is_process_name(service) {
@@ -208,8 +209,9 @@ fn conflict(name: &str, settings: &ApplicationSettings, all: &ApplicationSetting
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     fn sandbox(number: u8, domain: &str) -> String {
         format!(

@@ -3,21 +3,19 @@
 //! Each node reads the state of its instances from the metrics that lithos publishes and reports it to the
 //! leader. The leader distributes the resulting list of problems to all nodes.
 
-pub mod lithos;
-pub mod log;
 pub mod roles;
 pub mod state;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use common::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
+use sys::time::UnixTime;
 
 use self::state::{ReportedInstanceExitCause, ReportedInstancePhase};
-use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::input::NodeApplicationReport;
+use crate::application::input::NodeApplicationReport;
 
 /// The `text` of a `ClusterProblem` for a node that the leader cannot reach. This is the wording that nodes
 /// send to each other.

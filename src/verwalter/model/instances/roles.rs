@@ -78,9 +78,10 @@ impl NodeRoleHealthFields {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::verwalter::instances::ServiceInstanceStatus;
     use serde_json::json;
+
+    use super::*;
+    use crate::instances::ServiceInstanceStatus;
 
     #[test]
     fn errors_are_counted_per_role_and_progress_counts_only_for_the_newest_schedule() {

@@ -1,13 +1,12 @@
 //! The state and last exit cause of an instance, as nodes report them at `/v1/instances`.
 //!
-//! Both values are serialized as the strings that [`crate::metrics::instance`] defines. An unknown string
+//! Both values are serialized as the strings that [`common::metrics::instance`] defines. An unknown string
 //! from a newer version of verwalter is preserved, so that it can be displayed and forwarded.
 
 use std::fmt;
 
+use common::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use serde_derive::{Deserialize, Serialize};
-
-use crate::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 
 const UNKNOWN: &str = "unknown";
 
@@ -83,8 +82,9 @@ impl fmt::Display for ReportedInstanceExitCause {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::{from_value, json};
+
+    use super::*;
 
     #[test]
     fn released_and_future_states_survive_a_round_trip() {

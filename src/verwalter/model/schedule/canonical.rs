@@ -70,8 +70,9 @@ pub fn format_float(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::Value;
+
+    use super::*;
 
     fn hash_of(json: &str) -> String {
         hash(&to_json(&serde_json::from_str::<Value>(json).unwrap()))

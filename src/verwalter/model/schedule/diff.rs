@@ -6,7 +6,7 @@ use std::fmt::Write;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::verwalter::roles;
+use crate::schedule::roles;
 
 /// The way in which a new schedule changes a role (application) on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -163,8 +163,9 @@ pub fn sanitize_for_terminal(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn reports_added_removed_and_changed_roles() {

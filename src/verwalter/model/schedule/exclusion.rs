@@ -6,8 +6,9 @@
 use std::path::Path;
 use std::rc::Rc;
 
+use sys::time::UnixTime;
+
 use super::ClusterSchedule;
-use crate::sys::time::UnixTime;
 
 /// The file in a surviving node's storage directory that holds the time of the latest exclusion.
 pub const EXCLUSION_FILE: &str = "exclusion.json";
@@ -38,9 +39,10 @@ impl ClusterSchedule {
 
 #[cfg(test)]
 mod tests {
+    use cluster::MachineId;
+
     use super::*;
-    use crate::cluster::MachineId;
-    use crate::verwalter::schedule::order::sort_newest_first;
+    use crate::schedule::order::sort_newest_first;
 
     #[test]
     fn the_survivors_schedule_outranks_a_later_timestamp() {

@@ -3,23 +3,21 @@
 //!
 //! A schedule from a peer or from disk is used only after [`ClusterSchedule::read`] has verified it.
 
-pub mod backup;
 pub mod canonical;
 pub mod diff;
-pub mod disk;
 pub mod exclusion;
 pub mod order;
-pub mod rollback;
+pub mod roles;
 pub mod rollout;
 
 use std::rc::Rc;
 
+use cluster::MachineId;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use sys::time::UnixTime;
 
 use self::order::SchedulePosition;
-use crate::cluster::MachineId;
-use crate::sys::time::UnixTime;
 
 /// The maximum size of a serialized schedule, including the JSON envelope that holds its timestamp, hash and
 /// origin.
@@ -242,7 +240,7 @@ mod tests {
 
     #[test]
     fn fuzz_corpus_round_trips_or_is_rejected() {
-        let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/schedule");
+        let dir = sys::testing::repository_root().join("fuzz/corpus/schedule");
         let mut outcome_counts = [0, 0];
         for file in std::fs::read_dir(dir).unwrap() {
             let bytes = std::fs::read(file.unwrap().path()).unwrap();

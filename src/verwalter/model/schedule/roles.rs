@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use common::config::suggest::closest;
 use serde_json::{Map, Value};
-
-use crate::config::suggest::closest;
 
 /// Returns the roles that are scheduled on `hostname` (the keys of `nodes.HOSTNAME.roles`), each with its
 /// template variables.
@@ -180,8 +179,9 @@ fn merge<'a>(sources: impl Iterator<Item = &'a Map<String, Value>>) -> Map<Strin
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn roles_for_test_node(data: &Value) -> Value {
         json!(roles_for_node(
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn missing_templates_are_reported_once_per_role() {
-        let config = crate::sys::fs::tests::TestTempDir::new();
+        let config = sys::testing::TestTempDir::new();
         let node = json!({"roles": {"shop": {}, "blog": {"template": "blog/v1"}}});
         let data = json!({"roles": {"shop": {"template": "shop/v2"}}, "nodes": {"a": node, "b": node}});
         let warnings = || Vec::from_iter(missing_templates(data.as_object().unwrap(), &config.0));

@@ -168,8 +168,9 @@ pub struct RolloutSummary {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn read(state: &Value) -> Result<Option<RoleRolloutProgress>, String> {
         RoleRolloutProgress::for_role(json!({"upgrades": {"shop": state}}).as_object().unwrap(), "shop")

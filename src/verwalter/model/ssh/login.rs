@@ -3,12 +3,11 @@
 //! A token is `EXPIRY.HEX`, like the anonymous token of [`auth`], so the web UI stores and sends both alike. `HEX`
 //! encodes a [`NamedLogin`] as JSON, followed by the cluster key's MAC.
 
+use cluster::http::HttpRequest;
+use cluster::{auth, ClusterSecretKey};
 use rustc_serialize::hex::{FromHex, ToHex};
 use serde_derive::{Deserialize, Serialize};
-
-use crate::cluster::{auth, ClusterSecretKey};
-use crate::http::HttpRequest;
-use crate::sys::time::UnixTime;
+use sys::time::UnixTime;
 
 const MAC_PURPOSE: &str = "named-login";
 
@@ -49,10 +48,10 @@ mod tests {
 
     fn parse(token: &str) -> Option<NamedLogin> {
         let request = HttpRequest {
-            method: crate::http::HttpMethod::Get,
+            method: cluster::http::HttpMethod::Get,
             path: "/v1/status".into(),
             query: String::new(),
-            headers: crate::http::headers(&[(auth::LOGIN_HEADER, token)]),
+            headers: cluster::http::headers(&[(auth::LOGIN_HEADER, token)]),
             body: Default::default(),
         };
         NamedLogin::from_request(&request, &[key()])

@@ -3,13 +3,13 @@
 //! The ssh command is a request as base64-encoded JSON, so it means nothing to a shell. The response to a logs
 //! request is one JSON message per line. A command uses the ssh session's own streams and exit code.
 
+use common::application::process::is_process_name;
+use common::secrets::base64;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
-use crate::application::process::is_process_name;
-use crate::secrets::base64;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::output_log::ApplicationLogLine;
-use crate::verwalter::distribution::manifest::is_application_name;
+use crate::application::output_log::ApplicationLogLine;
+use crate::distribution::manifest::is_application_name;
 
 const REQUEST_PREFIX: &str = "verwalter-app-v1 ";
 

@@ -8,8 +8,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::render::report::RenderedFileFingerprint;
+use sys::time::MonotonicTime;
+
+use crate::render::report::RenderedFileFingerprint;
 
 /// Interval between two checks of the rendered configuration files for external changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -143,9 +144,11 @@ fn stat_signature(path: &Path) -> io::Result<FileStatSignature> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::PermissionsExt;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn detects_changes_but_ignores_identical_rewrites() {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use common::config::document::{normalize_relative, read_limited};
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
 use super::RoleTemplateVariables;
-use crate::config::document::{normalize_relative, read_limited};
-use crate::verwalter::template::directory;
+use crate::template_engines::directory;
 
 /// Template variables that can differ each time the templates are rendered. They are excluded from the digest
 /// that decides whether to render again.

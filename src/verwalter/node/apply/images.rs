@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
+use verwalter_model::application::variables::APPLICATION_TEMPLATE;
 
 use super::records::AppliedRoleStore;
 use super::RoleTemplateVariables;
-use crate::verwalter::applications::model::variables::APPLICATION_TEMPLATE;
 
 /// The deployed container images that this node has not fully received, and the roles (applications) that
 /// wait for them.
@@ -103,9 +103,10 @@ fn follow_data(previous: &mut RoleTemplateVariables, scheduled: &RoleTemplateVar
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use serde_json::json;
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn role_keeps_previous_variables_until_image_is_complete() {

@@ -5,12 +5,13 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use sys::random;
+use sys::time::MonotonicTime;
+
 use super::queue::RoleRenderFailure;
 use super::RoleTemplateVariables;
-use crate::sys::random;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::logs::marker::DeploymentLogMarker;
-use crate::verwalter::logs::{DeploymentLogStream, DeploymentLogWriter, LogRetentionLimits};
+use crate::deployment_logs::marker::DeploymentLogMarker;
+use crate::deployment_logs::{DeploymentLogStream, DeploymentLogWriter, LogRetentionLimits};
 
 /// Delay before writing to the deployment logs is retried after an error.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);

@@ -9,10 +9,10 @@
 //!
 //! ```no_run
 //! use std::rc::Rc;
-//! use orchestration::sys::poller::{EpollEventBuffer, EpollPoller};
-//! use orchestration::sys::time::MonotonicTime;
-//! use orchestration::verwalter::apply::{ScheduleApplier, ScheduleApplierSettings};
-//! use orchestration::verwalter::schedule::ClusterSchedule;
+//! use sys::poller::{EpollEventBuffer, EpollPoller};
+//! use sys::time::MonotonicTime;
+//! use verwalter_node::apply::{ScheduleApplier, ScheduleApplierSettings};
+//! use verwalter_model::schedule::ClusterSchedule;
 //!
 //! # fn newest_schedule() -> Option<Rc<ClusterSchedule>> { None }
 //! # fn main() -> std::io::Result<()> {
@@ -72,6 +72,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use serde_json::Value;
+use sys::calendar::UtcDateTime;
+use sys::poller::{EpollInterest, EpollPoller};
+use sys::time::MonotonicTime;
+use verwalter_model::schedule::roles::roles_for_node;
+use verwalter_model::schedule::{canonical, ClusterSchedule};
 
 use self::drift::RenderedFileDriftDetector;
 use self::fingerprint::TemplateDigestCache;
@@ -82,14 +87,9 @@ use self::records::{AppliedRoleStore, RoleTemplateValuesSnapshot};
 use self::renderer::{failure_with_side_effects, RendererInvocationOptions, RendererProcess};
 use self::sources::RoleSnapshotSelector;
 use self::watch::TemplateDirWatcher;
-use super::logs::is_role_name;
-use super::render::VERSION;
-use super::roles::roles_for_node;
-use super::schedule::{canonical, ClusterSchedule};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::poller::{EpollInterest, EpollPoller};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::templates::BuiltinTemplate;
+use crate::builtin_templates::BuiltinTemplate;
+use crate::deployment_logs::is_role_name;
+use crate::render::VERSION;
 
 pub use journal::deployment_id;
 pub use queue::RoleRenderPhase as RenderState;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::RoleTemplateVariables;
-use crate::verwalter::render::ONCE_DAEMONS;
+use crate::render::ONCE_DAEMONS;
 
 /// The variables that list a role's daemons: the toolbox's name and that of `builtin/application`.
 const DAEMON_LISTS: [&str; 2] = ["daemons", "entries"];
@@ -55,8 +55,9 @@ fn runs(variables: &RoleTemplateVariables, daemon: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn object(value: Value) -> Map<String, Value> {
         value.as_object().cloned().unwrap()

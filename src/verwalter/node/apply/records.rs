@@ -10,9 +10,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::replace;
 
 use super::RoleTemplateVariables;
-use crate::sys::fs::replace;
 
 /// The last applied variables of each role, stored as `roles/ROLE.json` in the storage directory. Only the
 /// daemon's user can read the files, because variables may contain secrets.
@@ -43,7 +43,7 @@ impl AppliedRoleStore {
         for entry in fs::read_dir(&self.dir)? {
             let name = entry?.file_name().into_string().unwrap_or_default();
             let role = name.strip_suffix(".json").unwrap_or_default();
-            if crate::verwalter::logs::is_role_name(role) {
+            if crate::deployment_logs::is_role_name(role) {
                 roles.push(role.to_string());
             }
         }
@@ -206,7 +206,7 @@ impl RoleHistoryStore {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verwalter::stored_format_tests::storage_0_10;
+    use crate::stored_format_tests::storage_0_10;
 
     #[test]
     fn role_records_of_release_0_10_load() {

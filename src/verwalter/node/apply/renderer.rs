@@ -9,14 +9,15 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use sys::handover;
+use sys::pidfd;
+use sys::process::{kill, kill_group, name_of_signal};
+use sys::time::MonotonicTime;
+
 use super::queue::RoleRenderFailure;
 use super::ScheduleApplierSettings;
-use crate::sys::handover;
-use crate::sys::pidfd;
-use crate::sys::process::{kill, kill_group, name_of_signal};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::render::exit;
-use crate::verwalter::render::report::RenderedFileFingerprint;
+use crate::render::exit;
+use crate::render::report::RenderedFileFingerprint;
 
 /// The program name of the renderer.
 const RENDERER_NAME: &str = "verwalter_render";

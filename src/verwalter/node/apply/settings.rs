@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster::MachineId;
+
 use super::queue::RenderQueueLimits;
 use super::renderer::RendererLaunchMethod;
-use crate::cluster::MachineId;
-use crate::verwalter::logs::LogRetentionLimits;
+use crate::deployment_logs::LogRetentionLimits;
 
 /// The directories, node name and limits that are used to apply schedules.
 #[derive(Debug, Clone)]

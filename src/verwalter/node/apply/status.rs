@@ -1,11 +1,11 @@
 //! The status of this node's roles, as reported to the operator.
 
+use cluster::ClockReading;
 use serde_derive::Serialize;
+use sys::time::{MonotonicTime, UnixTime};
 
 use super::queue::{RoleRenderPhase, RoleRenderQueueRecord};
 use super::ScheduleApplier;
-use crate::cluster::ClockReading;
-use crate::sys::time::{MonotonicTime, UnixTime};
 
 /// The status of one role on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
+use sys::poller::EpollEventBuffer;
+use sys::testing::TestTempDir;
+use sys::time::UnixTime;
 
 use super::*;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::poller::EpollEventBuffer;
-use crate::sys::time::UnixTime;
 
 const FAKE_RENDERER: &str = r#"#!/bin/sh
 cd "${0%/*}"
@@ -339,7 +339,7 @@ fn reports_drift_and_corrects_it_where_configured() {
     for (role, corrects) in [("web", false), ("db", true)] {
         let path = m.temp.0.join(format!("target.{role}"));
         fs::write(&path, "written").unwrap();
-        let mut written = super::super::render::report::RenderedFileFingerprint::new(&path)
+        let mut written = crate::render::report::RenderedFileFingerprint::new(&path)
             .read_current_state()
             .unwrap();
         written.correct_drift = corrects;

@@ -6,11 +6,12 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::config::document::normalize_relative;
-use crate::sys::inotify::InotifyWatcher;
-use crate::sys::poller::{EpollInterest, EpollPoller};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::template::directory;
+use common::config::document::normalize_relative;
+use sys::inotify::InotifyWatcher;
+use sys::poller::{EpollInterest, EpollPoller};
+use sys::time::MonotonicTime;
+
+use crate::template_engines::directory;
 
 /// Time without further template changes after which the templates are rescanned. The delay is needed because
 /// an update writes its files one after another.
@@ -111,8 +112,9 @@ fn is_absent(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn unreadable_directory_is_an_error_but_missing_one_is_not() {

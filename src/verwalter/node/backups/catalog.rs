@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::lithos_config::ids::IdMappingConfig;
 use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
 
 use super::child::{time_limit, ProgressCheck, WatchedChild};
 use super::repository::{is_missing_repository, ResticRepository, QUERY_TIMEOUT};
-use crate::lithos_config::ids::IdMappingConfig;
-use crate::sys::time::UnixTime;
 
 pub const SCHEDULED: &str = "scheduled";
 pub const MANUAL: &str = "manual";

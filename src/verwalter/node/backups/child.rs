@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::sys::{poll, process};
+use sys::{poll, process};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// restic needs this time after SIGINT to remove its lock.
@@ -29,7 +29,7 @@ pub fn time_limit(timeout: Duration) -> impl FnMut() -> Result<(), String> {
         }
         Err(format!(
             "no result after {}",
-            crate::cli::units::duration(timeout)
+            common::cli::units::duration(timeout)
         ))
     }
 }

@@ -3,9 +3,10 @@
 use std::fs::File;
 use std::path::PathBuf;
 
+use sys::fs::{lock, lock_waiting, FileLock};
+
 use super::state::runtime_file;
-use crate::sys::fs::{lock, lock_waiting, FileLock};
-use crate::verwalter::applications::node::data_directory::io_error;
+use crate::host::data_directory::io_error;
 
 pub struct BackupLock {
     held: FileLock,
@@ -19,7 +20,7 @@ impl BackupLock {
         let [path, waiters] = paths(application)?;
         let _waiting = lock(&waiters, false, true);
         let held = lock_waiting(&path, || {
-            crate::report!("waiting for the previous backup of {application}")
+            common::report!("waiting for the previous backup of {application}")
         });
         Ok(BackupLock {
             held: held.map_err(io_error("lock", &path))?,

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use sys::time::UnixTime;
+
 use super::catalog::BackupCatalog;
 use super::child::{time_limit, ProgressCheck};
 use super::repository::{is_locked, ResticRepository};
@@ -9,7 +11,6 @@ use super::retention;
 use super::run::{BackupRun, TRANSFER_TIMEOUT};
 use super::settings::OFF_SITE;
 use super::state::has_elapsed;
-use crate::sys::time::UnixTime;
 
 /// This is shorter than an hour, so that every hourly backup is followed by pruning.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(50 * 60);
@@ -180,7 +181,7 @@ impl BackupRun {
         });
         match (self.state.destinations.get_mut(name), error) {
             (Some(state), error) => state.prune_error = error,
-            (None, Some(error)) => crate::report!("warning: {error}"),
+            (None, Some(error)) => common::report!("warning: {error}"),
             (None, None) => {}
         }
         Ok(())

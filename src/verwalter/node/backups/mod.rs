@@ -1,14 +1,14 @@
 //! Backups of the applications' volumes, which restic stores on other nodes and off-site.
 
 pub mod catalog;
-pub mod child;
-pub mod lock;
+pub(crate) mod child;
+pub(crate) mod lock;
 mod maintenance;
-pub mod monitor;
+pub(crate) mod monitor;
 pub mod repository;
 mod retention;
-pub mod run;
+pub(crate) mod run;
 pub mod settings;
-pub mod state;
+pub(crate) mod state;
 mod upload;
 pub mod worker;

@@ -5,15 +5,16 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use cluster::{ClockReading, MachineId};
+use sys::time::MonotonicTime;
+use verwalter_model::application::data::{DataReport, DataStatus};
+use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::schedule::ClusterSchedule;
+
 use super::settings::{BackupSettings, OFF_SITE};
 use super::state::BackupState;
 use super::worker::{WorkerTask, PROCESS_NAME};
-use crate::cluster::{ClockReading, MachineId};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::model::data::{DataReport, DataStatus};
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::applications::node::data_directory::{self, DataDirectory, SUPERSEDED};
-use crate::verwalter::schedule::ClusterSchedule;
+use crate::host::data_directory::{self, DataDirectory, SUPERSEDED};
 
 /// One slow destination must not stop the backups of all applications. A release's snapshot does not count.
 const MAX_ROUTINE_WORKERS: usize = 2;

@@ -10,7 +10,7 @@ use super::settings::{
     ssh_options, BackupSettings, OffSiteLocation, OFF_SITE, OFF_SITE_KEY_FILE, PASSWORD_FILE,
     REPOSITORIES_DIR, STORAGE_DIR, STORAGE_USER,
 };
-use crate::verwalter::applications::node::programs::SYSTEM_PATH;
+use crate::host::programs::SYSTEM_PATH;
 
 /// The limit for a command that transfers no file contents. restic itself retries for up to 15 minutes.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(60);

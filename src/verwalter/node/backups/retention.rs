@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use common::lithos_config::backup::BackupRetentionConfig;
+use sys::time::UnixTime;
+
 use super::catalog::{VolumeBackup, BEFORE_JOB, MANUAL};
-use crate::lithos_config::backup::BackupRetentionConfig;
-use crate::sys::time::UnixTime;
 
 const HOUR_SECS: u64 = 3600;
 const DAY_SECS: u64 = 24 * HOUR_SECS;
@@ -64,8 +65,9 @@ pub fn kept<'a>(
 
 #[cfg(test)]
 mod tests {
+    use common::lithos_config::backup::BackupConfig;
+
     use super::*;
-    use crate::lithos_config::backup::BackupConfig;
 
     #[test]
     fn the_backups_of_a_superseded_node_take_no_slots() {

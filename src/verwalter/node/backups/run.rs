@@ -3,21 +3,21 @@
 use std::process::Command;
 use std::time::Duration;
 
+use common::cli::units;
+use common::daemon::executable;
 use serde_derive::Deserialize;
+use sys::fs::space;
+use sys::time::UnixTime;
+use sys::{inheritance, random};
+use verwalter_model::application::data::{DataOutcome, DataStatus};
+use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::catalog::{VolumeBackup, BEFORE_JOB, MANUAL, SCHEDULED};
 use super::child::{self, ProgressCheck, WatchedChild};
 use super::lock::BackupLock;
 use super::settings::BackupSettings;
 use super::state::BackupState;
-use crate::cli::units;
-use crate::daemon::executable;
-use crate::sys::fs::space;
-use crate::sys::time::UnixTime;
-use crate::sys::{inheritance, random};
-use crate::verwalter::applications::model::data::{DataOutcome, DataStatus};
-use crate::verwalter::applications::node::data_directory::{self, io_error, DataDirectory};
-use crate::verwalter::distribution::accept::DiskSpaceReserve;
+use crate::host::data_directory::{self, io_error, DataDirectory};
 
 const LITHOS_EXIT_PAUSE_EXCEEDED: i32 = 10;
 /// A release or a person waits for these attempts. Each one has less to copy than the one before.
@@ -105,13 +105,13 @@ impl BackupRun {
         self.save();
         if let Some(backup) = &self.state.snapshot {
             let names = self.state.outdated_destinations().join(", ");
-            crate::report!("storing {} on {names}", units::size(backup.bytes));
+            common::report!("storing {} on {names}", units::size(backup.bytes));
         }
         self.upload(check);
         check()?;
         self.count_failure();
         if with_check {
-            crate::report!("checking the repositories");
+            common::report!("checking the repositories");
             self.maintain(true, check)?;
         }
         self.result()
@@ -140,7 +140,7 @@ impl BackupRun {
     /// On a full disk, the copy of the state in memory still reaches the daemon.
     pub(super) fn save(&self) {
         if let Err(reason) = self.state.save(&self.directory) {
-            crate::report!("warning: {reason}");
+            common::report!("warning: {reason}");
         }
     }
 

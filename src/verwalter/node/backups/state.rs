@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::replace;
+use sys::time::UnixTime;
+use verwalter_model::application::data::{DataOutcome, DataReport, DataStatus};
 
 use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB};
 use super::settings::BackupSettings;
-use crate::sys::fs::replace;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::{DataOutcome, DataReport, DataStatus};
-use crate::verwalter::applications::node::data_directory::{io_error, DataDirectory};
+use crate::host::data_directory::{io_error, DataDirectory};
 
 /// This directory is in memory, so that a full disk can be reported.
 const RUNTIME_DIR: &str = "/run/verwalter-backup";

@@ -3,14 +3,15 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
+use common::cli::units;
+use sys::fs::{for_each_entry, FileKind};
+use sys::path::ConfinedRootDir;
+
 use super::catalog::{BackupCatalog, VolumeBackup, MANUAL, SCHEDULED};
 use super::child::{time_limit, ProgressCheck};
 use super::repository::ResticRepository;
 use super::run::{BackupRun, TRANSFER_TIMEOUT};
 use super::settings::OFF_SITE;
-use crate::cli::units;
-use crate::sys::fs::{for_each_entry, FileKind};
-use crate::sys::path::ConfinedRootDir;
 
 const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -119,7 +120,7 @@ impl BackupRun {
             .flat_map(|stored| stored.copies.values())
         {
             if let Err(reason) = repository.query(&["forget", id]) {
-                crate::report!(
+                common::report!(
                     "warning: cannot remove the incomplete backup {} from {}: {reason}",
                     backup.id,
                     repository.destination

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::{lock, remove_tree, FileLock};
+use sys::time::UnixTime;
+use verwalter_model::application::data::DataStatus;
+use verwalter_model::distribution::accept::DiskSpaceReserve;
 
 use super::lock::BackupLock;
 use super::run::{remove_snapshot, BackupRun};
 use super::state::runtime_file;
-use crate::sys::fs::{lock, remove_tree, FileLock};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::DataStatus;
-use crate::verwalter::applications::node::data_directory::{io_error, DataDirectory};
-use crate::verwalter::distribution::accept::DiskSpaceReserve;
+use crate::host::data_directory::{io_error, DataDirectory};
 
 /// The arguments are the application and a [`WorkerTask`] as JSON.
 pub const PROCESS_NAME: &str = "verwalter-backup";
@@ -39,7 +39,7 @@ pub fn main(reserve: DiskSpaceReserve) -> i32 {
     let result = run(&application, &task, reserve);
     i32::from(
         result
-            .map_err(|reason| crate::report!("backup of {application}: {reason}"))
+            .map_err(|reason| common::report!("backup of {application}: {reason}"))
             .is_err(),
     )
 }
@@ -77,7 +77,7 @@ pub fn lock_versions(application: &str) -> Result<FileLock, String> {
         if let Some(held) = lock(&path, true, false).map_err(io_error("lock", &path))? {
             return Ok(held);
         } else if second == 0 {
-            crate::report!("waiting for another restore or move of {application}");
+            common::report!("waiting for another restore or move of {application}");
         }
         std::thread::sleep(Duration::from_secs(1));
     }

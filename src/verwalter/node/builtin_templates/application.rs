@@ -5,21 +5,21 @@ use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
+use common::application::process::is_process_name;
+use common::daemon::executable;
+use common::lithos_config::host_resources::SandboxHostPaths;
+use common::lithos_config::master::LithosDirectories;
 use serde_json::{json, Value};
-
-use super::topology::SavedNetworkState;
-use super::{failed, refused, BuiltinRenderSteps};
-use crate::application::process::is_process_name;
-use crate::daemon::executable;
-use crate::lithos_config::host_resources::SandboxHostPaths;
-use crate::lithos_config::master::LithosDirectories;
-use crate::verwalter::applications::model::data::DataAssignment;
-use crate::verwalter::applications::model::variable_sets::VariableField;
-use crate::verwalter::applications::model::variables::{
+use verwalter_model::application::data::DataAssignment;
+use verwalter_model::application::variable_sets::VariableField;
+use verwalter_model::application::variables::{
     ApplicationRoleVariables, ScheduledProcessEntry, ScheduledProcessKind, NETWORK_ROLE,
 };
-use crate::verwalter::applications::node::data_directory::DataDirectory;
-use crate::verwalter::render::RoleRenderError;
+
+use crate::host::data_directory::DataDirectory;
+use crate::network::topology::SavedNetworkState;
+use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
+use crate::render::RoleRenderError;
 
 /// The time between an instance's removal from the load balancer and its SIGTERM.
 const DRAIN_TIMEOUT_SECS: u32 = 2;

@@ -5,18 +5,20 @@
 
 use std::path::Path;
 
-use super::interfaces::FALLBACK_METRIC;
+use sys::netlink::NetlinkSocket;
+use verwalter_model::remote::source_address;
+
 use super::network::run_ip;
-use super::ruleset::CLUSTER_PORTS;
-use super::topology::NetworkTopology;
-use super::{interfaces, BuiltinRenderSteps};
-use crate::sys::netlink::NetlinkSocket;
-use crate::verwalter::applications::node::programs::{IP, NFT};
-use crate::verwalter::applications::node::wireguard_key;
-use crate::verwalter::mesh::links::SavedEndpoints;
-use crate::verwalter::mesh::wireguard::{self, TunnelPeer, TunnelPeers, INTERFACE, MTU};
-use crate::verwalter::mesh::{has_address, LocalMesh, MeshMember};
-use crate::verwalter::remote::source_address;
+use crate::host::programs::{IP, NFT};
+use crate::host::wireguard_key;
+use crate::mesh::links::SavedEndpoints;
+use crate::mesh::wireguard::{self, TunnelPeer, TunnelPeers, INTERFACE, MTU};
+use crate::mesh::{has_address, LocalMesh, MeshMember};
+use crate::network::interfaces;
+use crate::network::interfaces::FALLBACK_METRIC;
+use crate::network::ruleset::CLUSTER_PORTS;
+use crate::network::topology::NetworkTopology;
+use crate::render::builtin_steps::BuiltinRenderSteps;
 
 const TABLE_NAME: &str = "verwalter-mesh";
 const DROPPED_COUNTER: &str = "dropped";

@@ -4,18 +4,22 @@ use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
-use super::ruleset::{self, HostFirewallFacts};
-use super::topology::{NetworkTopology, SavedNetworkState};
-use super::{caddy, failed, host_checks, interfaces, mesh, port_forwarding, refused, BuiltinRenderSteps};
-use crate::cluster::WallAndMonotonicClock;
-use crate::sys::fs::{lock_waiting, FileLock};
-use crate::verwalter::applications::node::programs::{CADDY, IP, NFT, WG};
-use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
-use crate::verwalter::instances::InstancesByRole;
-use crate::verwalter::mesh::{LocalMesh, MeshStage, SignedMemberList};
-use crate::verwalter::render::RoleRenderError;
+use cluster::WallAndMonotonicClock;
+use sys::fs::{lock_waiting, FileLock};
+use verwalter_model::instances::InstancesByRole;
 
-pub const FORWARDING_SYSCTL: &str = "/proc/sys/net/ipv4/ip_forward";
+use super::mesh;
+use crate::host::instances::LithosInstanceStatusReader;
+use crate::host::programs::{CADDY, IP, NFT, WG};
+use crate::mesh::{LocalMesh, MeshStage, SignedMemberList};
+use crate::network::host_checks::FORWARDING_SYSCTL;
+use crate::network::ruleset::{self, HostFirewallFacts};
+use crate::network::topology::{NetworkTopology, SavedNetworkState};
+use crate::network::{host_checks, interfaces, port_forwarding};
+use crate::proxy::caddy;
+use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
+use crate::render::RoleRenderError;
+
 /// Exists if verwalter has enabled IP forwarding since the boot. systemd deletes /run/verwalter whenever the
 /// daemon stops, so the file is outside that directory.
 const FORWARDING_MARKER: &str = "/run/verwalter-forwarding";

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use common::config::keys::HasConfigSchema;
+use common::config::YamlDocument;
 use serde_json::{from_value, json, Value};
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
-use super::caddy::{self, CaddyfileOrigin};
-use super::load_balancer;
-use super::ruleset::{self, HostFirewallFacts};
-use super::topology::{NetworkTopology, SavedNetworkState};
-use super::{application, interfaces, BuiltinTemplate};
-use crate::config::keys::HasConfigSchema;
-use crate::config::YamlDocument;
-use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
+use super::{application, BuiltinTemplate};
+use crate::network::interfaces;
+use crate::network::load_balancer;
+use crate::network::ruleset::{self, HostFirewallFacts};
+use crate::network::topology::{NetworkTopology, SavedNetworkState};
+use crate::proxy::caddy::{self, CaddyfileOrigin};
 
 const HOSTILE_TEXTS: [&str; 10] = [
     "a\"b", "a'b", "a{b}", "{$HOME}", "a\nb", "$(id)", "a b", "a;b", "a#b", "a\\",
@@ -305,7 +306,7 @@ fn a_reinstalled_node_ignores_the_role_of_its_predecessor() {
 
 #[test]
 fn the_check_of_caddy_makes_no_connection_and_detects_a_leftover_socket() {
-    let dir = crate::sys::fs::tests::TestTempDir::new();
+    let dir = sys::testing::TestTempDir::new();
     let path = dir.0.join("admin.sock");
     let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
     listener.set_nonblocking(true).unwrap();

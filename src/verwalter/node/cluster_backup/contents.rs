@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use common::config::keys::HasConfigSchema;
+use common::image::layout::block_digest;
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
+use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::application::variable_sets;
+use verwalter_model::distribution::accept::DeployAcceptanceConfig;
+use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
+use verwalter_model::distribution::release_rules::decode_processes;
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
+use verwalter_model::secrets_key::PRIVATE_KEY_FILE;
 
-use crate::config::keys::HasConfigSchema;
-use crate::image::layout::block_digest;
-use crate::verwalter::applications::admission::release_rules::decode_processes;
-use crate::verwalter::applications::backups::settings::{PASSWORD_FILE, SETTINGS_FILE};
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::applications::model::variable_sets;
-use crate::verwalter::applications::templates::console_site::DOMAIN_FILE;
-use crate::verwalter::applications::templates::CADDY_OPTIONS_DIR;
-use crate::verwalter::ctl::setup::ACCEPT_FILE;
-use crate::verwalter::distribution::accept::DeployAcceptanceConfig;
-use crate::verwalter::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
-use crate::verwalter::distribution::sandbox::SandboxImageSettings;
-use crate::verwalter::provision::read_optional;
-use crate::verwalter::schedule::rollout::RoleRolloutProgress;
-use crate::verwalter::secrets_key::PRIVATE_KEY_FILE;
+use crate::backups::settings::{PASSWORD_FILE, SETTINGS_FILE};
+use crate::host::daemon_dirs::ACCEPT_FILE;
+use crate::host::files::read_optional;
+use crate::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
+use crate::proxy::console_site::DOMAIN_FILE;
 
 pub(super) const CONTENTS_FILE: &str = "/var/lib/verwalter/cluster-backup/contents.json";
 pub(super) const CONTENTS_FORMAT: u32 = 1;
@@ -105,7 +105,7 @@ impl ClusterBackupContents {
         storage: &Path,
     ) -> Result<ClusterBackupContents, String> {
         let accept: DeployAcceptanceConfig =
-            crate::config::load(Path::new(ACCEPT_FILE), &DeployAcceptanceConfig::KIND)
+            common::config::load(Path::new(ACCEPT_FILE), &DeployAcceptanceConfig::KIND)
                 .map_err(|problems| problems.first_line())?;
         let mut releases = BTreeMap::new();
         for (name, versions) in running_versions(schedule) {
@@ -200,8 +200,9 @@ fn keep_service(
 
 #[cfg(test)]
 mod tests {
+    use verwalter_model::testing::application_manifest;
+
     use super::*;
-    use crate::verwalter::applications::admission::release_rules::tests::application_manifest;
 
     #[test]
     fn a_kept_data_store_is_saved_with_its_newer_image() {

@@ -1,23 +1,21 @@
 //! The node's side of the backup settings, and the off-site backup from which a lost cluster is rebuilt.
 //!
-//! `applications::backups` backs up the volumes, and `provision::rebuild` has the workstation's side.
+//! `backups` backs up the volumes, and `provision::rebuild` has the workstation's side.
 //!
 //! | Module | Purpose |
 //! |---|---|
-//! | `command` | `verwalter cluster-backup`, through which `setup` and the daemon run everything else |
 //! | `node_files` | the keys and settings in /etc/verwalter-backup |
 //! | `storage` | tests off-site storage, and gives the owner key access to it |
 //! | `contents` | selects the files and releases of a backup |
 //! | `save`, `timer` | write, prune and check the repository, and decide when |
 //! | `restore` | downloads a backup to the first node of a new cluster |
 
-pub mod command;
 pub mod contents;
 pub mod node_files;
 pub mod restore;
-mod save;
+pub mod save;
 pub mod storage;
-pub mod timer;
+pub(crate) mod timer;
 
 /// The name of an application cannot start with an underscore.
 const REPOSITORY_NAME: &str = "_cluster";

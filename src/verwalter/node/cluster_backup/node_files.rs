@@ -6,11 +6,11 @@ use std::path::Path;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::verwalter::applications::backups::settings::{
+use crate::backups::settings::{
     BackupSettings, OffSiteStorage, KNOWN_HOSTS_FILE, OFF_SITE, OFF_SITE_KEY_FILE, PASSWORD_FILE,
     SETTINGS_FILE,
 };
-use crate::verwalter::provision::{read_optional, remove_path, write_file};
+use crate::host::files::{read_optional, remove_path, write_file};
 
 pub const AUTHORIZED_KEYS_FILE: &str = "/etc/verwalter-backup/authorized_keys";
 /// Keeps `verwalter setup` from enabling backups by default.

@@ -4,15 +4,16 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
+use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
+
 use super::contents::{index_dir, ClusterBackupContents, CONTENTS_FILE, CONTENTS_FORMAT};
 use super::save::TRANSFER_TIMEOUT;
 use super::storage::{is_wrong_password, newest_snapshot, RepositoryPassword, StagedStorage, StorageRequest};
-use crate::verwalter::applications::backups::child::{self, time_limit};
-use crate::verwalter::applications::backups::repository::is_missing_repository;
-use crate::verwalter::applications::backups::settings::PASSWORD_FILE;
-use crate::verwalter::distribution::sandbox::SandboxImageSettings;
-use crate::verwalter::provision::{read_optional, remove_path, write_file};
-use crate::verwalter::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
+use crate::backups::child::{self, time_limit};
+use crate::backups::repository::is_missing_repository;
+use crate::backups::settings::PASSWORD_FILE;
+use crate::host::files::{read_optional, remove_path, write_file};
 
 /// Has the downloaded `files`, their `contents.json`, and an empty file in `done` for each finished step.
 pub const REBUILD_DIR: &str = "/var/lib/verwalter/rebuild";
@@ -57,7 +58,7 @@ fn run(command: &mut Command) -> Result<(), String> {
 }
 
 /// Downloads the newest backup and installs its keys. Returns the time of the backup.
-pub(super) fn download(mut request: StorageRequest) -> Result<String, String> {
+pub fn download(mut request: StorageRequest) -> Result<String, String> {
     let storage = StagedStorage::new(&request)?;
     let snapshot = match storage.query(RepositoryPassword::Owner, &["--no-lock", "snapshots", "--json"]) {
         Ok(listing) => newest_snapshot(&listing)?,
@@ -118,7 +119,7 @@ fn without_fraction(time: &str) -> String {
 }
 
 /// Puts the images of `application` into this node's image store, from which the other nodes fetch them.
-pub(super) fn install_images(application: &str, storage: &Path) -> Result<(), String> {
+pub fn install_images(application: &str, storage: &Path) -> Result<(), String> {
     let contents = read_contents()?;
     let release = contents
         .releases

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Value};
+use sys::fs::lock_waiting;
+use sys::time::UnixTime;
 
 use super::contents::{fingerprint, ClusterBackupContents, CONTENTS_FILE};
 use super::storage::newest_snapshot;
 use super::REPOSITORY_NAME;
-use crate::sys::fs::lock_waiting;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::backups::child::{time_limit, WatchedChild};
-use crate::verwalter::applications::backups::repository::{ResticRepository, QUERY_TIMEOUT};
-use crate::verwalter::applications::backups::settings::{BackupSettings, OffSiteLocation};
-use crate::verwalter::distribution::store::load_state;
-use crate::verwalter::provision::write_file;
-use crate::verwalter::schedule::disk;
+use crate::backups::child::{time_limit, WatchedChild};
+use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
+use crate::backups::settings::{BackupSettings, OffSiteLocation};
+use crate::distribution::store::load_state;
+use crate::host::files::write_file;
+use crate::schedule_store::disk;
 
 const RECORD_FILE: &str = "/var/lib/verwalter/cluster-backup/record.json";
 const LOCK_FILE: &str = "/run/verwalter-cluster-backup.lock";
@@ -67,7 +67,7 @@ pub(super) fn writable_location() -> Result<Option<OffSiteLocation>, String> {
 }
 
 /// A forced run always saves a backup, and leaves the daily maintenance to the daemon.
-pub(super) fn run(storage: &Path, is_forced: bool) -> Result<(), String> {
+pub fn run(storage: &Path, is_forced: bool) -> Result<(), String> {
     let _lock =
         lock_waiting(Path::new(LOCK_FILE), || ()).map_err(|e| format!("cannot lock {LOCK_FILE}: {e}"))?;
     let schedule = disk::load(storage)?

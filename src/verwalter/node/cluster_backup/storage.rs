@@ -3,21 +3,19 @@
 use std::path::Path;
 use std::process::Command;
 
+use common::secrets::Ed25519PrivateKey;
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256, Sha512};
+use sys::fs::LockedTempDir;
 
 use super::node_files::ClusterBackupSetup;
 use super::REPOSITORY_NAME;
-use crate::secrets::Ed25519PrivateKey;
-use crate::sys::fs::LockedTempDir;
-use crate::verwalter::applications::backups::child::{self, time_limit};
-use crate::verwalter::applications::backups::repository::{
-    is_missing_repository, ResticRepository, QUERY_TIMEOUT,
-};
-use crate::verwalter::applications::backups::settings::SETTINGS_DIR;
-use crate::verwalter::provision::write_file;
+use crate::backups::child::{self, time_limit};
+use crate::backups::repository::{is_missing_repository, ResticRepository, QUERY_TIMEOUT};
+use crate::backups::settings::SETTINGS_DIR;
+use crate::host::files::write_file;
 
 const SIGNATURE_NAMESPACE: &[u8] = b"verwalter-backup";
 
@@ -129,7 +127,7 @@ pub(super) fn newest_snapshot(listing: &str) -> Result<Option<Value>, String> {
 
 /// Checks that this node can write to the storage. With an owner password, it also creates the repository, whose
 /// password marks the storage as this cluster's.
-pub(super) fn test(request: &StorageRequest) -> Result<(), String> {
+pub fn test(request: &StorageRequest) -> Result<(), String> {
     use RepositoryPassword::{Cluster, Owner};
     let storage = StagedStorage::new(request)?;
     let explain = |reason| format!("{reason}; check the URL, the credentials and their permission to write");

@@ -6,12 +6,12 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use serde_json::{Map, Value};
+use sys::time::MonotonicTime;
 
 use super::contents::fingerprint;
 use super::save::{writable_location, ClusterBackupRecord};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::backups::settings::BackupSettings;
-use crate::verwalter::mesh::own_command;
+use crate::backups::settings::BackupSettings;
+use crate::mesh::own_command;
 
 /// The event loop runs about this often anyway, so the timer has no deadline of its own.
 const POLL_INTERVAL: Duration = Duration::from_secs(4);

@@ -1,15 +1,16 @@
 //! The daemon's event loop, which waits for events and advances each component in a fixed order.
 
+use cluster::ClockReading;
+use common::daemon::service_manager;
+use sys::poller::EpollEventBuffer;
+use sys::time::MonotonicTime;
+
 use super::api::{self, graphql};
 use super::outgoing_requests::OutgoingRequestKind;
 use super::{
     VerwalterDaemon, APPLY_TOKEN, DISTRIBUTION_TOKEN, INSTANCE_EVENTS_TOKEN, PACKETS_TOKEN, SCHEDULER_TOKEN,
     SIGNALS_TOKEN, TIMER_SLACK,
 };
-use crate::cluster::ClockReading;
-use crate::daemon::service_manager;
-use crate::sys::poller::EpollEventBuffer;
-use crate::sys::time::MonotonicTime;
 
 impl VerwalterDaemon {
     /// Runs the event loop until SIGTERM, SIGINT or a system error. The error message is meant for the user.

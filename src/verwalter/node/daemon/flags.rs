@@ -4,14 +4,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
-use crate::cluster::subnet::parse_mesh_option;
-use crate::cluster::{read_access, ClusterKeyring, MachineId, MACHINE_ID};
-use crate::http::page::parse_path_prefix;
-use crate::sys::hostnames;
-use crate::verwalter::election::MAX_NAME_BYTES;
-use crate::verwalter::facts::MAX_ZONE_BYTES;
-use crate::verwalter::instances::lithos::DEFAULT_METRICS_PREFIX;
+use cluster::http::page::parse_path_prefix;
+use cluster::subnet::parse_mesh_option;
+use cluster::{read_access, ClusterKeyring, MachineId, MACHINE_ID};
+use common::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
+use sys::hostnames;
+use verwalter_decisions::election::MAX_NAME_BYTES;
+use verwalter_model::facts::MAX_ZONE_BYTES;
+
+use crate::host::instances::DEFAULT_METRICS_PREFIX;
 
 /// Identifies a command-line flag of the `verwalter` daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

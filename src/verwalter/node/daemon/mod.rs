@@ -8,24 +8,34 @@
 //! | `deployment` | applies the confirmed schedule on this node and supervises image distribution |
 //! | `health` | instance health, daemon errors, the cluster event log and the daemon's own metrics |
 //! | `api` | the HTTP and GraphQL APIs, and access control |
-//! | `page` | the pages and scripts of the built-in web UI |
+//! | `web_ui` | the pages and scripts of the built-in web UI |
 //! | `outgoing_requests` | outgoing HTTP requests and their responses |
 //! | `flags`, `stderr_log` | the command line and logging |
 
-pub mod api;
-pub mod deployment;
+mod api;
+mod deployment;
 mod event_loop;
 pub mod flags;
-pub mod health;
+mod health;
 mod membership;
 mod outgoing_requests;
-mod page;
 mod scheduling;
 mod stderr_log;
+mod web_ui;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
+
+use cluster::graphql::GraphqlSubscriptions;
+use cluster::http::{HttpClient, HttpLimits, HttpRequestId, HttpServer};
+use cluster::{AuthChallengeIssuer, ClockReading, WallAndMonotonicClock};
+use common::cli::output::print_stderr;
+use common::daemon::signals::SignalPipe;
+use common::daemon::usage::CpuMemoryIoMonitor;
+use sys::monotonic;
+use sys::poller::{EpollInterest, EpollPoller};
+use sys::time::{MonotonicTime, UnixTime};
 
 use self::api::graphql;
 use self::deployment::active_schedule::ActiveScheduleManager;
@@ -41,21 +51,12 @@ use self::membership::network::ClusterProtocolDriver;
 use self::outgoing_requests::OutgoingRequestKind;
 use self::scheduling::metrics::SchedulerInputMetrics;
 use self::scheduling::SchedulerDriver;
-use super::mesh;
-use super::provision::cluster_backup::timer::ClusterBackupTimer;
-use super::schedule::disk;
-use super::scheduler::standalone;
-use crate::cli::output::print_stderr;
-use crate::cluster::{AuthChallengeIssuer, ClockReading, WallAndMonotonicClock};
-use crate::daemon::signals::SignalPipe;
-use crate::daemon::usage::CpuMemoryIoMonitor;
-use crate::graphql::GraphqlSubscriptions;
-use crate::http::{HttpClient, HttpLimits, HttpRequestId, HttpServer};
-use crate::sys::monotonic;
-use crate::sys::poller::{EpollInterest, EpollPoller};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::probes::RequestPathMonitor;
-use crate::verwalter::applications::templates::service_backends::ServiceBackendUpdater;
+use crate::cluster_backup::timer::ClusterBackupTimer;
+use crate::mesh;
+use crate::network::service_backends::ServiceBackendUpdater;
+use crate::probes::RequestPathMonitor;
+use crate::schedule_store::disk;
+use crate::scheduler::standalone;
 
 const PACKETS_TOKEN: u64 = 1;
 const SIGNALS_TOKEN: u64 = 2;
@@ -117,7 +118,7 @@ pub struct VerwalterDaemon {
 /// Entry point of the image distribution process. Returns the exit code.
 pub fn distribution_main() -> i32 {
     stderr_log::init();
-    crate::verwalter::distribution::process::main()
+    crate::distribution::process::main()
 }
 
 /// Entry point of the `verwalter` daemon. Returns the exit code.

@@ -4,17 +4,17 @@ use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use cluster::http::{
+    self, HttpConnectionId, HttpMethod, HttpRequestId, HttpResponse, OutgoingHttpRequest,
+    ReceivedHttpResponse,
+};
+use cluster::{api_client, auth, ClockReading, MachineId};
 use flate2::read::GzDecoder;
+use verwalter_model::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
 use super::api::{forward, too_many_requests};
 use super::membership::peers;
 use super::{VerwalterDaemon, FAST_PEER_POLL_INTERVAL, PEER_POLL_INTERVAL, TIMER_SLACK};
-use crate::cluster::{api_client, auth, ClockReading, MachineId};
-use crate::http::{
-    self, HttpConnectionId, HttpMethod, HttpRequestId, HttpResponse, OutgoingHttpRequest,
-    ReceivedHttpResponse,
-};
-use crate::verwalter::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
 /// Maximum number of client requests that are being relayed to other servers at one time.
 const MAX_RELAYED_REQUESTS: usize = 200;

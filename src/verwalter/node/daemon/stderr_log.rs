@@ -1,12 +1,11 @@
 //! The daemon's logger. It writes lines such as `2031-04-05T06:07:08Z WARN:module: text` to standard error,
 //! at the level that `RUST_LOG` selects.
 
+use common::cli::output::print_stderr;
+use common::daemon::journal::{is_stderr_journald, journald_prefix};
 use log::{LevelFilter, Log, Metadata, Record};
-
-use crate::cli::output::print_stderr;
-use crate::daemon::journal::{is_stderr_journald, journald_prefix};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::error_hint::with_os_error_hint;
+use sys::calendar::UtcDateTime;
+use sys::error_hint::with_os_error_hint;
 
 struct VerwalterStderrLogger;
 

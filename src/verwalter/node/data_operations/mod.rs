@@ -8,20 +8,23 @@
 //! | `restore` | lists and unpacks backups |
 //! | `transfer`, `receiver` | the two ends of a move |
 
-pub mod receiver;
+pub(crate) mod receiver;
 mod restore;
-pub mod session;
+pub(crate) mod session;
 mod staging;
 mod switch;
 mod transfer;
 
 use std::time::Duration;
 
-use self::session::{print_line, DataSession};
+use common::cli::output::print_line;
+
+use self::session::DataSession;
 pub use self::switch::EXIT_NOT_READY;
-use super::backups::lock::BackupLock;
-use super::backups::run::BackupRun;
-use super::node::protocol::DataCommand;
+use verwalter_model::ssh::requests::DataCommand;
+
+use crate::backups::lock::BackupLock;
+use crate::backups::run::BackupRun;
 
 /// `unreachable` lists the nodes whose backups are not worth waiting for.
 pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String]) -> Result<i32, String> {
@@ -48,7 +51,7 @@ fn back_up(session: &DataSession, with_check: bool) -> Result<i32, String> {
         ));
     }
     let mut run = BackupRun::open(session.directory.clone(), status, session.reserve, lock)?;
-    crate::report!("taking a snapshot on {}", session.node);
+    common::report!("taking a snapshot on {}", session.node);
     let result = run.run_manually(with_check, &mut session::progress(|| "still working".into()));
     if let Some((backup, copies)) = run.state.stored_backup() {
         let pause = Duration::from_millis(backup.pause_ms).as_secs_f64();

@@ -4,11 +4,12 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use verwalter_model::distribution::accept::DiskSpaceReserve;
+use verwalter_model::distribution::manifest::is_application_name;
+
 use super::staging::{flush, ignore_symlinks, StagingDirectory};
-use crate::verwalter::applications::backups::worker::lock_versions;
-use crate::verwalter::applications::node::data_directory::DataDirectory;
-use crate::verwalter::distribution::accept::DiskSpaceReserve;
-use crate::verwalter::distribution::manifest::is_application_name;
+use crate::backups::worker::lock_versions;
+use crate::host::data_directory::DataDirectory;
 
 /// The forced command of a node key has this word in place of a fingerprint.
 pub const NODE_LOGIN: &str = "node";

@@ -4,25 +4,27 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use super::session::{print_line, progress, DataSession};
+use common::cli::output::print_line;
+use common::cli::units;
+use common::lithos_config::ids::IdMappingConfig;
+use common::lithos_config::images::SandboxImageConfig;
+use sys::at;
+use sys::fs::{walk, DirWalkEvent, FileKind};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
+use verwalter_model::application::data::{DataOperationKind, DataStatus};
+use verwalter_model::ssh::requests::RestoreRequest;
+
+use super::session::{progress, DataSession};
 use super::staging::{new_token, require_no_mounts, sealed_name, StagingDirectory};
 use super::switch::DataSwitch;
-use crate::cli::units;
-use crate::lithos_config::ids::IdMappingConfig;
-use crate::lithos_config::images::SandboxImageConfig;
-use crate::sys::at;
-use crate::sys::fs::{walk, DirWalkEvent, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::backups::catalog::{BackupCatalog, VolumeBackup};
-use crate::verwalter::applications::backups::child::WatchedChild;
-use crate::verwalter::applications::backups::repository::ResticRepository;
-use crate::verwalter::applications::backups::settings::BackupSettings;
-use crate::verwalter::applications::backups::state::BackupState;
-use crate::verwalter::applications::backups::worker::lock_versions;
-use crate::verwalter::applications::model::data::{DataOperationKind, DataStatus};
-use crate::verwalter::applications::node::data_directory::{self, io_error, PREVIOUS};
-use crate::verwalter::applications::node::protocol::RestoreRequest;
+use crate::backups::catalog::{BackupCatalog, VolumeBackup};
+use crate::backups::child::WatchedChild;
+use crate::backups::repository::ResticRepository;
+use crate::backups::settings::BackupSettings;
+use crate::backups::state::BackupState;
+use crate::backups::worker::lock_versions;
+use crate::host::data_directory::{self, io_error, PREVIOUS};
 
 /// Returns the catalog of `application` and its repositories, with this node's own first.
 fn read_catalog(
@@ -150,7 +152,7 @@ fn remove_locks(
         .filter(|repository| was_used(&repository.destination))
     {
         if let Err(reason) = repository.query(&["unlock", "--remove-all"]) {
-            crate::report!(
+            common::report!(
                 "warning: cannot unlock the repository on {}: {reason}",
                 repository.destination
             );
@@ -215,7 +217,7 @@ fn unpack(
     for (repository, snapshot) in copies(backup, repositories) {
         staging.create(backup.bytes, session.reserve)?;
         let (name, total) = (&repository.destination, units::size(backup.bytes));
-        crate::report!("unpacking {total} from {name}");
+        common::report!("unpacking {total} from {name}");
         let usable = || staging.require_space(0, session.reserve);
         let before = usable()?;
         let mut progress = progress(|| {
@@ -237,7 +239,7 @@ fn unpack(
                     .map_err(io_error("change the owners in", &staging.partial))?;
                 return staging.seal();
             }
-            Err(reason) => crate::report!("warning: cannot unpack the copy on {name}: {reason}"),
+            Err(reason) => common::report!("warning: cannot unpack the copy on {name}: {reason}"),
         }
     }
     Err(format!(

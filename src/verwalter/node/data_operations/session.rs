@@ -6,18 +6,18 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use cluster::api_client::DaemonApiClient;
+use cluster::ClusterSecretKey;
+use common::cli::units;
 use serde_json::{json, Value};
+use sys::poll;
+use verwalter_model::application::data::DataStatus;
+use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::distribution::accept::DiskSpaceReserve;
+use verwalter_model::remote::{explain_error, parse_address, DEFAULT_PORT};
 
-use crate::cli::{output, units};
-use crate::cluster::api_client::DaemonApiClient;
-use crate::cluster::ClusterSecretKey;
-use crate::sys::poll;
-use crate::verwalter::applications::model::data::DataStatus;
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::applications::node::data_directory::DataDirectory;
-use crate::verwalter::distribution::accept::DiskSpaceReserve;
-use crate::verwalter::remote::{explain_error, parse_address, DEFAULT_PORT};
-use crate::verwalter::schedule::disk;
+use crate::host::data_directory::DataDirectory;
+use crate::schedule_store::disk;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// This leaves time to renew an operation's lease with the next leader.
@@ -96,11 +96,6 @@ fn connect(cluster_key: &Path) -> Result<(DaemonApiClient, Value), String> {
     Ok((client, status))
 }
 
-/// A lost connection must not interrupt a change halfway.
-pub fn print_line(line: &str) {
-    let _ = output::print(&format!("{line}\n"));
-}
-
 /// Returns a check that prints `describe()` at intervals, and fails once the workstation has disconnected.
 pub fn progress(describe: impl Fn() -> String) -> impl FnMut() -> Result<(), String> {
     let (started_at, mut next) = (Instant::now(), PROGRESS_INTERVAL);
@@ -109,7 +104,7 @@ pub fn progress(describe: impl Fn() -> String) -> impl FnMut() -> Result<(), Str
             return Err("the command was interrupted".into());
         }
         if started_at.elapsed() >= next {
-            crate::report!(
+            common::report!(
                 "{} ({})",
                 describe(),
                 units::seconds(started_at.elapsed().as_secs())

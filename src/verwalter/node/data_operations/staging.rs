@@ -3,15 +3,15 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use common::cli::units;
 use nix::mount::{mount, MsFlags};
 use nix::sched::{unshare, CloneFlags};
+use sys::fs::{btrfs, remove_tree, space};
+use sys::time::UnixTime;
+use verwalter_model::distribution::accept::DiskSpaceReserve;
 
-use crate::cli::units;
-use crate::sys::fs::{btrfs, remove_tree, space};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::backups::run::random_id;
-use crate::verwalter::applications::node::data_directory::{io_error, DataDirectory, PARTIAL, STAGED};
-use crate::verwalter::distribution::accept::DiskSpaceReserve;
+use crate::backups::run::random_id;
+use crate::host::data_directory::{io_error, DataDirectory, PARTIAL, STAGED};
 
 /// Available since Linux 5.10.
 const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(256);

@@ -1,17 +1,19 @@
-//! Drives one operation of `machine::data_operation`: stops the services, commits, and waits until they serve.
+//! Drives one operation of `releases::data_operation`: stops the services, commits, and waits until they serve.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
-use super::session::{print_line, progress, DataSession};
-use crate::verwalter::applications::backups::child::ProgressCheck;
-use crate::verwalter::applications::backups::run::random_id;
-use crate::verwalter::applications::model::data::{
+use common::cli::output::print_line;
+use verwalter_model::application::data::{
     DataOperation, DataOperationKind, DataOperationPhase, DataRequest, DataStatus, OPERATION_ACTION,
     OPERATION_LEASE,
 };
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::applications::node::data_directory::{self, DataDirectory};
+use verwalter_model::application::status::ApplicationStatus;
+
+use super::session::{progress, DataSession};
+use crate::backups::child::ProgressCheck;
+use crate::backups::run::random_id;
+use crate::host::data_directory::{self, DataDirectory};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(150);
 const JOB_TIMEOUT: Duration = Duration::from_secs(60);
@@ -100,7 +102,7 @@ impl<'a> DataSwitch<'a> {
         while_stopped: impl FnOnce(ProgressCheck) -> Result<(), String>,
     ) -> Result<(), String> {
         let id = &self.operation.id;
-        crate::report!("stopping the services");
+        common::report!("stopping the services");
         self.send(&DataRequest::Begin(self.operation.clone()))?;
         let (mut renewed_at, mut progress) =
             (Instant::now(), progress(|| "the services are interrupted".into()));
@@ -140,7 +142,7 @@ impl<'a> DataSwitch<'a> {
             let generation = self.operation.generation;
             print_line(&format!("the replaced data stays for 7 days; to get it back, run: vagga --on {application} _restore --undo {generation}"));
         }
-        crate::report!("starting the services");
+        common::report!("starting the services");
         let is_serving = self.wait(
             START_TIMEOUT,
             &mut progress(|| "waiting for the services to become ready".into()),
@@ -152,7 +154,7 @@ impl<'a> DataSwitch<'a> {
             },
         )?;
         if !is_serving {
-            crate::report!(
+            common::report!(
                 "the data is on {target}, but the services are not ready; see `vagga --on {application} _ps`"
             );
             return Ok(EXIT_NOT_READY);

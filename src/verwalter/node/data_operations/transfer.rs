@@ -9,20 +9,21 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use common::cli::units;
+use sys::fs::replace;
+use sys::time::UnixTime;
+use verwalter_model::application::data::DataOperationKind;
+
 use super::session::{progress, DataSession};
 use super::staging::{flush, ignore_symlinks, new_token, require_no_mounts, sealed_name};
 use super::switch::DataSwitch;
-use crate::cli::units;
-use crate::sys::fs::replace;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::backups::child::{self, time_limit, ProgressCheck, WatchedChild};
-use crate::verwalter::applications::backups::lock::BackupLock;
-use crate::verwalter::applications::backups::repository::{ResticRepository, QUERY_TIMEOUT};
-use crate::verwalter::applications::backups::settings::BackupSettings;
-use crate::verwalter::applications::backups::state::runtime_file;
-use crate::verwalter::applications::backups::worker::lock_versions;
-use crate::verwalter::applications::model::data::DataOperationKind;
-use crate::verwalter::applications::node::data_directory::{io_error, DataDirectory};
+use crate::backups::child::{self, time_limit, ProgressCheck, WatchedChild};
+use crate::backups::lock::BackupLock;
+use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
+use crate::backups::settings::BackupSettings;
+use crate::backups::state::runtime_file;
+use crate::backups::worker::lock_versions;
+use crate::host::data_directory::{io_error, DataDirectory};
 
 /// A file that changed this recently can change again without getting a new ctime.
 const CTIME_MARGIN_SECS: i64 = 2;
@@ -142,7 +143,7 @@ impl VolumeTransfer<'_> {
             options.extend((!listing.has_hard_links).then_some("--inplace"));
             self.rsync(&options, is_final, check)?;
         } else {
-            crate::report!(
+            common::report!(
                 "copying {} to {} while the services run",
                 units::size(listing.bytes),
                 self.target

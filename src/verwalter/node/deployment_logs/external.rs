@@ -7,14 +7,14 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde_derive::Deserialize;
-
-use crate::config::schema::{
+use common::config::schema::{
     with_default, ConfigKeyDefault, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
     YamlMappingKeyConstraint,
 };
-use crate::sys::path::ConfinedRootDir;
-use crate::verwalter::template::directory;
+use serde_derive::Deserialize;
+use sys::path::ConfinedRootDir;
+
+use crate::template_engines::directory;
 
 const SANDBOX_FILE_SCHEMA: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
     keys: &[&[with_default(
@@ -54,7 +54,7 @@ impl ExternalLogDirs {
             if name.ends_with(".yaml") || name.ends_with(".yml") {
                 let path = sandbox.join(name);
                 let file_config: ExternalLogConfig =
-                    crate::config::load(&path, &SANDBOX_FILE_SCHEMA).map_err(|e| e.to_string())?;
+                    common::config::load(&path, &SANDBOX_FILE_SCHEMA).map_err(|e| e.to_string())?;
                 log_dirs.extend(file_config.log_dirs);
             }
         }
@@ -70,7 +70,7 @@ impl ExternalLogDirs {
         let (dir_name, path) = name.split_once('/').unwrap_or((name, ""));
         let dir = self.0.get(dir_name).ok_or(io::ErrorKind::PermissionDenied)?;
         let path =
-            crate::config::document::normalize_relative(Path::new(path)).ok_or(io::ErrorKind::NotFound)?;
+            common::config::document::normalize_relative(Path::new(path)).ok_or(io::ErrorKind::NotFound)?;
         ConfinedRootDir::open(dir)?.open_read(path)
     }
 }

@@ -1,8 +1,7 @@
 //! Records of the deployment log index. Each record names an event and points to its position in a text log.
 
 use serde_derive::Serialize;
-
-use crate::sys::calendar::UtcDateTime;
+use sys::calendar::UtcDateTime;
 
 /// The position in a text log that a record of the log index points to. The position consists of a log file
 /// (segment) and a byte offset. The offset is the size of that file just before the event's line was written.

@@ -18,7 +18,7 @@
 
 pub mod external;
 pub mod marker;
-pub mod reader;
+pub(crate) mod reader;
 mod retention;
 mod segment;
 #[cfg(test)]
@@ -31,12 +31,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use nix::fcntl::OFlag;
+use sys::calendar::UtcDateTime;
+use sys::fs::{try_lock_file, FileLock};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
 
 use self::marker::{DeploymentLogMarker, DeploymentLogPosition};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::fs::{try_lock_file, FileLock};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
 
 pub use retention::LogRetentionLimits;
 

@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use sys::path::ConfinedRootDir;
+
 use super::{is_role_name, segment};
-use crate::sys::path::ConfinedRootDir;
 
 /// The log stream that an HTTP request refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +43,7 @@ pub fn open(log_dir: &Path, source: RequestedLogStream<'_>, name: &str) -> io::R
         timestamp => format!("log.{timestamp}.txt"),
     };
     let path = format!("{stream}/{file}");
-    let is_file = |stat: crate::sys::fs::FileStatMetadata| stat.kind() == crate::sys::fs::FileKind::File;
+    let is_file = |stat: sys::fs::FileStatMetadata| stat.kind() == sys::fs::FileKind::File;
     if segment::parse_timestamp(&file).is_some() && root.lstat(&path).is_ok_and(is_file) {
         root.open_read(path)
     } else {

@@ -4,10 +4,11 @@ use std::ffi::OsStr;
 use std::io;
 use std::time::Duration;
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
+
 use super::segment;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
 
 /// Retention limits for all deployment log streams combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,10 +6,9 @@ use std::io;
 use std::os::fd::AsFd;
 
 use nix::fcntl::OFlag;
-
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::fs::replace_symlink_at;
-use crate::sys::path::ConfinedRootDir;
+use sys::calendar::UtcDateTime;
+use sys::fs::replace_symlink_at;
+use sys::path::ConfinedRootDir;
 
 /// The size at which a text log is rotated.
 pub const MAX_SEGMENT_BYTES: u64 = 10 << 20;

@@ -6,10 +6,10 @@ use std::os::unix::fs::symlink;
 use std::time::Duration;
 
 use serde_json::Value;
+use sys::testing::TestTempDir;
 
 use super::reader::{open, RequestedLogStream};
 use super::*;
-use crate::sys::fs::tests::TestTempDir;
 
 fn read(t: &TestTempDir, source: RequestedLogStream<'_>, name: &str) -> io::Result<String> {
     let mut text = String::new();

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::application::process::ReleaseProcesses;
-use crate::config::document::read_limited;
-use crate::config::{ConfigValueSchema, YamlDocument};
-use crate::lithos_config::master::LithosDirectories;
-use crate::secrets::{file, sealed, Ed25519PrivateKey, EncryptedSecret};
+use common::application::process::ReleaseProcesses;
+use common::config::document::read_limited;
+use common::config::{ConfigValueSchema, YamlDocument};
+use common::lithos_config::master::LithosDirectories;
+use common::secrets::{file, sealed, Ed25519PrivateKey, EncryptedSecret};
 
 /// The keys and namespaces with which a sandbox decrypts secrets.
 struct SandboxSecretKeys {
@@ -70,11 +70,11 @@ impl SandboxSecretKeys {
 
 #[cfg(test)]
 mod tests {
+    use common::secrets::encrypt;
     use serde_json::json;
+    use verwalter_model::testing::keys;
 
     use super::*;
-    use crate::secrets::encrypt;
-    use crate::verwalter::distribution::manifest::tests::keys;
 
     #[test]
     fn all_foreign_secrets_are_named() {

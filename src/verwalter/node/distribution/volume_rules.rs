@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
-use crate::config::YamlDocument;
-use crate::sys::path::ConfinedRootDir;
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-use crate::verwalter::distribution::store::ImageStore;
+use common::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
+use common::config::YamlDocument;
+use sys::path::ConfinedRootDir;
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+
+use crate::distribution::store::ImageStore;
 
 const MAX_CONTAINER_FILE_BYTES: u64 = 1 << 20;
 
@@ -84,9 +85,9 @@ mod tests {
     use std::fs;
 
     use serde_json::{from_value, json};
+    use sys::testing::TestTempDir;
 
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn a_service_must_keep_its_data() {

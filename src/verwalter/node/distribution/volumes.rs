@@ -4,13 +4,15 @@
 //! image itself, so the result also covers hand-written files and releases that were deployed with verwalter
 //! 0.10.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::path::Path;
 
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
+use verwalter_model::distribution::ipc::StatefulContainerConfigPaths;
+
 use super::store::ImageStore;
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
 
 /// Maximum number of path components of a lithos container configuration file in an image. For example,
 /// `/app/config/db.yaml` has three.
@@ -19,13 +21,6 @@ const MAX_FILE_BYTES: u64 = 64 << 10;
 /// Maximum number of container configuration files that are reported for one image. The limit bounds the size
 /// of the status message that a node sends to its peers.
 const MAX_FILES_PER_IMAGE: usize = 256;
-
-/// For each image name, the absolute paths of the lithos container configuration files that declare a
-/// persistent volume.
-///
-/// An image has no entry if it could not be scanned, because it is incomplete, unreadable, or an erofs or
-/// squashfs file.
-pub type StatefulContainerConfigPaths = BTreeMap<String, BTreeSet<String>>;
 
 /// Updates `configs` to match the image store. Scans newly downloaded images for persistent volumes, and
 /// drops the entries of removed images.
@@ -85,8 +80,9 @@ fn has_persistent_tag(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn container_files_with_a_persistent_volume_are_found() {

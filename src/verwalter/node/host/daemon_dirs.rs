@@ -4,8 +4,6 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use crate::verwalter::ctl::setup::OPTIONS_FILE;
-
 /// The values of the daemon's `--config-dir`, `--storage-dir` and `--cluster-key`.
 pub struct VerwalterDaemonDirs {
     pub config: PathBuf,
@@ -37,7 +35,12 @@ impl VerwalterDaemonDirs {
         VerwalterDaemonDirs {
             config: dir("--config-dir", "/etc/verwalter"),
             storage: dir("--storage-dir", "/var/lib/verwalter"),
-            cluster_key: dir("--cluster-key", crate::cluster::KEY_FILE),
+            cluster_key: dir("--cluster-key", cluster::KEY_FILE),
         }
     }
 }
+
+pub const ACCEPT_FILE: &str = "/etc/verwalter/accept.yaml";
+
+/// The environment file of `verwalter.service`.
+pub const OPTIONS_FILE: &str = "/etc/default/verwalter";

@@ -10,14 +10,14 @@ use std::os::unix::fs::{chown, DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::config::document::read_limited;
-use crate::lithos_config::host_resources::SandboxHostPaths;
-use crate::lithos_config::images::SandboxImageConfig;
-use crate::lithos_config::master::{required_volumes_file, LithosDirectories};
-use crate::sys::fs::{btrfs, remove_tree, replace};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::data::{ActiveData, RetirementReason};
+use common::config::document::read_limited;
+use common::lithos_config::host_resources::SandboxHostPaths;
+use common::lithos_config::images::SandboxImageConfig;
+use common::lithos_config::master::{required_volumes_file, LithosDirectories};
+use sys::fs::{btrfs, remove_tree, replace};
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
+use verwalter_model::application::data::{ActiveData, RetirementReason};
 
 const GENERATION_FILE: &str = ".generation";
 const MAX_GENERATION_BYTES: u64 = 32;
@@ -274,8 +274,9 @@ pub fn io_error<'a>(verb: &'a str, path: &'a Path) -> impl Fn(io::Error) -> Stri
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn an_interrupted_activation_completes_and_keeps_the_old_data() {

@@ -5,16 +5,14 @@
 
 use std::io;
 
-use serde_json::Value;
-
-use super::state::ReportedInstanceExitCause;
-use super::{InstancesByRole, ServiceInstanceStatus};
-use crate::lithos_config::log_markers::{
+use common::lithos_config::log_markers::{
     PROCESS_MARKER, READINESS_TIMEOUT_MARKER, START_FAILURE_MARKER, START_MARKER,
 };
-use crate::lithos_config::master::LithosDirectories;
-use crate::metrics::instance::InstanceExitCause;
-use crate::verwalter::applications::model::output_log;
+use common::lithos_config::master::LithosDirectories;
+use common::metrics::instance::InstanceExitCause;
+use serde_json::Value;
+use verwalter_model::instances::state::ReportedInstanceExitCause;
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
 /// Number of bytes that are read from the end of a log. Healthy instances keep writing to the same log.
 pub const LOG_TAIL_BYTES: u32 = 512_000;
@@ -41,7 +39,7 @@ pub fn read_failure_lines(role: &str, services: &InstancesByRole) -> io::Result<
             metadata.is_file().then_some((metadata.modified().ok(), name))
         });
     let (_, newest) = files.max().ok_or(io::ErrorKind::NotFound)?;
-    let (bytes, _) = output_log::read_end(&dir.join(newest), LOG_TAIL_BYTES.into())?;
+    let (bytes, _) = common::lithos_config::output_log::read_end(&dir.join(newest), LOG_TAIL_BYTES.into())?;
     Ok(last_lines(&String::from_utf8_lossy(&bytes), role, services))
 }
 

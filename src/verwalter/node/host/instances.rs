@@ -7,19 +7,18 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster::ClockReading;
+use common::daemon::pid_file;
+use common::metrics::instance::{self, InstanceStateMetric};
+use common::metrics::reader::RawMetricFiles;
+use common::metrics::values::MetricValue;
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
-
-use super::state::{ReportedInstanceExitCause, ReportedInstancePhase};
-use super::{InstancesByRole, ServiceInstanceStatus};
-use crate::cluster::ClockReading;
-use crate::daemon::pid_file;
-use crate::metrics::instance::{self, InstanceStateMetric};
-use crate::metrics::reader::RawMetricFiles;
-use crate::metrics::values::MetricValue;
-use crate::sys::proc::{running_name, switches_while_signal_pending};
-use crate::sys::time::{MonotonicTime, UnixTime};
+use sys::proc::{running_name, switches_while_signal_pending};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
 /// The default path of the metric files of lithos, without their extensions.
 pub const DEFAULT_METRICS_PREFIX: &str = "/run/lithos/metrics";
@@ -221,9 +220,10 @@ fn split_instance_name(name: &str) -> Option<(&str, &str, u32)> {
 
 #[cfg(test)]
 mod tests {
+    use common::metrics::{MetricsWriter, PublishedMetricSpec};
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::metrics::{MetricsWriter, PublishedMetricSpec};
-    use crate::sys::fs::tests::TestTempDir;
 
     fn at(ms: u64) -> ClockReading {
         ClockReading {
@@ -289,10 +289,11 @@ mod tests {
 
     #[test]
     fn states_become_unknown_when_a_frozen_lithos_misses_an_exit() {
-        use nix::sys::signal::Signal;
-        use nix::sys::wait::{waitpid, WaitPidFlag};
         use std::io::Read;
         use std::process::{Command, Stdio};
+
+        use nix::sys::signal::Signal;
+        use nix::sys::wait::{waitpid, WaitPidFlag};
 
         let t = TestTempDir::new();
         let mut lithos = LithosInstanceStatusReader::new(t.0.join("metrics"));

@@ -6,10 +6,11 @@ use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::protocol::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
+use sys::time::UnixTime;
+use verwalter_model::application::output_log::ApplicationLogLine;
+use verwalter_model::ssh::requests::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
+
 use super::retained_log::{self, LogChunk, LogPosition, LogReadError};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::output_log::ApplicationLogLine;
 
 /// Concurrent writers leave timestamps out of order by at most this time.
 const MAX_TIMESTAMP_DISORDER: Duration = Duration::from_secs(2);
@@ -237,8 +238,9 @@ mod tests {
     use std::io::Write;
     use std::path::Path;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     /// Appends lines that are given as `SECOND PROCESS TEXT`.
     fn append(path: &Path, lines: &[&str]) {

@@ -1,9 +1,11 @@
-//! The logs, health reports, keys and external programs of one node.
+//! Access to this node's files, keys and external programs, and to the instance states and logs of lithos.
 
-pub mod data_directory;
-pub mod health_report;
-pub mod log_reader;
+pub mod daemon_dirs;
+pub(crate) mod data_directory;
+pub mod files;
+pub mod instance_log;
+pub(crate) mod instances;
+pub(crate) mod log_reader;
 pub mod programs;
-pub mod protocol;
-pub mod retained_log;
+pub(crate) mod retained_log;
 pub mod wireguard_key;

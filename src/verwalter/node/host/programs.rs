@@ -2,7 +2,9 @@
 
 use std::env;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
+use std::process::ExitStatus;
 
 /// Searched after `PATH`, which often lacks the `sbin` directories in an ssh session.
 pub const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -48,4 +50,9 @@ impl PackagedProgram {
                 format!("cannot find the program {name}; install the package {package}, or run `verwalter prepare`")
             })
     }
+}
+
+/// Converts `status` to an exit code. As in a shell, a fatal signal maps to 128 plus the signal number.
+pub fn exit_code(status: ExitStatus) -> i32 {
+    status.code().unwrap_or(128 + status.signal().unwrap_or_default())
 }

@@ -8,8 +8,8 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::{fmt, iter};
 
-use crate::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
-use crate::sys::fs::{try_lock_file, FileLock};
+use common::lithos_config::output_log::{rotated_path, ARCHIVE_SUFFIX};
+use sys::fs::{try_lock_file, FileLock};
 
 /// The most that one read returns. It bounds memory use, and the time for which the daemon's event loop blocks.
 pub const CHUNK_BYTES: u64 = 1 << 20;
@@ -262,8 +262,9 @@ impl LockedLogFiles {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     fn texts(chunk: &LogChunk) -> Vec<String> {
         Vec::from_iter(chunk.lines().into_iter().map(|(_, text)| text.into_owned()))

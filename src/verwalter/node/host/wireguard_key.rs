@@ -3,11 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use common::secrets::base64;
 use curve25519_dalek::MontgomeryPoint;
-
-use crate::secrets::base64;
-use crate::sys::fs::replace;
-use crate::sys::random;
+use sys::fs::replace;
+use sys::random;
 
 /// Returns the file that holds the private key in base64, as `wg` reads it.
 pub fn path(storage: &Path) -> PathBuf {
@@ -71,8 +70,9 @@ fn read_or_create(path: &Path) -> io::Result<[u8; 32]> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn key_is_private_and_created_once() {

@@ -7,12 +7,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use sys::fs::replace;
+
 use super::links::SavedEndpoints;
 use super::LocalMesh;
-use crate::sys::fs::replace;
+use crate::host::daemon_dirs::OPTIONS_FILE;
 
-/// The environment file of `verwalter.service`.
-pub const OPTIONS_FILE: &str = "/etc/default/verwalter";
 pub const CANTAL_OPTIONS_FILE: &str = "/etc/default/cantal";
 pub const CANTAL_PORT: u16 = 22682;
 
@@ -138,7 +138,7 @@ pub fn write(mesh: &LocalMesh, is_closed: bool, storage: &Path) -> Result<(), St
             return Some(peer.address.into());
         }
         let mut addresses = saved.candidates(peer).into_iter().map(|endpoint| endpoint.ip());
-        addresses.find(|ip| crate::cluster::subnet::IpSubnet::allow(&mesh.list.endpoint_networks, *ip))
+        addresses.find(|ip| cluster::subnet::IpSubnet::allow(&mesh.list.endpoint_networks, *ip))
     }));
     cantal.set("--join", seeds.iter().map(|ip| SocketAddr::new(*ip, CANTAL_PORT)));
     for mut file in [cantal, verwalter] {

@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::net::TcpStream;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::{lock_waiting, replace};
+use sys::time::MonotonicTime;
+use sys::{connect, interfaces};
 
 use super::{wireguard, LocalMesh, MeshMember};
-use crate::sys::fs::{lock_waiting, replace};
-use crate::sys::time::MonotonicTime;
-use crate::sys::{connect, interfaces};
-use crate::verwalter::applications::probes::tunnel::{has_response, PROBE_PORT};
 
 const ENDPOINTS_FILE: &str = "endpoints.json";
 /// WireGuard repeats a handshake after at most 5.3 seconds.
@@ -197,5 +197,16 @@ impl MeshLink {
                 wireguard::INTERFACE
             )),
         }
+    }
+}
+
+/// The port of the discard protocol.
+pub const PROBE_PORT: u16 = 9;
+
+pub fn has_response(attempt: &io::Result<TcpStream>) -> bool {
+    let is_reset = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
+    match attempt {
+        Ok(stream) => connect::is_connected(stream).unwrap_or_else(|e| is_reset(&e)),
+        Err(e) => is_reset(e),
     }
 }

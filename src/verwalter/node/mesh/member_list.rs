@@ -5,13 +5,13 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use cluster::subnet::IpSubnet;
+use cluster::{MachineId, MACHINE_ID};
+use common::secrets::{base64, openssh, Ed25519PrivateKey};
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::{lock_waiting, replace};
 
-use crate::cluster::subnet::IpSubnet;
-use crate::cluster::{MachineId, MACHINE_ID};
-use crate::secrets::{base64, openssh, Ed25519PrivateKey};
-use crate::sys::fs::{lock_waiting, replace};
-use crate::verwalter::applications::node::wireguard_key;
+use crate::host::wireguard_key;
 
 const SIGNATURE_CONTEXT: &str = "verwalter-members-v1\n";
 
@@ -255,8 +255,9 @@ impl LocalMesh {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     fn list(serial: u64) -> MemberList {
         let member = |(name, number): (&str, u8)| MeshMember {

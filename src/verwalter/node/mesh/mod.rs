@@ -1,7 +1,7 @@
 //! The WireGuard mesh, which carries all traffic between the nodes of an encrypted cluster.
 //!
 //! Elections and gossip run inside the mesh, so it cannot depend on a leader or a schedule. Each node builds it
-//! from its own copy of the member list, in `applications::templates::mesh`.
+//! from its own copy of the member list, in `builtin_templates::mesh`.
 //!
 //! | Module | Purpose |
 //! |---|---|

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use zeroize::Zeroizing;
 
-use crate::verwalter::applications::node::programs::WG;
+use crate::host::programs::WG;
 
 pub const INTERFACE: &str = "wg-apps";
 pub const PORT: u16 = 51820;

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// Returns the host's DNS servers that a container can reach.
-pub(super) fn resolvers() -> Vec<Ipv4Addr> {
+pub fn resolvers() -> Vec<Ipv4Addr> {
     let text = RESOLVER_FILES
         .map(|path| std::fs::read_to_string(path).unwrap_or_default())
         .join("\n");
@@ -20,7 +20,7 @@ pub(super) fn resolvers() -> Vec<Ipv4Addr> {
 }
 
 /// Returns a warning if iptables drops forwarded packets. An `accept` in our own table cannot override that.
-pub(super) fn forwarding_warning(nft: &Path) -> Option<String> {
+pub fn forwarding_warning(nft: &Path) -> Option<String> {
     let output = Command::new(nft)
         .args(["list", "table", "ip", "filter"])
         .stdin(Stdio::null())
@@ -38,3 +38,5 @@ pub(super) fn forwarding_warning(nft: &Path) -> Option<String> {
             .into()
     })
 }
+
+pub const FORWARDING_SYSCTL: &str = "/proc/sys/net/ipv4/ip_forward";

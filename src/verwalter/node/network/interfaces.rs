@@ -3,18 +3,19 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use sys::netlink::NetlinkSocket;
+
 use super::topology::NetworkTopology;
-use super::BuiltinRenderSteps;
-use crate::sys::netlink::NetlinkSocket;
-use crate::verwalter::applications::node::programs::WIREGUARD_GO;
-use crate::verwalter::applications::node::wireguard_key;
-pub(super) use crate::verwalter::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
-use crate::verwalter::mesh::wireguard::{self, MTU as WIREGUARD_MTU, PORT as WIREGUARD_PORT};
+use crate::host::programs::WIREGUARD_GO;
+use crate::host::wireguard_key;
+use crate::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
+use crate::mesh::wireguard::{self, MTU as WIREGUARD_MTU, PORT as WIREGUARD_PORT};
+use crate::render::builtin_steps::BuiltinRenderSteps;
 
 /// The routes with this metric take over when the tunnel is gone. The default route would send clear text.
-pub(super) const FALLBACK_METRIC: u32 = 1000;
+pub const FALLBACK_METRIC: u32 = 1000;
 
-pub(super) fn exists(interface: &str) -> bool {
+pub fn exists(interface: &str) -> bool {
     NetlinkSocket::route()
         .and_then(|mut socket| socket.link(interface))
         .is_ok()
@@ -27,7 +28,7 @@ pub fn has_all_interfaces(topology: &NetworkTopology) -> bool {
 }
 
 /// Creates the WireGuard interface if it is missing. Returns whether the interface is new.
-pub(super) fn create_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, ip: &Path) -> Result<bool, String> {
+pub fn create_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, ip: &Path) -> Result<bool, String> {
     if exists(WIREGUARD_INTERFACE) {
         return Ok(false);
     }
@@ -48,7 +49,7 @@ pub(super) fn create_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, ip: &Path) -
 }
 
 /// Returns the `[Peer]` sections of the WireGuard configuration.
-pub(super) fn tunnel_peers(topology: &NetworkTopology) -> String {
+pub fn tunnel_peers(topology: &NetworkTopology) -> String {
     let mut text = String::new();
     for peer in topology.peers() {
         let key = peer.wireguard_key.as_deref().unwrap_or_default();
@@ -64,7 +65,7 @@ pub(super) fn tunnel_peers(topology: &NetworkTopology) -> String {
     text
 }
 
-pub(super) fn configure_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, peers: &str) -> Result<(), String> {
+pub fn configure_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, peers: &str) -> Result<(), String> {
     steps.session.log_line(peers.trim_end());
     if steps.is_dry_run() {
         return Ok(());
@@ -75,11 +76,7 @@ pub(super) fn configure_tunnel(steps: &mut BuiltinRenderSteps<'_, '_>, peers: &s
 }
 
 /// Returns the `ip -batch` commands that remove the parts of `previous` that `topology` no longer has.
-pub(super) fn cleanup_commands(
-    previous: &NetworkTopology,
-    topology: &NetworkTopology,
-    has_mesh: bool,
-) -> String {
+pub fn cleanup_commands(previous: &NetworkTopology, topology: &NetworkTopology, has_mesh: bool) -> String {
     let mut commands = String::new();
     for (_, old_subnet, old) in previous.networks().filter(|(_, _, old)| exists(&old.bridge)) {
         let bridge = &old.bridge;
@@ -102,7 +99,7 @@ pub(super) fn cleanup_commands(
 }
 
 /// Returns the `ip -batch` commands that create or complete the bridges and routes.
-pub(super) fn setup_commands(topology: &NetworkTopology) -> String {
+pub fn setup_commands(topology: &NetworkTopology) -> String {
     let mut commands = String::new();
     // The node answers ARP requests for the addresses that it routes away from the bridge. A lone node has no
     // tunnel, so it needs another interface for that route. nftables refuses packets that would really take it.

@@ -10,15 +10,16 @@ use std::fmt::Display;
 use std::iter::once;
 use std::net::Ipv4Addr;
 
+use common::metrics::instance::ServiceInstancePhase;
+use verwalter_model::application::published_ports::{PortProtocol, PublishedPort};
+use verwalter_model::application::variables::{NetworkService, ServiceInstancesOnNode};
+use verwalter_model::instances::state::ReportedInstancePhase;
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
+
 use super::nft_script::replace_rules;
 use super::port_forwarding::UdpDestinations;
 use super::rollout_assets;
 use super::topology::NetworkTopology;
-use crate::metrics::instance::ServiceInstancePhase;
-use crate::verwalter::applications::model::published_ports::{PortProtocol, PublishedPort};
-use crate::verwalter::applications::model::variables::{NetworkService, ServiceInstancesOnNode};
-use crate::verwalter::instances::state::ReportedInstancePhase;
-use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
 
 /// Returns the nodes that receive new connections to `service`.
 fn selected_nodes<'a>(
@@ -125,14 +126,14 @@ pub(super) fn instances_chain(node: &ServiceInstancesOnNode) -> String {
     format!("instances-{}", node.address)
 }
 
-pub(super) struct BackendRules {
+pub struct BackendRules {
     /// An `nft` script that replaces the rules in one transaction.
     pub script: String,
     pub udp_destinations: UdpDestinations,
 }
 
 /// The `avoided_nodes`, which fail the tunnel probe, get only the connections that no other node can take.
-pub(super) fn backends(
+pub fn backends(
     topology: &NetworkTopology,
     states: &InstancesByRole,
     avoided_nodes: &BTreeSet<String>,
@@ -192,7 +193,7 @@ pub(super) fn backends(
 
 /// Returns the addresses of the ready instances. If there are none, falls back to the draining instances, then to
 /// the running ones, and then to all `addresses`, which are indexed by instance number.
-pub(super) fn select_backends(addresses: &[Ipv4Addr], states: &[ServiceInstanceStatus]) -> Vec<Ipv4Addr> {
+pub fn select_backends(addresses: &[Ipv4Addr], states: &[ServiceInstanceStatus]) -> Vec<Ipv4Addr> {
     use ServiceInstancePhase::{Restarting, Stopping, Waiting};
     let rank = |number: u32| match states.iter().find(|status| status.number == number) {
         Some(status) if status.is_ready() => 0,

@@ -5,13 +5,14 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::process::{Child, Command, Stdio};
 
+use verwalter_model::application::published_ports::{PortProtocol, PublishedPort};
+
 use super::topology::NetworkTopology;
-use crate::verwalter::applications::model::published_ports::{PortProtocol, PublishedPort};
-use crate::verwalter::applications::node::programs::CONNTRACK;
+use crate::host::programs::CONNTRACK;
 
 /// Removes the ports that this node cannot publish, and returns an error for the first one. Forwarding a port
 /// that the host uses could lock the owner out of SSH.
-pub(super) fn withhold_unavailable(topology: &mut NetworkTopology) -> Result<(), String> {
+pub fn withhold_unavailable(topology: &mut NetworkTopology) -> Result<(), String> {
     let mut errors = Vec::new();
     topology.retain_ports(|port| {
         let checked = check_available(port)

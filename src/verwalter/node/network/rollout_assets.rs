@@ -8,26 +8,27 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use super::topology::NetworkTopology;
-use super::BuiltinRenderSteps;
-use crate::metrics::instance::ServiceInstancePhase;
-use crate::sys::fs::replace;
-use crate::verwalter::applications::model::variables::NetworkService;
-use crate::verwalter::instances::state::ReportedInstancePhase;
-use crate::verwalter::instances::ServiceInstanceStatus;
+use common::metrics::instance::ServiceInstancePhase;
+use sys::fs::replace;
+use verwalter_model::application::variables::NetworkService;
+use verwalter_model::instances::state::ReportedInstancePhase;
+use verwalter_model::instances::ServiceInstanceStatus;
 
-pub(super) const NEW_RELEASE_PORT: u16 = 1;
-pub(super) const OLD_RELEASE_PORT: u16 = 2;
+use super::topology::NetworkTopology;
+use crate::render::builtin_steps::BuiltinRenderSteps;
+
+pub const NEW_RELEASE_PORT: u16 = 1;
+pub const OLD_RELEASE_PORT: u16 = 2;
 /// The Caddy matcher for the files whose names build tools derive from their content.
-pub(super) const IS_ASSET: &str =
+pub const IS_ASSET: &str =
     "path *.css *.js *.mjs *.wasm *.woff *.woff2 *.ttf *.svg *.png *.jpg *.jpeg *.gif *.webp *.avif\n";
 const MARKER_DIR: &str = "/run/verwalter-rollouts";
 
-pub(super) fn marker(service_address: Ipv4Addr) -> String {
+pub fn marker(service_address: Ipv4Addr) -> String {
     format!("{MARKER_DIR}/{service_address}")
 }
 
-pub(super) fn update_markers(
+pub fn update_markers(
     steps: &mut BuiltinRenderSteps<'_, '_>,
     topology: &NetworkTopology,
 ) -> Result<(), String> {

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::interfaces::WIREGUARD_INTERFACE;
+use verwalter_model::application::network_settings::ApplicationSubnet;
+use verwalter_model::application::published_ports::{PortProtocol, PublishedPort};
+use verwalter_model::application::variables::ApplicationNetwork;
+use verwalter_model::instances::InstancesByRole;
+
 use super::load_balancer::{backends, instances_chain, port_chains, service_chain};
 use super::nft_script::{chain, TABLE};
 use super::topology::NetworkTopology;
-use crate::verwalter::applications::model::network_settings::ApplicationSubnet;
-use crate::verwalter::applications::model::published_ports::{PortProtocol, PublishedPort};
-use crate::verwalter::applications::model::variables::ApplicationNetwork;
-use crate::verwalter::instances::InstancesByRole;
-use crate::verwalter::mesh::LocalMesh;
+use crate::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
+use crate::mesh::LocalMesh;
 
 /// The counters of new connections within an application, before and after the other firewalls of the host.
 pub const ADMITTED_COUNTER: &str = "admitted";
@@ -21,7 +22,7 @@ const BEFORE_OTHER_FIREWALLS: i32 = -1;
 const AFTER_OTHER_FIREWALLS: i32 = 1000;
 /// The default ports of verwalter and cantal. They are blocked at every destination, because a node may have
 /// more addresses than the one in the schedule.
-pub(super) const CLUSTER_PORTS: &str = "{ 8379, 8380, 22682 }";
+pub const CLUSTER_PORTS: &str = "{ 8379, 8380, 22682 }";
 
 /// With br_netfilter, the kernel sends a reset to a container without translating it. The first rule therefore
 /// restores the address to which the client has connected.
@@ -51,7 +52,7 @@ const TO_NODE_RULES: [&str; 4] = [
 
 /// The facts about the host that affect the rules.
 #[derive(Debug, Default)]
-pub(super) struct HostFirewallFacts {
+pub struct HostFirewallFacts {
     /// Whether IP forwarding was off until verwalter enabled it.
     pub owns_forwarding: bool,
     /// The host's DNS servers with link-local addresses, which some cloud providers use.
@@ -72,11 +73,7 @@ struct FirewallChainRules {
 }
 
 /// Returns an `nft` script that replaces the table in one transaction.
-pub(super) fn table(
-    topology: &NetworkTopology,
-    host: &HostFirewallFacts,
-    states: &InstancesByRole,
-) -> String {
+pub fn table(topology: &NetworkTopology, host: &HostFirewallFacts, states: &InstancesByRole) -> String {
     // Adding the table first keeps the deletion from failing if the table does not exist.
     let mut script = format!("add table {TABLE}\ndelete table {TABLE}\nadd table {TABLE}\n");
     for counter in [ADMITTED_COUNTER, FORWARDED_COUNTER] {

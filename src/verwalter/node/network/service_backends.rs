@@ -11,16 +11,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::has_all_interfaces;
+use cluster::ClockReading;
+use sys::fs::{lock, FileLock};
+use sys::handover;
+use sys::time::MonotonicTime;
+
+use super::interfaces::has_all_interfaces;
 use super::load_balancer::{self, BackendRules};
 use super::port_forwarding::UdpFlowResetter;
 use super::topology::{NetworkTopology, SavedNetworkState};
-use crate::cluster::ClockReading;
-use crate::sys::fs::{lock, FileLock};
-use crate::sys::handover;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::node::programs::NFT;
-use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
+use crate::host::instances::LithosInstanceStatusReader;
+use crate::host::programs::NFT;
 
 /// lithos before 0.12 sends no event when a state changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

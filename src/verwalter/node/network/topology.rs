@@ -8,16 +8,16 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
+use cluster::subnet::IpSubnet;
 use serde_derive::{Deserialize, Serialize};
-
-use crate::cluster::subnet::IpSubnet;
-use crate::verwalter::applications::model::network_settings::{validate_bridge, ApplicationSubnet};
-use crate::verwalter::applications::model::published_ports::PublishedPort;
-use crate::verwalter::applications::model::sites;
-use crate::verwalter::applications::model::variables::{
+use verwalter_model::application::network_settings::{validate_bridge, ApplicationSubnet};
+use verwalter_model::application::published_ports::PublishedPort;
+use verwalter_model::application::sites;
+use verwalter_model::application::variables::{
     ApplicationNetwork, NetworkMember, NetworkRoleVariables, ServiceInstancesOnNode,
 };
-use crate::verwalter::applications::node::wireguard_key;
+
+use crate::host::wireguard_key;
 
 /// The private network as seen from one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ impl TryFrom<UncheckedNetworkTopology> for NetworkTopology {
 }
 
 impl NetworkTopology {
-    pub(super) fn new(node: String, variables: NetworkRoleVariables) -> Result<NetworkTopology, String> {
+    pub fn new(node: String, variables: NetworkRoleVariables) -> Result<NetworkTopology, String> {
         if !variables.networks.is_empty() && !variables.members.contains_key(&node) {
             return Err(format!(
                 "node {node:?} is not a member of the private network; wait for the next schedule"
@@ -88,7 +88,7 @@ impl NetworkTopology {
         Ok(NetworkTopology { node, variables })
     }
 
-    pub(super) fn has_application(&self, name: &str) -> bool {
+    pub fn has_application(&self, name: &str) -> bool {
         self.variables.networks.contains_key(name)
     }
 
@@ -161,16 +161,16 @@ impl NetworkTopology {
         &self.node
     }
 
-    pub(super) fn own_number(&self) -> u8 {
+    pub fn own_number(&self) -> u8 {
         self.member(&self.node).map_or(0, |member| member.number)
     }
 
-    pub(super) fn member(&self, node: &str) -> Option<&NetworkMember> {
+    pub fn member(&self, node: &str) -> Option<&NetworkMember> {
         self.variables.members.get(node)
     }
 
     /// Returns the other nodes, sorted by number.
-    pub(super) fn other_members(&self) -> Vec<&NetworkMember> {
+    pub fn other_members(&self) -> Vec<&NetworkMember> {
         let others = self
             .variables
             .members
@@ -182,7 +182,7 @@ impl NetworkTopology {
     }
 
     /// Returns the other nodes to which this node has a tunnel.
-    pub(super) fn peers(&self) -> Vec<&NetworkMember> {
+    pub fn peers(&self) -> Vec<&NetworkMember> {
         let mut members = self.other_members();
         members.retain(|member| member.wireguard_key.is_some() && !self.is_empty());
         members

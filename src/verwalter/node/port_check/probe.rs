@@ -10,12 +10,12 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 
+use cluster::PORT_CHECK_PAYLOAD;
 use serde_derive::{Deserialize, Serialize};
+use sys::proc::ProcfsReader;
+use sys::{connect, listeners, udp_capture};
 
 use super::{NodePort, TransportProtocol};
-use crate::cluster::PORT_CHECK_PAYLOAD;
-use crate::sys::proc::ProcfsReader;
-use crate::sys::{connect, listeners, udp_capture};
 
 const UDP_HEADER_BYTES: usize = 8;
 /// Maximum number of captured packets to read at a time, so that heavy traffic cannot stall the daemon.

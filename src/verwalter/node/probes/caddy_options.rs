@@ -1,7 +1,7 @@
 //! Detects the operator's global options that move Caddy away from the address of the HTTPS check.
 
 use super::read_caddy_files;
-use crate::verwalter::applications::templates::CADDY_OPTIONS_DIR;
+use crate::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
 
 pub fn listens_on_default_address() -> bool {
     !read_caddy_files(CADDY_OPTIONS_DIR)

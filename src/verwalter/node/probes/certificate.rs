@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::UnixTime;
+use sys::calendar::UtcDateTime;
+use sys::time::UnixTime;
 
 const SEQUENCE_TAG: u8 = 0x30;
 const VERSION_TAG: u8 = 0xa0;

@@ -6,13 +6,14 @@
 use std::io;
 use std::time::Duration;
 
+use sys::netlink::NetlinkSocket;
+use sys::time::MonotonicTime;
+use verwalter_model::instances::ClusterProblemKind;
+
 use super::CheckFailure;
-use crate::sys::netlink::NetlinkSocket;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::templates::nft_script::TABLE_NAME;
-use crate::verwalter::applications::templates::ruleset::{ADMITTED_COUNTER, FORWARDED_COUNTER};
-use crate::verwalter::applications::templates::FORWARDING_SYSCTL;
-use crate::verwalter::instances::ClusterProblemKind;
+use crate::network::host_checks::FORWARDING_SYSCTL;
+use crate::network::nft_script::TABLE_NAME;
+use crate::network::ruleset::{ADMITTED_COUNTER, FORWARDED_COUNTER};
 
 /// Without any traffic, a repaired firewall cannot be detected. The problem expires after this time.
 const EVIDENCE_LIFETIME: Duration = Duration::from_secs(300);

@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use cluster::ClockReading;
+use sys::calendar::UtcDateTime;
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::application::sites::example_host;
+use verwalter_model::instances::ClusterProblemKind;
+
 use super::certificate::CertificateValidity;
 use super::tls_handshake::{HandshakeError, TlsHandshake};
 use super::CheckFailure;
-use crate::cluster::ClockReading;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::model::sites::example_host;
-use crate::verwalter::instances::ClusterProblemKind;
 
 /// The minimum time between a handshake and the next one for a working domain.
 const ROUTINE_INTERVAL: Duration = Duration::from_secs(5);

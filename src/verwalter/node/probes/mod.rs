@@ -19,18 +19,20 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cluster::ClockReading;
 use serde_json::{Map, Value};
+use sys::time::MonotonicTime;
+use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::application::status::{
+    ApplicationProblem, ApplicationProblemSeverity, ApplicationStatus,
+};
+use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
 
 use self::forwarding::ForwardingCheck;
 use self::https::HttpsChecks;
 use self::responses::{ResponseCounts, ResponseMonitor};
 use self::tunnel::TunnelProbes;
-use super::model::input::ApplicationSettings;
-use super::model::status::{ApplicationProblem, ApplicationProblemSeverity, ApplicationStatus};
-use super::templates::topology::NetworkTopology;
-use crate::cluster::ClockReading;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
+use crate::network::topology::NetworkTopology;
 
 pub const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// A restart or a new node causes shorter failures, which need no operator.

@@ -5,8 +5,8 @@ use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::PathBuf;
 
-use crate::sys::fs::replace;
-use crate::verwalter::applications::model::request_log::PROXY_LOG;
+use sys::fs::replace;
+use verwalter_model::application::request_log::PROXY_LOG;
 
 /// systemd deletes /run/verwalter whenever the daemon stops, so the file is outside that directory.
 const POSITION_FILE: &str = "/run/verwalter-requests-position";
@@ -100,8 +100,9 @@ impl ProxyLogFollower {
 mod tests {
     use std::io::Write;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn each_new_line_is_read_once_across_rotation_truncation_and_restart() {

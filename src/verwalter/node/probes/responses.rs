@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use sys::time::MonotonicTime;
+use verwalter_model::application::request_log::{self, LoggedRequest};
+use verwalter_model::instances::ClusterProblemKind;
+
 use super::proxy_log::ProxyLogFollower;
 use super::CheckFailure;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::model::request_log::{self, LoggedRequest};
-use crate::verwalter::applications::templates::topology::NetworkTopology;
-use crate::verwalter::instances::ClusterProblemKind;
+use crate::network::topology::NetworkTopology;
 
 pub const DURATION_BOUNDS_SECS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 /// Errors matter from one in this many responses.

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use verwalter_model::instances::ClusterProblemKind;
+
 use super::{read_caddy_files, CheckFailure};
-use crate::verwalter::applications::templates::CADDY_SITES_DIR;
-use crate::verwalter::instances::ClusterProblemKind;
+use crate::proxy::caddy::SITES_DIR as CADDY_SITES_DIR;
 
 pub fn find(domains: &BTreeSet<&str>) -> Vec<CheckFailure> {
     let mut failures = Vec::new();

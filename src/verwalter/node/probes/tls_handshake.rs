@@ -10,10 +10,10 @@ use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, SignatureScheme};
+use sys::connect;
+use sys::time::MonotonicTime;
 
 use super::certificate::CertificateValidity;
-use crate::sys::connect;
-use crate::sys::time::MonotonicTime;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, TcpStream};
 
-use super::CheckFailure;
-use crate::sys::connect;
-use crate::verwalter::instances::ClusterProblemKind;
+use sys::connect;
+use verwalter_model::instances::ClusterProblemKind;
 
-/// The port of the discard protocol.
-pub const PROBE_PORT: u16 = 9;
+use super::CheckFailure;
+use crate::mesh::links::has_response;
+use crate::mesh::links::PROBE_PORT;
+
 /// The port after a missed round. On a node with 0.11, ufw may drop the first probe before it is rejected.
 const FALLBACK_PORT: u16 = 80;
 /// The kernel repeats the packet after one second, so a round sends it twice.
@@ -98,14 +99,6 @@ impl TunnelProbes {
              rules for ufw and firewalld",
             nodes.join(" and ")
         )
-    }
-}
-
-pub fn has_response(attempt: &io::Result<TcpStream>) -> bool {
-    let is_reset = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
-    match attempt {
-        Ok(stream) => connect::is_connected(stream).unwrap_or_else(|e| is_reset(&e)),
-        Err(e) => is_reset(e),
     }
 }
 

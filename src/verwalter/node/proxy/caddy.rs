@@ -14,14 +14,14 @@ use nix::errno::Errno;
 use nix::sys::socket::{connect, socket, AddressFamily, SockFlag, SockType, UnixAddr};
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
+use verwalter_model::application::sites::whole_domains;
+use verwalter_model::application::variables::NetworkMember;
 
-use super::topology::NetworkTopology;
-use super::{
-    caddy_files, caddy_log, caddy_reload, caddy_site, console_site, rollout_assets, BuiltinRenderSteps,
-};
-use crate::verwalter::applications::model::sites::whole_domains;
-use crate::verwalter::applications::model::variables::NetworkMember;
-use crate::verwalter::applications::node::programs::CADDY;
+use super::{caddy_files, caddy_log, caddy_reload, caddy_site, console_site};
+use crate::host::programs::CADDY;
+use crate::network::rollout_assets;
+use crate::network::topology::NetworkTopology;
+use crate::render::builtin_steps::BuiltinRenderSteps;
 
 const CADDYFILE: &str = "/etc/caddy/Caddyfile";
 pub const OPTIONS_DIR: &str = "/etc/caddy/global.d";
@@ -34,21 +34,18 @@ const FORWARDED_HEADER: &str = "X-Verwalter-Challenge";
 
 /// The author of an existing Caddyfile.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum CaddyfileOrigin {
+pub enum CaddyfileOrigin {
     Generated,
     /// The file is missing, empty or the package's default.
     Unused,
     Edited,
 }
 
-pub(super) fn has_domains(topology: &NetworkTopology) -> bool {
+pub fn has_domains(topology: &NetworkTopology) -> bool {
     !topology.domains().is_empty() || console_site::domain(topology).is_some()
 }
 
-pub(super) fn apply(
-    steps: &mut BuiltinRenderSteps<'_, '_>,
-    topology: &NetworkTopology,
-) -> Result<(), String> {
+pub fn apply(steps: &mut BuiltinRenderSteps<'_, '_>, topology: &NetworkTopology) -> Result<(), String> {
     let existing = read_caddyfile()?;
     let origin = origin(&existing);
     if !has_domains(topology) && (origin != CaddyfileOrigin::Generated || CADDY.find().is_err()) {
@@ -138,7 +135,7 @@ pub(super) fn read_caddyfile() -> Result<String, String> {
 
 /// Checks a stream socket without waking its process. The kernel compares the socket types only after it has found
 /// a bound socket, so a datagram connection fails differently for a file that a dead process has left.
-pub(super) fn check_is_bound(path: &Path) -> Result<(), Errno> {
+pub fn check_is_bound(path: &Path) -> Result<(), Errno> {
     match connect_to(path, SockType::Datagram) {
         Err(Errno::EPROTOTYPE) => Ok(()),
         result => result,
@@ -159,7 +156,7 @@ fn header(body: &str) -> String {
     )
 }
 
-pub(super) fn origin(text: &str) -> CaddyfileOrigin {
+pub fn origin(text: &str) -> CaddyfileOrigin {
     if text
         .split_once('\n')
         .is_some_and(|(first, body)| first == header(body))
@@ -175,7 +172,7 @@ pub(super) fn origin(text: &str) -> CaddyfileOrigin {
     }
 }
 
-pub(super) fn caddyfile(topology: &NetworkTopology) -> String {
+pub fn caddyfile(topology: &NetworkTopology) -> String {
     let mut body = String::new();
     let mut plain_sites = Vec::new();
     let reload_directives = caddy_reload::site_directives();

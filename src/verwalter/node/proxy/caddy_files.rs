@@ -5,14 +5,14 @@ use std::fs;
 use std::os::unix::fs::{chown, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use common::lithos_config::sites::SiteConfig;
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
+use verwalter_model::application::{own_certificate, request_log};
 use zeroize::Zeroizing;
 
-use super::topology::NetworkTopology;
-use super::BuiltinRenderSteps;
-use crate::lithos_config::sites::SiteConfig;
-use crate::verwalter::applications::model::{own_certificate, request_log};
+use crate::network::topology::NetworkTopology;
+use crate::render::builtin_steps::BuiltinRenderSteps;
 
 const CERTIFICATES_DIR: &str = "/etc/caddy/verwalter-certificates";
 /// The owner of this directory is the user as which Caddy runs.

@@ -1,7 +1,8 @@
 //! Configures the one access log that the sites of all applications share.
 
+use verwalter_model::application::request_log::PROXY_LOG;
+
 use super::caddy_site::{block, indent};
-use crate::verwalter::applications::model::request_log::PROXY_LOG;
 
 /// Headers, user names and query strings can contain credentials.
 const FIELD_FILTERS: &str = r#"request>uri regexp \?.* ""

@@ -15,9 +15,10 @@
 
 use std::net::SocketAddrV4;
 
+use common::lithos_config::sites::{KeepAlive, SiteConfig};
+
 use super::caddy_site::{block, file_exists, matcher};
-use super::rollout_assets;
-use crate::lithos_config::sites::{KeepAlive, SiteConfig};
+use crate::network::rollout_assets;
 
 /// The time for which a request waits for a ready instance.
 const RETRY_SECS: u32 = 5;

@@ -13,8 +13,8 @@ use std::thread;
 use std::time::Duration;
 
 use super::caddy_site::{block, file_exists, indent};
-use super::BuiltinRenderSteps;
-use crate::verwalter::applications::node::programs::{CADDY, NFT};
+use crate::host::programs::{CADDY, NFT};
+use crate::render::builtin_steps::BuiltinRenderSteps;
 
 /// Caddy disables keep-alive while this file exists. Caddy checks it for each request, which needs no reload.
 const MARKER: &str = "/run/verwalter-caddy-reload";

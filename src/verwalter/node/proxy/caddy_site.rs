@@ -6,12 +6,13 @@
 use std::cmp::Reverse;
 use std::net::SocketAddrV4;
 
+use common::lithos_config::sites::SiteConfig;
+use verwalter_model::application::sites::split_route;
+use verwalter_model::application::variables::ApplicationNetwork;
+
 use super::caddy_files::certificate_path;
 use super::caddy_log;
 use super::caddy_proxy::{body_directives, RouteProxy};
-use crate::lithos_config::sites::SiteConfig;
-use crate::verwalter::applications::model::sites::split_route;
-use crate::verwalter::applications::model::variables::ApplicationNetwork;
 
 pub(super) fn indent(text: &str) -> String {
     Vec::from_iter(text.lines().map(|line| format!("\t{line}\n"))).concat()

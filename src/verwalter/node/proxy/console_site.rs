@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use cluster::read_access::REQUIRE_LOGIN_HEADER;
+use verwalter_model::application::network_settings::validate_domain;
+use verwalter_model::remote::DEFAULT_PORT;
+
 use super::caddy::read_caddyfile;
-use super::topology::NetworkTopology;
-use crate::cluster::read_access::REQUIRE_LOGIN_HEADER;
-use crate::verwalter::applications::model::network_settings::validate_domain;
-use crate::verwalter::remote::DEFAULT_PORT;
+use crate::network::topology::NetworkTopology;
 
 /// `verwalter setup --console-domain` writes this file on every node. It is empty after the domain was removed.
 pub const DOMAIN_FILE: &str = "/etc/verwalter/console-domain";

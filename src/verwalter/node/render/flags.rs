@@ -1,9 +1,10 @@
 //! The command line definition of `verwalter_render`.
 
-use super::exit;
-use crate::cli::{
+use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
+
+use super::exit;
 
 /// A command line option of `verwalter_render`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -5,14 +5,14 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::cli::ParsedArgs;
+use common::config::document::normalize_relative;
 use serde_json::{json, Map, Value};
+use verwalter_model::application::variables::{NETWORK_ROLE, NETWORK_TEMPLATE};
 
 use super::flags::VerwalterRenderFlag;
 use super::{exit, render_error, RoleRenderError, VERSION};
-use crate::cli::ParsedArgs;
-use crate::config::document::normalize_relative;
-use crate::verwalter::applications::model::variables::{NETWORK_ROLE, NETWORK_TEMPLATE};
-use crate::verwalter::logs::is_role_name;
+use crate::deployment_logs::is_role_name;
 
 /// The maximum size of a variables file, which may include the whole schedule.
 const MAX_INPUT_BYTES: u64 = 256 << 20;

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 
 use super::commands::{files, PreparedRenderCommand};
 use super::render_file::{RenderCommandPlaceholders, RenderFileConfig};
-use crate::verwalter::template::{directory, TemplateDirRenderer};
+use crate::template_engines::{directory, TemplateDirRenderer};
 
 /// The rendered templates and the commands of one render file (`*.render.yaml`).
 #[derive(Debug)]

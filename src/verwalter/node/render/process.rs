@@ -12,8 +12,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::sys::poll::{wait, SignalReceiver};
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::poll::{wait, SignalReceiver};
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
 
 /// The time between SIGTERM and SIGKILL for a process group.
 const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -60,7 +60,7 @@ impl RenderCommandRunner {
             process::fork(NamespaceFlags::empty()).map_err(|e| format!("cannot start {name}: {e}"))?;
         let ForkParentOrChild::Parent(child) = forked else {
             let error = exec_in_child(&program, &argv, extra_environment, &null, log);
-            crate::report!("cannot execute {}: {error}", program.display());
+            common::report!("cannot execute {}: {error}", program.display());
             process::exit_now(127);
         };
         // Both the parent and the child set the child's process group, so that the group exists regardless of

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use common::config::problem::ConfigErrorStage;
+use common::config::schema::{flag, optional, required, strings, variant, with_default};
+use common::config::schema::{
+    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
+    YamlMappingKeyConstraint, YamlTagSchema,
+};
+use common::config::{ConfigDiagnostic, ConfigDiagnosticList, YamlDocument};
 use regex::Regex;
 use serde_derive::Deserialize;
 
 use super::commands::pattern::{escape_glob, CapturingGlobPattern};
 use super::commands::PreparedRenderCommand;
 use super::expand::expand;
-use crate::config::problem::ConfigErrorStage;
-use crate::config::schema::{flag, optional, required, strings, variant, with_default};
-use crate::config::schema::{
-    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
-    YamlMappingKeyConstraint, YamlTagSchema,
-};
-use crate::config::{ConfigDiagnostic, ConfigDiagnosticList, YamlDocument};
 
 /// The schema of a render file.
 pub const RENDER_FILE_SCHEMA: ConfigValueSchema = ConfigValueSchema::Structure(&ConfigStructSchema {
@@ -408,8 +408,9 @@ pub fn parse_mode(text: &str) -> Result<u32, String> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     fn load(text: &str) -> Result<RenderFileConfig, String> {
         let t = TestTempDir::new();

@@ -59,5 +59,5 @@ pub fn print(mut written: Vec<RenderedFileFingerprint>) -> io::Result<()> {
         .iter()
         .filter_map(|file| file.read_current_state().ok())
         .collect();
-    crate::cli::output::print(&format!("{}\n", serde_json::to_string(&files)?))
+    common::cli::output::print(&format!("{}\n", serde_json::to_string(&files)?))
 }

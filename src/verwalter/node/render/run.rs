@@ -7,16 +7,17 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
+use common::daemon::ONCE_VARIABLE;
+
 use super::commands::{digest, files, PreparedRenderCommand};
 use super::input::RoleRenderParams;
 use super::prepare::RenderFileJob;
 use super::process::RenderCommandRunner;
 use super::report::RenderedFileFingerprint;
 use super::{exit, render_error, RoleRenderError, ONCE_DAEMONS};
-use crate::daemon::ONCE_VARIABLE;
-use crate::verwalter::logs::external::ExternalLogDirs;
-use crate::verwalter::logs::marker::{DeploymentLogMarker, DeploymentLogPosition};
-use crate::verwalter::logs::{DeploymentLogFile, DeploymentLogStream, DeploymentLogWriter};
+use crate::deployment_logs::external::ExternalLogDirs;
+use crate::deployment_logs::marker::{DeploymentLogMarker, DeploymentLogPosition};
+use crate::deployment_logs::{DeploymentLogFile, DeploymentLogStream, DeploymentLogWriter};
 
 /// The state of `verwalter_render` while it runs the commands that apply one role (application).
 pub struct RoleRenderSession<'a> {
@@ -297,7 +298,7 @@ fn warn_on_log_error(written: io::Result<()>) {
 
 /// Prints a warning that the deployment logs cannot be written.
 pub fn warn_log_unwritable(e: &io::Error) {
-    crate::cli::output::print_stderr(&format!(
+    common::cli::output::print_stderr(&format!(
         "warning: cannot write the deployment logs: {e}; rendering continues, but check free space and \
          permissions in the log directory (--log-dir, by default /var/log/verwalter)\n"
     ));

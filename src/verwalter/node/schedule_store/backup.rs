@@ -9,10 +9,11 @@ use std::path::{Path, PathBuf};
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use flate2::Compression;
+use sys::calendar::UtcDateTime;
+use sys::fs::replace;
+use verwalter_model::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
-use super::{disk, ClusterSchedule, MAX_SCHEDULE_BYTES};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::fs::replace;
+use super::disk;
 
 /// The file name suffix of every backup.
 const BACKUP_SUFFIX: &str = ".json.gz";
@@ -129,10 +130,12 @@ fn format_week(now: UtcDateTime) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::time::UnixTime;
     use std::io::Read;
+
+    use sys::testing::TestTempDir;
+    use sys::time::UnixTime;
+
+    use super::*;
 
     fn schedule() -> ClusterSchedule {
         let id = "0f1e2d3c4b5a69788796a5b4c3d2e1f0".parse().unwrap();

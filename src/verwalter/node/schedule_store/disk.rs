@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::{ClusterSchedule, MAX_SCHEDULE_BYTES};
-use crate::sys::fs::replace;
+use sys::fs::replace;
+use verwalter_model::schedule::{ClusterSchedule, MAX_SCHEDULE_BYTES};
 
 /// The name of the saved schedule in the `schedule` subdirectory of the storage directory.
 pub const SCHEDULE_FILE_NAME: &str = "schedule.json";
@@ -93,10 +93,11 @@ pub fn load(storage: &Path) -> Result<Option<ClusterSchedule>, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::time::UnixTime;
     use serde_json::json;
+    use sys::testing::TestTempDir;
+    use sys::time::UnixTime;
+
+    use super::*;
 
     fn schedule(n: u64) -> ClusterSchedule {
         let data = json!({ "n": n, "x": 0.1 }).as_object().cloned().unwrap();
@@ -154,11 +155,11 @@ mod tests {
     /// `RLIMIT_FSIZE` simulates a full disk by making the write fail partway.
     #[test]
     fn full_disk_keeps_previous_schedule() {
-        crate::sys::fs::tests::isolated(module_path!(), "full_disk_keeps_previous_schedule", || {
+        sys::testing::isolated(module_path!(), "full_disk_keeps_previous_schedule", || {
             let t = TestTempDir::new();
             store(&t.0, &schedule(1)).unwrap();
             // Block SIGXFSZ, so that the write fails instead of killing the process.
-            let _signals = crate::sys::poll::SignalReceiver::new(&[libc::SIGXFSZ]).unwrap();
+            let _signals = sys::poll::SignalReceiver::new(&[libc::SIGXFSZ]).unwrap();
             nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_FSIZE, 50, 50).unwrap();
             let error = store(&t.0, &schedule(2)).unwrap_err();
             assert!(

@@ -4,10 +4,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::{json, Map, Value};
-
-use super::rollout::{self, RoleRolloutProgress};
-use crate::verwalter::applications::model::status::{self, has_application_state};
-use crate::verwalter::applications::model::variables::NETWORK_ROLE;
+use verwalter_model::application::status::{self, has_application_state};
+use verwalter_model::application::variables::NETWORK_ROLE;
+use verwalter_model::schedule::rollout::{self, RoleRolloutProgress};
 
 /// The key under which a schedule lists its singleton daemons, which must never run on two nodes at the same
 /// time. The value has the form `{"ROLE/DAEMON": {on, at, …}}`.

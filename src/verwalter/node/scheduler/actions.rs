@@ -12,8 +12,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::Value;
-
-use crate::sys::time::UnixTime;
+use sys::time::UnixTime;
 
 /// The maximum number of pending actions.
 pub const MAX_PENDING: usize = 1000;
@@ -84,7 +83,6 @@ impl SchedulerActionQueue {
     }
 
     /// Returns the most recent `MAX_REJECTED` rejected actions, oldest first.
-    #[cfg(any(test, feature = "internals"))]
     pub fn rejected(&self) -> impl Iterator<Item = &RejectedOperatorAction> {
         self.rejected.iter()
     }

@@ -11,7 +11,7 @@
 //! * `errors`, `applied`, `instances`, `zone`, `memory`, `cpus` and `architecture` for this node and each peer.
 //! * `role_errors` and `unapplied_roles` for the same nodes. See [`NodeRoleHealthFields`].
 //! * `releases` and `persistent`. See `DeployedReleaseCatalog`.
-//! * `applications`, and `jobs`, `services` and `wireguard` for each node. See `applications::input`.
+//! * `applications`, and `jobs`, `services` and `wireguard` for each node. See `application::input`.
 //! * `applications_unknown`: true while the leader cannot determine which applications exist.
 //! * `alive` for each peer, and `since`, the time of its last change in milliseconds.
 
@@ -20,17 +20,16 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use cluster::MachineId;
 use serde_derive::Serialize;
 use serde_json::{Map, Value};
-
-use super::super::schedule::{canonical, ClusterSchedule, ScheduleIdentityStamp};
-use crate::cluster::MachineId;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::input::NodeApplicationReport;
-use crate::verwalter::distribution::ipc::DeployedReleaseCatalog;
-use crate::verwalter::facts::NodeZoneAndCapacity;
-use crate::verwalter::instances::roles::NodeRoleHealthFields;
-use crate::verwalter::schedule::order::sort_newest_first;
+use sys::time::UnixTime;
+use verwalter_model::application::input::NodeApplicationReport;
+use verwalter_model::distribution::ipc::DeployedReleaseCatalog;
+use verwalter_model::facts::NodeZoneAndCapacity;
+use verwalter_model::instances::roles::NodeRoleHealthFields;
+use verwalter_model::schedule::order::sort_newest_first;
+use verwalter_model::schedule::{canonical, ClusterSchedule, ScheduleIdentityStamp};
 
 /// The state of the cluster at the start of a scheduler run.
 #[derive(Debug, Clone)]
@@ -230,8 +229,9 @@ impl SchedulerClusterSnapshot {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     pub fn id(digit: char) -> MachineId {
         digit.to_string().repeat(32).parse().unwrap()

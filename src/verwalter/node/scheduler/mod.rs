@@ -17,8 +17,8 @@
 //!
 //! ```no_run
 //! # use std::path::Path;
-//! # use orchestration::sys::time::MonotonicTime;
-//! # use orchestration::verwalter::scheduler::{SchedulerEvent, SchedulerClusterSnapshot, SchedulerResourceLimits, SchedulerRunner};
+//! # use sys::time::MonotonicTime;
+//! # use verwalter_node::scheduler::{SchedulerEvent, SchedulerClusterSnapshot, SchedulerResourceLimits, SchedulerRunner};
 //! # fn input() -> SchedulerClusterSnapshot { todo!() }
 //! # fn wait<P>(_: &P, _: Option<MonotonicTime>) -> MonotonicTime { todo!() }
 //! # fn run() {
@@ -45,13 +45,14 @@
 //! and `step_down` when it loses leadership. The daemon must not reap arbitrary child processes, because this
 //! module waits for the worker by its PID.
 
-pub mod actions;
+mod actions;
 mod frame;
 mod input;
 mod one_shot;
 mod preview;
 mod process;
-pub mod query;
+pub(crate) mod query;
+pub mod runtime;
 pub mod standalone;
 mod status;
 mod timing;
@@ -63,7 +64,16 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::MachineId;
 use serde_json::Value;
+use sys::inotify::InotifyWatcher;
+use sys::poller::{EpollInterest, EpollPoller};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::application::status::{
+    has_application_state, has_release_in_progress, next_command_time,
+};
+use verwalter_model::error_subject::FailingDaemonComponent;
+use verwalter_model::schedule::ClusterSchedule;
 
 use self::actions::{RejectedOperatorAction, SchedulerActionQueue};
 use self::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
@@ -71,15 +81,6 @@ use self::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use self::status::SchedulerDiagnostics;
 use self::timing::SchedulerTimers;
 use self::worker::SchedulerRunReport;
-use super::error_subject::FailingDaemonComponent;
-use super::schedule::ClusterSchedule;
-use crate::cluster::MachineId;
-use crate::sys::inotify::InotifyWatcher;
-use crate::sys::poller::{EpollInterest, EpollPoller};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::model::status::{
-    has_application_state, has_release_in_progress, next_command_time,
-};
 
 pub use self::input::{SchedulerClusterSnapshot, SchedulerSnapshotPeer};
 pub use self::one_shot::OneShotSchedulerWorker;

@@ -4,12 +4,13 @@
 use std::io;
 use std::os::fd::AsFd;
 
+use sys::inotify::InotifyWatcher;
+use sys::poller::EpollPoller;
+use sys::time::MonotonicTime;
+
 use super::frame::SchedulerWorkerMessageKind;
 use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use super::{timeout, SchedulerResourceLimits};
-use crate::sys::inotify::InotifyWatcher;
-use crate::sys::poller::EpollPoller;
-use crate::sys::time::MonotonicTime;
 
 /// A running worker process for a single request. Dropping it kills the process.
 #[derive(Debug)]

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 
 use serde_json::Value;
+use sys::time::MonotonicTime;
 
 use super::frame::SchedulerWorkerMessageKind;
 use super::one_shot::OneShotSchedulerWorker;
 use super::{SchedulerClusterSnapshot, SchedulerRunner};
-use crate::sys::time::MonotonicTime;
 
 impl SchedulerRunner {
     /// Starts a worker process that runs the scheduler with the input `state` and the operator's `action`,

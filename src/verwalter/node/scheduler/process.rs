@@ -7,15 +7,15 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
+use sys::poller::{EpollInterest, EpollPoller};
+use sys::process::{pipe, spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
 
 use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
 use super::worker::{
     SchedulerResourceLimits, BUILTIN_SCHEDULER_ENV_VAR, INHERITED_FDS, METADATA_CACHE_ENV_VAR,
     WORKER_PROCESS_NAME,
 };
-use crate::sys::poller::{EpollInterest, EpollPoller};
-use crate::sys::process::{pipe, spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
-use crate::verwalter::runtime::cache;
+use crate::scheduler::runtime::cache;
 
 /// The number of bytes requested per read from the worker.
 const READ_CHUNK_BYTES: usize = 64 << 10;

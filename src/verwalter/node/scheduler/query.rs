@@ -4,14 +4,14 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
+use sys::poller::EpollPoller;
+use sys::time::MonotonicTime;
 
 use super::frame::SchedulerWorkerMessageKind;
 use super::one_shot::OneShotSchedulerWorker;
 use super::process::SchedulerWorkerCommand;
 use super::worker::query::QUERY_MODULE_FILE;
 use super::SchedulerResourceLimits;
-use crate::sys::poller::EpollPoller;
-use crate::sys::time::MonotonicTime;
 
 pub use super::worker::query::WasmQueryRequest;
 

@@ -6,16 +6,16 @@ use std::io::{self, Read};
 use std::os::fd::AsFd;
 use std::path::Path;
 
+use common::cli::output::{print, print_stderr};
 use serde_json::Value;
+use sys::inotify::InotifyWatcher;
+use sys::poller::{EpollEventBuffer, EpollPoller};
+use sys::time::MonotonicTime;
 
 use super::frame::SchedulerWorkerMessageKind;
 use super::process::{SchedulerWorkerCommand, SchedulerWorkerProcess};
 use super::worker::SchedulerRunReport;
 use super::{timeout, SchedulerResourceLimits};
-use crate::cli::output::{print, print_stderr};
-use crate::sys::inotify::InotifyWatcher;
-use crate::sys::poller::{EpollEventBuffer, EpollPoller};
-use crate::sys::time::MonotonicTime;
 
 /// Runs the scheduler in `config` with the input in `file`, or with standard input if `file` is `-`.
 ///
@@ -165,8 +165,9 @@ impl StandaloneScheduler {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn rejects_json_that_is_not_scheduler_input() {

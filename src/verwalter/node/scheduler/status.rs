@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use sys::time::MonotonicTime;
+use verwalter_model::error_subject::FailingDaemonComponent;
+
 use super::SchedulerRunStats;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::error_subject::FailingDaemonComponent;
 
 /// The scheduler's errors, statistics, and last input and output.
 #[derive(Debug, Default)]

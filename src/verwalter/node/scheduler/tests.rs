@@ -4,11 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use serde_json::json;
+use sys::poller::EpollEventBuffer;
+use sys::testing::TestTempDir;
+
 use super::input::tests::{peer, state};
 use super::*;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::poller::EpollEventBuffer;
-use serde_json::json;
 
 mod wasm;
 

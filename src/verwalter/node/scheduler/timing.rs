@@ -7,8 +7,9 @@
 
 use std::time::Duration;
 
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::runtime::cache::REMOVAL_DELAY;
+use sys::time::MonotonicTime;
+
+use crate::scheduler::runtime::cache::REMOVAL_DELAY;
 
 /// The interval until the next scheduler run, after a run that changed the schedule.
 pub const MIN_IDLE_INTERVAL: Duration = Duration::from_secs(5);

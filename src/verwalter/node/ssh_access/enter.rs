@@ -8,31 +8,34 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use super::daemon_dirs::VerwalterDaemonDirs;
-use super::{exit_code, owner_commands, print_text, relay, service_port};
-use crate::config::document::read_limited;
-use crate::config::YamlDocument;
-use crate::daemon::executable;
-use crate::lithos_config::application::SandboxApplicationConfig;
-use crate::lithos_config::images::SandboxImageConfig;
-use crate::lithos_config::master::LithosDirectories;
-use crate::secrets::openssh;
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::sys::{poll, process, tty};
-use crate::verwalter::applications::backups::settings::BackupSettings;
-use crate::verwalter::applications::data;
-use crate::verwalter::applications::data::receiver::{self, NODE_LOGIN};
-use crate::verwalter::applications::data::session::DataSession;
-use crate::verwalter::applications::model::output_log;
-use crate::verwalter::applications::node::log_reader::ApplicationLogReader;
-use crate::verwalter::applications::node::protocol::{
+use common::cli::output::print_text;
+use common::config::document::read_limited;
+use common::config::YamlDocument;
+use common::daemon::executable;
+use common::lithos_config::application::SandboxApplicationConfig;
+use common::lithos_config::images::SandboxImageConfig;
+use common::lithos_config::master::LithosDirectories;
+use common::secrets::openssh;
+use sys::time::{MonotonicTime, UnixTime};
+use sys::{poll, process, tty};
+use verwalter_model::application::output_log;
+use verwalter_model::distribution::accept::DeployAcceptanceRules;
+use verwalter_model::events::ClusterEventLog;
+use verwalter_model::ssh::relay::REQUEST_PREFIX as RELAY_PREFIX;
+use verwalter_model::ssh::requests::{
     ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest, DataCommand,
     RestoreRequest,
 };
-use crate::verwalter::distribution::accept::DeployAcceptanceRules;
-use crate::verwalter::events::ClusterEventLog;
-use crate::verwalter::transport::protocol::REQUEST_PREFIX as RELAY_PREFIX;
-use crate::verwalter::transport::streams::pipe;
+
+use super::{owner_commands, relay, service_port};
+use crate::backups::settings::BackupSettings;
+use crate::data_operations;
+use crate::data_operations::receiver::{self, NODE_LOGIN};
+use crate::data_operations::session::DataSession;
+use crate::host::daemon_dirs::VerwalterDaemonDirs;
+use crate::host::log_reader::ApplicationLogReader;
+use crate::host::programs::exit_code;
+use crate::ssh_access::pipe::pipe;
 
 /// Interval at which a log is read and the connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -212,7 +215,7 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
                 &dirs.cluster_key,
                 read_rules(&dirs)?.disk_reserve,
             )?;
-            data::serve(&session, command, unreachable)
+            data_operations::serve(&session, command, unreachable)
         }
         ApplicationSshAction::Exec { service, arguments } => {
             record(
@@ -227,7 +230,7 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
 /// Adds `text` to this node's `verwalter events`. A failure is not fatal, so that a backup works on a full disk.
 fn record(dirs: &VerwalterDaemonDirs, text: &str) {
     if let Err(error) = ClusterEventLog::new(&dirs.storage).add(UnixTime::now(), text) {
-        crate::report!("cannot record this login in {error}; check the free space on the node");
+        common::report!("cannot record this login in {error}; check the free space on the node");
     }
 }
 
@@ -296,10 +299,11 @@ fn run_lithos(subcommand: &[&str], arguments: &[String]) -> Result<i32, String> 
 mod tests {
     use std::fs;
 
+    use common::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY, PUBLIC_KEY};
+    use sys::fs::replace;
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY, PUBLIC_KEY};
-    use crate::sys::fs::replace;
-    use crate::sys::fs::tests::TestTempDir;
 
     const BEFORE_EXPIRY: UnixTime = UnixTime::from_secs(1_000_000_000);
     const AFTER_EXPIRY: UnixTime = UnixTime::from_secs(2_000_000_000);

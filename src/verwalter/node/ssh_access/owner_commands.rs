@@ -3,12 +3,13 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use super::daemon_dirs::VerwalterDaemonDirs;
+use common::daemon::executable;
+use common::secrets::base64;
+use sys::time::UnixTime;
+
 use super::enter::read_rules;
 use super::relay;
-use crate::daemon::executable;
-use crate::secrets::base64;
-use crate::sys::time::UnixTime;
+use crate::host::daemon_dirs::VerwalterDaemonDirs;
 
 pub const REQUEST_PREFIX: &str = "verwalter-owner-v1 ";
 const COMMANDS: [[&str; 2]; 6] = [

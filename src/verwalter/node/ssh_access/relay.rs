@@ -8,25 +8,25 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
+use cluster::api_client::DaemonApiClient;
+use cluster::auth::SESSION_LIFETIME;
+use cluster::http::RELAY_SOURCE_ADDRESS;
+use cluster::ClusterSecretKey;
+use common::cli::output::print_text;
 use serde_json::Value;
+use sys::time::UnixTime;
+use sys::{connect, interfaces, poll};
+use verwalter_model::audit::AuditRecord;
+use verwalter_model::distribution::accept::AuthorizedSigner;
+use verwalter_model::remote::{parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
+use verwalter_model::ssh::login::NamedLogin;
+use verwalter_model::ssh::relay::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
 
-use super::daemon_dirs::VerwalterDaemonDirs;
 use super::enter::read_rules;
-use super::print_text;
-use crate::cluster::api_client::DaemonApiClient;
-use crate::cluster::auth::SESSION_LIFETIME;
-use crate::cluster::ClusterSecretKey;
-use crate::http::RELAY_SOURCE_ADDRESS;
-use crate::sys::time::UnixTime;
-use crate::sys::{connect, interfaces, poll};
-use crate::verwalter::applications::templates::console_site;
-use crate::verwalter::audit::AuditRecord;
-use crate::verwalter::distribution::accept::AuthorizedSigner;
-use crate::verwalter::mesh::{LocalMesh, MeshMember};
-use crate::verwalter::remote::{parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
-use crate::verwalter::transport::login::NamedLogin;
-use crate::verwalter::transport::protocol::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
-use crate::verwalter::transport::streams::{pipe, KEY_CHECK_INTERVAL};
+use crate::host::daemon_dirs::VerwalterDaemonDirs;
+use crate::mesh::{LocalMesh, MeshMember};
+use crate::proxy::console_site;
+use crate::ssh_access::pipe::{pipe, KEY_CHECK_INTERVAL};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that is cut off from the cluster or accepts no deployments greets late. The client then prefers another

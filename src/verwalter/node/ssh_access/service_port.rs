@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, TcpStream};
 use std::time::Duration;
 
-use crate::config::YamlDocument;
-use crate::lithos_config::master::LithosDirectories;
+use common::config::YamlDocument;
+use common::lithos_config::master::LithosDirectories;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -63,9 +63,11 @@ fn is_ignored(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::os::unix::fs::symlink;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn skips_hidden_files_backups_and_symlinked_directories() {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use common::config::document::read_limited;
 use serde_json::{Map, Value};
 
 use super::jinja::JinjaEngine;
 use super::{TrimmerTemplate, TrimmerVariables};
-use crate::config::document::read_limited;
 
 /// The templates of one directory, in the Trimmer and Jinja template languages, with the variables for
 /// rendering them.
@@ -81,7 +81,7 @@ fn file_extension(name: &str) -> &str {
 fn read_template_source(dir: &Path, name: &str) -> Result<String, String> {
     let path = dir.join(name);
     let mut bytes = read_limited(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
-    if bytes.len() > crate::config::guard::MAX_FILE_BYTES {
+    if bytes.len() > common::config::guard::MAX_FILE_BYTES {
         return Err(format!(
             "{}: the template is larger than 1 MiB; split it into smaller templates",
             path.display()
@@ -102,8 +102,9 @@ fn read_template_source(dir: &Path, name: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn byte_order_mark_is_stripped_before_parsing() {

@@ -179,8 +179,9 @@ fn call_python_method(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     fn render(text: &str) -> Result<String, String> {
         render_as("x.j2", text)

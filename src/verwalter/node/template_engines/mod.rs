@@ -32,13 +32,14 @@ mod tests;
 mod value;
 mod writer;
 
+use common::config::problem::ConfigErrorStage;
+use common::config::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
+use common::config::{ConfigDiagnostic, ConfigDiagnosticList};
+
 use self::cursor::TrimmerTemplateError;
 use self::header::{TemplateHeader, TemplateWhitespaceMode};
 use self::parser::TemplateSyntaxNode;
 use self::value::{TemplateValue, TemplateValueMap};
-use crate::config::problem::ConfigErrorStage;
-use crate::config::source::{ConfigSourceLocation, ConfigSourceMap, ConfigSourceText};
-use crate::config::{ConfigDiagnostic, ConfigDiagnosticList};
 
 pub use self::engines::TemplateDirRenderer;
 

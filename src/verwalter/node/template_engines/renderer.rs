@@ -1,12 +1,13 @@
 //! Renders a parsed Trimmer template with a set of variables.
 
+use common::config::suggest;
+
 use super::cursor::{error_at, TrimmerTemplateError};
 use super::expression::{OperatorChainLink, TemplateValueAccessor, TrimmerExpression};
 use super::header::TemplateHeader;
 use super::parser::{TemplateBlockKind, TemplateControlBlock, TemplateSyntaxNode};
 use super::value::{TemplateValue, TemplateValueMap};
 use super::writer::TemplateOutputBuffer;
-use crate::config::suggest;
 
 const MAX_OUTPUT_BYTES: usize = 16 << 20;
 /// Maximum number of syntax tree nodes and loop iterations that may be evaluated while one template is

@@ -148,8 +148,9 @@ impl SysfsInventory {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     /// Returns the names of the physical devices in a fake `/sys`. Each device is given as its path below
     /// `devices` and its files as `NAME=CONTENT`.

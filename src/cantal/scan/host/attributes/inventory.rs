@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::sleep::DeviceSleepDetector;
-use crate::cantal::history::{CachedSeriesIndex, TimeSeriesKey};
-use crate::cantal::scan::helper::SysfsDeviceId;
-use crate::metrics::values::MetricValue;
+use common::metrics::values::MetricValue;
 use SysfsValueConversion::{DivideBy, IsUp, Label, MultiplyBy, Unscaled};
+
+use super::sleep::DeviceSleepDetector;
+use crate::history::{CachedSeriesIndex, TimeSeriesKey};
+use crate::scan::helper::SysfsDeviceId;
 
 /// Maximum number of attribute files (single-value files in `/sys` and `/proc/sys`) to track.
 const MAX_ATTRIBUTES: usize = 5000;

@@ -18,16 +18,16 @@ pub mod tests;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use common::metrics::values::MetricValue;
+use sys::proc::{parse_number, ProcFuseMounts};
+
+use crate::history::MetricHistory;
+use crate::scan::helper::{
+    next_backoff, ReadSysfsAttributesRequest, ScanHelperClient, ScanHelperRequest, ScanHelperResponse,
+};
 use files::list_entries;
 use inventory::SysfsValueConversion::{self, IsUp, MultiplyBy, Unscaled};
 use inventory::{SysfsDevicePollSchedule, SysfsInventory};
-
-use crate::cantal::history::MetricHistory;
-use crate::cantal::scan::helper::{
-    next_backoff, ReadSysfsAttributesRequest, ScanHelperClient, ScanHelperRequest, ScanHelperResponse,
-};
-use crate::metrics::values::MetricValue;
-use crate::sys::proc::{parse_number, ProcFuseMounts};
 
 /// Number of metric scans between two searches for attribute files (single-value files in `/sys` and
 /// `/proc/sys`).

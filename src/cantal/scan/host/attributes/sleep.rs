@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use sys::proc::parse_numbers;
+
 use super::files::{list_entries, read_trimmed};
-use crate::sys::proc::parse_numbers;
 
 /// Detects whether a device is in a power-saving state. Reading the temperature of a sleeping device would
 /// wake it or keep it awake.

@@ -4,10 +4,11 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
 
+use sys::testing::TestTempDir;
+use sys::time::MonotonicTime;
+
 use super::*;
-use crate::cantal::history::tests::LIMITS;
-use crate::sys::fs::tests::TestTempDir;
-use crate::sys::time::MonotonicTime;
+use crate::history::tests::LIMITS;
 
 /// Test harness that collects only the sysfs metrics, instead of running a full metric scan.
 pub struct SysfsTestHarness {

@@ -11,15 +11,15 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use remote::RemoteFilesystemPollTable;
+use common::metrics::values::MetricValue;
+use sys::fs::space;
+use sys::mount::unescape;
+use sys::poll::wait_change;
+use sys::proc::OpenProcFile;
 
-use crate::cantal::history::MetricHistory;
-use crate::cantal::scan::processes::has_hidepid;
-use crate::metrics::values::MetricValue;
-use crate::sys::fs::space;
-use crate::sys::mount::unescape;
-use crate::sys::poll::wait_change;
-use crate::sys::proc::OpenProcFile;
+use crate::history::MetricHistory;
+use crate::scan::processes::has_hidepid;
+use remote::RemoteFilesystemPollTable;
 
 /// Number of scans between forced rereads of the mount table. The kernel sends no change notification when it
 /// makes a file system read-only.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::cantal::scan::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
-use crate::sys::fs::FileSystemSpace;
+use sys::fs::FileSystemSpace;
+
+use crate::scan::helper::{next_backoff, ScanHelperClient, ScanHelperRequest, ScanHelperResponse};
 
 /// The polling state of all file systems that may hang, by mount point.
 #[derive(Debug, Default)]

@@ -8,13 +8,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::mount::{mount, MsFlags};
+use sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use sys::time::MonotonicTime;
 
 use super::*;
-use crate::cantal::history::tests::LIMITS;
-use crate::cantal::history::MetricHistory;
-use crate::cantal::scan::MetricScanner;
-use crate::sys::process::{exit_now, fork, wait, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
-use crate::sys::time::MonotonicTime;
+use crate::history::tests::LIMITS;
+use crate::history::MetricHistory;
+use crate::scan::MetricScanner;
 
 /// The opcode of the FUSE request that closing a file sends.
 const FUSE_FLUSH: u32 = 25;

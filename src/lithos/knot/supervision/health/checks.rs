@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::probe::ServiceProbe;
-use crate::lithos::config::container;
+use crate::config::container;
 
 /// A validated liveness check: its probe, interval and failure threshold.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,13 +7,13 @@ use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
 use nix::fcntl::{fcntl, FcntlArg, OFlag};
+use sys::process::{self, ChildProcess, ChildWaitStatus};
 
 use super::probe::ProbeOutcome;
-use crate::lithos::knot::message::describe_status;
-use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
-use crate::lithos::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
-use crate::lithos::knot::supervision::relay::OUTPUT_PIPE_MODE;
-use crate::sys::process::{self, ChildProcess, ChildWaitStatus};
+use crate::knot::message::describe_status;
+use crate::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
+use crate::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
+use crate::knot::supervision::relay::OUTPUT_PIPE_MODE;
 
 /// A failure message quotes this much of the end of the command's output.
 const MAX_QUOTED_BYTES: usize = 300;

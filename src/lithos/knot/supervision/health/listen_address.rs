@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use crate::daemon::ready_notification;
-use crate::sys::capability;
-use crate::sys::listeners::ListenerOwnerCheckResult;
-use crate::sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
+use common::daemon::ready_notification;
+use sys::capability;
+use sys::listeners::ListenerOwnerCheckResult;
+use sys::process::{self, ChildWaitOptions, ForkParentOrChild, NamespaceFlags};
 
 /// Maximum time that an inspection may block the init process. The inspecting child runs as the service's
 /// user, so the service can suspend it.
@@ -93,8 +93,9 @@ pub fn find(default_address: SocketAddr, is_service: impl Fn(SocketAddr) -> bool
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::net::TcpListener;
+
+    use super::*;
 
     #[test]
     fn inspection_reports_its_result_or_times_out() {

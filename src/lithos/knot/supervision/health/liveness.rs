@@ -17,13 +17,14 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::lithos::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
-use crate::lithos::knot::supervision::health::listen_address;
-use crate::lithos::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
-use crate::sys::connect;
-use crate::sys::fs::FileTimestamp;
-use crate::sys::listeners::ListenerOwnerCheckResult;
-use crate::sys::path::ConfinedRootDir;
+use sys::connect;
+use sys::fs::FileTimestamp;
+use sys::listeners::ListenerOwnerCheckResult;
+use sys::path::ConfinedRootDir;
+
+use crate::knot::supervision::health::checks::{LivenessCheckSpec, LivenessProbe};
+use crate::knot::supervision::health::listen_address;
+use crate::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
 
 /// If `lithos_knot` wakes up this much later than scheduled, it is assumed to have been suspended or starved.
 /// Ordinary load causes delays of only a few milliseconds.
@@ -236,9 +237,11 @@ fn read_mtime(path: &Path) -> io::Result<Option<FileTimestamp>> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::poll::{wait_with_conditions, FdPollCondition};
     use std::net::{Ipv4Addr, TcpListener};
+
+    use sys::poll::{wait_with_conditions, FdPollCondition};
+
+    use super::*;
 
     fn seconds(n: u64) -> Duration {
         Duration::from_secs(n)

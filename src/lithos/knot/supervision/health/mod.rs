@@ -13,15 +13,16 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
-use crate::daemon::ready_notification;
-use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ProcessSupervisionSpec, ReadinessCondition};
-use crate::lithos::knot::supervision::health::checks::LivenessProbe;
-use crate::lithos::knot::supervision::health::liveness::{LivenessChecker, LivenessProblem};
-use crate::lithos::knot::supervision::health::probe::ServiceProbe;
-use crate::lithos::knot::supervision::health::readiness::{ReadinessChecker, ReadinessPollResult};
-use crate::lithos::knot::supervision::health::sd_notify::{SdNotifyBatch, SdNotifySocket};
-use crate::sys::poll::FdPollCondition;
-use crate::sys::process::ChildWaitStatus;
+use common::daemon::ready_notification;
+use sys::poll::FdPollCondition;
+use sys::process::ChildWaitStatus;
+
+use crate::knot::planning::spec::{ContainerProcessSpec, ProcessSupervisionSpec, ReadinessCondition};
+use crate::knot::supervision::health::checks::LivenessProbe;
+use crate::knot::supervision::health::liveness::{LivenessChecker, LivenessProblem};
+use crate::knot::supervision::health::probe::ServiceProbe;
+use crate::knot::supervision::health::readiness::{ReadinessChecker, ReadinessPollResult};
+use crate::knot::supervision::health::sd_notify::{SdNotifyBatch, SdNotifySocket};
 
 /// An event from a service's health checks. Each event is reported once.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -262,9 +263,9 @@ fn foreign_sockets_on_port(port: u16) -> Vec<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lithos::knot::planning::spec::ReadinessCheckSpec;
-    use crate::lithos::knot::supervision::health::checks::LivenessCheckSpec;
-    use crate::lithos::knot::supervision::health::sd_notify::tests::send_notification;
+    use crate::knot::planning::spec::ReadinessCheckSpec;
+    use crate::knot::supervision::health::checks::LivenessCheckSpec;
+    use crate::knot::supervision::health::sd_notify::tests::send_notification;
 
     fn supervision_spec(ready: Option<ReadinessCondition>, watchdog: bool) -> ProcessSupervisionSpec {
         let timeout = Duration::from_secs(60);

@@ -6,14 +6,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use common::daemon::http_check::{HttpCheckError, HttpCheckRequest, HttpCheckTarget};
+use common::daemon::ready_notification;
+use sys::listeners::ListenerOwnerCheckResult;
+use sys::poll::FdPollCondition;
+use sys::process::ChildWaitStatus;
+
 use super::command_probe::RunningProbeCommand;
 use super::listen_address;
-use crate::daemon::http_check::{HttpCheckError, HttpCheckRequest, HttpCheckTarget};
-use crate::daemon::ready_notification;
-use crate::lithos::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
-use crate::sys::listeners::ListenerOwnerCheckResult;
-use crate::sys::poll::FdPollCondition;
-use crate::sys::process::ChildWaitStatus;
+use crate::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings};
 
 /// A test that a service must respond to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -217,10 +218,12 @@ fn classify_http_error(error: HttpCheckError) -> ProbeOutcome {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::poll::wait_with_conditions;
-    use nix::unistd::{getegid, geteuid};
     use std::net::TcpListener;
+
+    use nix::unistd::{getegid, geteuid};
+    use sys::poll::wait_with_conditions;
+
+    use super::*;
 
     #[test]
     fn http_probe_of_a_hung_service_fails_at_its_timeout_without_blocking() {

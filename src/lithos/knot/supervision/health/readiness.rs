@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::daemon::ready_notification;
-use crate::lithos::knot::planning::spec::{ReadinessCheckSpec, ReadinessCondition};
-use crate::lithos::knot::supervision::health::listen_address;
-use crate::lithos::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
-use crate::sys::listeners::ListenerOwnerCheckResult;
+use common::daemon::ready_notification;
+use sys::listeners::ListenerOwnerCheckResult;
+
+use crate::knot::planning::spec::{ReadinessCheckSpec, ReadinessCondition};
+use crate::knot::supervision::health::listen_address;
+use crate::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
 
 /// Interval between readiness probes.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -185,8 +186,9 @@ fn is_service_listening(address: SocketAddr, ids: (u32, u32), preexisting_socket
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use nix::unistd::{getegid, geteuid};
+
+    use super::*;
 
     #[test]
     fn port_is_ready_once_it_listens() {

@@ -179,7 +179,7 @@ pub mod tests {
     fn closes_passed_descriptors_and_accepts_long_names() {
         use nix::sys::socket::{sendmsg, ControlMessage, UnixAddr};
         let notify_socket = SdNotifySocket::listen(&format!("a/{}.0", "é".repeat(60))).unwrap();
-        let (read, write) = crate::sys::process::pipe().unwrap();
+        let (read, write) = sys::process::pipe().unwrap();
         let sender = UnixDatagram::unbound().unwrap();
         let to = UnixAddr::new_abstract(&notify_socket.address().as_bytes()[1..]).unwrap();
         let fds = [write.as_raw_fd(); 3];
@@ -190,9 +190,6 @@ pub mod tests {
         assert!(notify_socket.receive().ready);
         // The pipe reports EOF only if every copy of its write end was closed.
         let soon = std::time::Instant::now() + Duration::from_secs(5);
-        assert_eq!(
-            crate::sys::poll::wait(&[read.as_fd()], Some(soon)).unwrap(),
-            [true]
-        );
+        assert_eq!(sys::poll::wait(&[read.as_fd()], Some(soon)).unwrap(), [true]);
     }
 }

@@ -5,10 +5,11 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use common::config::schema::{ABSOLUTE, MODE};
+
 use super::unpack::{hash_source, in_project};
-use crate::config::schema::{ABSOLUTE, MODE};
-use crate::vagga::build::step::files::copy::create_parent_dirs;
-use crate::vagga::build::step::{
+use crate::build::step::files::copy::create_parent_dirs;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -2,10 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use common::config::schema::{ABSOLUTE, RELATIVE};
+
 use super::unpack::{self, hash_source, in_project};
-use crate::config::schema::{ABSOLUTE, RELATIVE};
-use crate::vagga::archive::ArchiveUnpackOptions;
-use crate::vagga::build::step::{
+use crate::archive::ArchiveUnpackOptions;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -5,15 +5,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::archive::{
+use sys::path::ConfinedRootDir;
+
+use crate::archive::{
     decompress_ahead, unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions,
     ArchiveUnpackSummary,
 };
-use crate::vagga::build::step::{
+use crate::build::step::{
     ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::fetch::local_path;
+use crate::fetch::local_path;
 
 /// Fetches an archive and calls `unpack` on it. If the archive came from the download cache and cannot be
 /// unpacked, it is downloaded again, because the cached file may be corrupt or may be a server's error page.

@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::path::{Component, Path, PathBuf};
 
+use common::config::schema::{ABSOLUTE, RELATIVE};
+
 use super::unpack::{self, hash_source, in_project};
-use crate::config::schema::{ABSOLUTE, RELATIVE};
-use crate::vagga::archive::{
+use crate::archive::{
     unpack_zip, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions, ArchiveUnpackSummary,
 };
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -3,16 +3,17 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::config::schema::ABSOLUTE;
-use crate::sys::fs::{DirTreeCopyOptions, FileKind};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::mounts::{BuildMountSource, BuildTimeMount};
-use crate::vagga::build::step::files::copy::{copy, create_parent_dirs, warn_about_skipped, FIXED_TIME};
-use crate::vagga::build::step::{
+use common::config::schema::ABSOLUTE;
+use sys::fs::{DirTreeCopyOptions, FileKind};
+use sys::path::ConfinedRootDir;
+
+use crate::build::mounts::{BuildMountSource, BuildTimeMount};
+use crate::build::step::files::copy::{copy, create_parent_dirs, warn_about_skipped, FIXED_TIME};
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::selection::CompiledFileFilter;
-use crate::vagga::version::tree::{FileAttributesToHash, FileTreeToHash};
+use crate::selection::CompiledFileFilter;
+use crate::version::tree::{FileAttributesToHash, FileTreeToHash};
 
 keys! {
     /// Copies or mounts files from another container, which is built first (a multi-stage build).

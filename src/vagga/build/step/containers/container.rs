@@ -2,14 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::{copy_selected, CopyFilterDecision, DirTreeCopyOptions};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::step::files::copy::warn_about_skipped;
-use crate::vagga::build::step::{
+use sys::fs::{copy_selected, CopyFilterDecision, DirTreeCopyOptions};
+use sys::path::ConfinedRootDir;
+
+use crate::build::step::files::copy::warn_about_skipped;
+use crate::build::step::{
     keys, replay_all, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError,
     VersionHashInputEncoder,
 };
-use crate::vagga::storage::{metadata, ContainerImage, ImageStartupConfig};
+use crate::storage::{metadata, ContainerImage, ImageStartupConfig};
 
 keys! {
     /// Uses another container from the same configuration file as the base.

@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use common::config::schema::RELATIVE;
 use serde_derive::{Deserialize, Serialize};
 
-use crate::config::schema::RELATIVE;
-use crate::vagga::build::dockerfile::{self, without_project_mounts};
-use crate::vagga::build::state::DockerfileBuildTimeSettings;
-use crate::vagga::build::step::containers::from_image::FromImageStep;
-use crate::vagga::build::step::{
+use crate::build::dockerfile::{self, without_project_mounts};
+use crate::build::state::DockerfileBuildTimeSettings;
+use crate::build::step::containers::from_image::FromImageStep;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::config::dockerfile_expansion;
-use crate::vagga::dockerfile::context::{BuildSecretSource, DockerBuildContext};
-use crate::vagga::dockerfile::instruction::{DockerfileCommandForm, DockerfileOperation};
-use crate::vagga::dockerfile::words;
-use crate::vagga::expansion::InputExpansionByteBudget;
+use crate::config::dockerfile_expansion;
+use crate::dockerfile::context::{BuildSecretSource, DockerBuildContext};
+use crate::dockerfile::instruction::{DockerfileCommandForm, DockerfileOperation};
+use crate::dockerfile::words;
+use crate::expansion::InputExpansionByteBudget;
 
 keys! {
     /// Builds from an unmodified Dockerfile. This must be the first step.
@@ -156,7 +156,7 @@ impl DockerfileInstructionStep {
     /// Returns the image name and the platform, which may be empty, of a `FROM` that reads no project files.
     pub fn registry_base_image(&self) -> Option<(&str, &str)> {
         match &self.op {
-            DockerfileOperation::From { image, platform, .. } if !crate::vagga::oci::is_file(image) => {
+            DockerfileOperation::From { image, platform, .. } if !crate::oci::is_file(image) => {
                 Some((image, platform.as_deref().unwrap_or_default()))
             }
             _ => None,

@@ -4,16 +4,17 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::LockedTempDir;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::archive::UnpackedFileOwnership;
-use crate::vagga::build::dockerfile::without_project_mounts;
-use crate::vagga::build::step::archives::unpack::{self, in_project};
-use crate::vagga::build::step::{
+use sys::fs::LockedTempDir;
+use sys::path::ConfinedRootDir;
+
+use crate::archive::UnpackedFileOwnership;
+use crate::build::dockerfile::without_project_mounts;
+use crate::build::step::archives::unpack::{self, in_project};
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::fetch;
-use crate::vagga::oci::{
+use crate::fetch;
+use crate::oci::{
     self, HostRegistryConfig, LocalOciImage, OciImageConfig, OciLayoutDir, OciPlatform, OciRegistryClient,
     RegistryImageRef, MAX_DOCUMENT_BYTES,
 };

@@ -3,15 +3,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::config::document::{read_inside, symlink_escape_message};
-use crate::config::schema::{ConfigKeyDefault, ABSOLUTE, RELATIVE};
-use crate::config::YamlDocument;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::build::step::{
+use common::config::document::{read_inside, symlink_escape_message};
+use common::config::schema::{ConfigKeyDefault, ABSOLUTE, RELATIVE};
+use common::config::YamlDocument;
+use sys::path::{is_escape_error, ConfinedRootDir};
+
+use crate::build::step::{
     keys, replay_all, BuildStep, ImageBuilder, IoErrorContextExt, SetupStep, VaggaError, VersionHashError,
     VersionHashInputEncoder,
 };
-use crate::vagga::config::{self, ProjectConfig};
+use crate::config::{self, ProjectConfig};
 
 keys! {
     /// Runs the build steps of a container defined in another configuration file.

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::selection::{BuildStepFileFilter, CompiledFileFilter};
-use crate::vagga::version::tree::{link_target, FileAttributesToHash, FileTreeToHash};
+use crate::selection::{BuildStepFileFilter, CompiledFileFilter};
+use crate::version::tree::{link_target, FileAttributesToHash, FileTreeToHash};
 
 keys! {
     /// Rebuilds the container when these files change. Nothing is copied.

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use common::config::schema::ABSOLUTE;
+use sys::fs::FileKind;
+
 use super::remove::{is_in_image, remove_except_mounts};
-use crate::config::schema::ABSOLUTE;
-use crate::sys::fs::FileKind;
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

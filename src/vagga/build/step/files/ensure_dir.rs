@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use crate::config::schema::ABSOLUTE;
-use crate::vagga::build::finish;
-use crate::vagga::build::step::{
+use common::config::schema::ABSOLUTE;
+
+use crate::build::finish;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

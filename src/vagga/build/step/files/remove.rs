@@ -7,10 +7,11 @@ use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use crate::config::schema::ABSOLUTE;
-use crate::sys::mount::same_mount;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::step::{
+use common::config::schema::ABSOLUTE;
+use sys::mount::same_mount;
+use sys::path::ConfinedRootDir;
+
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

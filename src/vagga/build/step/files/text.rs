@@ -7,7 +7,7 @@ use std::os::unix::fs::{fchown, PermissionsExt};
 use std::path::PathBuf;
 
 use super::copy::create_parent_dirs;
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -88,8 +88,9 @@ fn resolve(packages: &Map<String, Value>, from: &str, name: &str) -> Option<Stri
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn detects_local_packages() {

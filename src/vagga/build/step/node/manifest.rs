@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::lock;
-use crate::vagga::build::step::VaggaError;
+use crate::build::step::VaggaError;
 
 /// The dependency groups of a `package.json`, such as `devDependencies`. Each item holds whether the group is
 /// to be installed, and the group's JSON key.
@@ -92,9 +92,10 @@ pub fn is_git_spec(spec: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::super::npm_dependencies::NpmDependenciesStep;
     use super::*;
-    use serde_json::json;
 
     fn production_step() -> NpmDependenciesStep {
         NpmDependenciesStep {

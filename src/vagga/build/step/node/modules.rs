@@ -4,10 +4,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::FileKind;
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::finish;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use sys::fs::FileKind;
+
+use crate::build::builder::ImageBuilder;
+use crate::build::finish;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Path at which projects expect global packages, regardless of npm's prefix.
 const WELL_KNOWN_MODULES_DIR: &str = "/usr/lib/node_modules";

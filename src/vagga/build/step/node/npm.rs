@@ -12,11 +12,11 @@ use serde_json::Value;
 
 use super::npm_config::NpmConfigStep;
 use super::{host_config, manifest, modules};
-use crate::vagga::build::alpine::{repository, system};
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::RequiredDistroTool;
-use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
-use crate::vagga::version;
+use crate::build::alpine::{repository, system};
+use crate::build::command::InContainerBuildCommand;
+use crate::build::distro::RequiredDistroTool;
+use crate::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::version;
 
 /// Path of npm's cache in the container.
 const CACHE_DIR: &str = "/tmp/npm-cache";

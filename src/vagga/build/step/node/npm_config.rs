@@ -1,6 +1,6 @@
 //! The `!NpmConfig` build step, which configures npm and Yarn.
 
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

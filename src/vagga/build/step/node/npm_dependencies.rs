@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::npm::{install, prepare, read_json, DetectedNpmTool};
 use super::staging::NpmStagingDir;
 use super::{lock, manifest, modules};
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

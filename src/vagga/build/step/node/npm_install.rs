@@ -1,7 +1,7 @@
 //! The `!NpmInstall` build step, which installs npm packages globally.
 
 use super::npm;
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

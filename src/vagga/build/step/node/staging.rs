@@ -8,9 +8,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use super::npm::DetectedNpmTool;
-use crate::vagga::build::builder::ImageBuilder;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::build::builder::ImageBuilder;
+use crate::build::command::InContainerBuildCommand;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Path of the staging directory in the container.
 const STAGING_DIR: &str = "/tmp/vagga-node";

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::npm::DetectedNpmTool;
 use super::npm_config::NpmConfigStep;
 use super::staging::NpmStagingDir;
-use crate::vagga::build::step::{ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::build::step::{ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// Default path of the Yarn executable.
 pub const DEFAULT_YARN_EXE: &str = "/usr/bin/yarn";

@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use common::config::schema::RELATIVE;
+
 use super::npm::{self, DetectedNpmTool};
 use super::npm_config::NpmConfigStep;
 use super::staging::NpmStagingDir;
 use super::yarn::{self, CACHE_DIR};
 use super::{manifest, modules};
-use crate::config::schema::RELATIVE;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::step::{
+use crate::build::command::InContainerBuildCommand;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -1,6 +1,6 @@
 //! The `!BuildDeps` build step, which installs distribution packages for the duration of the build.
 
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -1,6 +1,6 @@
 //! The `!Install` build step, which installs distribution packages.
 
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -1,6 +1,6 @@
 //! The `!Repo` build step, which enables a package repository of the distribution.
 
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

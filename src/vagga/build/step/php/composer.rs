@@ -8,12 +8,13 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use sys::fs::FileKind;
+
 use super::composer_config::ComposerConfigStep;
-use crate::sys::fs::FileKind;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::RequiredDistroTool;
-use crate::vagga::build::guest;
-use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::build::command::InContainerBuildCommand;
+use crate::build::distro::RequiredDistroTool;
+use crate::build::guest;
+use crate::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// Directory of the globally installed Composer packages.
 pub const COMPOSER_HOME: &str = "/usr/local/lib/composer";

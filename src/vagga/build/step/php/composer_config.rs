@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

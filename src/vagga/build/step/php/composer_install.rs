@@ -1,7 +1,7 @@
 //! The `!ComposerInstall` build step, which installs Composer packages globally.
 
 use super::composer::{self, prepare, COMPOSER_HOME};
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -1,9 +1,10 @@
 //! The `!Cmd` build step, which runs a program without a shell.
 
+use common::config::schema::ConfigValueSchema;
+
 use super::home_check;
-use crate::config::schema::ConfigValueSchema;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::step::{
+use crate::build::command::InContainerBuildCommand;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::sys::fs::FileKind;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::source_mtimes;
-use crate::vagga::build::step::{ImageBuilder, VaggaError};
+use sys::fs::FileKind;
+
+use crate::build::command::InContainerBuildCommand;
+use crate::build::source_mtimes;
+use crate::build::step::{ImageBuilder, VaggaError};
 
 const TEMPORARY_HOME: &str = "/tmp";
 /// Directories in which ordinary build tools keep only caches and state.

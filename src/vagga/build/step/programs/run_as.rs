@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::home_check;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::step::{
+use crate::build::command::InContainerBuildCommand;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

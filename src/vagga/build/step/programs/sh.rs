@@ -1,8 +1,8 @@
 //! The `!Sh` build step, which runs a shell script.
 
 use super::home_check;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::step::{
+use crate::build::command::InContainerBuildCommand;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

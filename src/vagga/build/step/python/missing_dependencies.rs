@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use super::pip::{self, DetectedPipTool};
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::step::ImageBuilder;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::build::command::InContainerBuildCommand;
+use crate::build::step::ImageBuilder;
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// Maximum number of rounds of installing missing dependencies. Several rounds may be needed, because each
 /// added package may have missing dependencies of its own.

@@ -8,15 +8,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_derive::{Deserialize, Serialize};
+use sys::path::ConfinedRootDir;
 
 use super::host_config;
 use super::missing_dependencies;
 use super::pip_config::PipConfigStep;
 use super::requirements::PipRequirementsFile;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::RequiredDistroTool;
-use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::build::command::InContainerBuildCommand;
+use crate::build::distro::RequiredDistroTool;
+use crate::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// The major version of Python.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -240,7 +240,7 @@ fn mount_caches(b: &mut ImageBuilder, config: &PipConfigStep) -> Result<(), Vagg
             .chars()
             .map(|c| if c.is_alphanumeric() || c == '.' { c } else { '-' })
             .collect();
-        let arch = crate::vagga::build::debian::mirror::target_arch();
+        let arch = crate::build::debian::mirror::target_arch();
         let mount_point = format!("{CACHE_DIR}/wheels");
         b.mount_cache(
             Path::new(&mount_point),

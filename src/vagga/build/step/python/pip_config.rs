@@ -1,6 +1,6 @@
 //! The `!PipConfig` build step, which configures pip.
 
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

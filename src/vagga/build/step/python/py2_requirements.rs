@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::pip::{self, PythonMajorVersion};
 use super::requirements::{self, REQUIREMENTS};
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

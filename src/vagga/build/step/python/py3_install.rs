@@ -1,7 +1,7 @@
 //! The `!Py3Install` build step, which installs Python 3 packages.
 
 use super::pip::{self, PythonMajorVersion};
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -7,9 +7,10 @@
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
-use crate::config::schema::ConfigValueSchema;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::version::{strip_work_prefix, VersionHashError, VersionHashInputEncoder};
+use common::config::schema::ConfigValueSchema;
+use sys::path::ConfinedRootDir;
+
+use crate::version::{strip_work_prefix, VersionHashError, VersionHashInputEncoder};
 
 /// Schema of a step's requirements file path, which defaults to `requirements.txt`.
 pub const REQUIREMENTS: ConfigValueSchema = ConfigValueSchema::PathDefault("requirements.txt");

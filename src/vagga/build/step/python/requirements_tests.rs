@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::*;
-use crate::vagga::storage::tests::StorageTestDir;
+use crate::storage::tests::StorageTestDir;
 
 fn project(files: &[(&str, &[u8])]) -> StorageTestDir {
     let dir = StorageTestDir::new("requirements");

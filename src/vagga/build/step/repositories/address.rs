@@ -6,8 +6,8 @@ use std::path::{Component, Path, PathBuf};
 use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
-use crate::vagga::failure::VaggaError;
-use crate::vagga::fetch;
+use crate::failure::VaggaError;
+use crate::fetch;
 
 /// Maximum length of a repository's directory name in the cache. The value leaves space for suffixes within
 /// the file system's limit on name length.

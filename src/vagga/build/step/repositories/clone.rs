@@ -4,11 +4,12 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use sys::fs::{lock_waiting, replace, FileLock};
+
 use super::address::cache_name;
 use super::checkout::{CachedGitCommit, GitCheckoutRequest};
 use super::git_command::GitCommandRunner;
-use crate::sys::fs::{lock_waiting, replace, FileLock};
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
+use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// The ref in the cached clone that tracks the remote's `HEAD`. A separate ref is needed because a fetch does
 /// not update the clone's own `HEAD`.
@@ -46,7 +47,7 @@ pub fn fetch_commit(
 }
 
 fn lock_clone(path: &Path, url: &str) -> Result<FileLock, VaggaError> {
-    let on_wait = || crate::report!("Another process is updating the clone of {url}. Waiting...");
+    let on_wait = || common::report!("Another process is updating the clone of {url}. Waiting...");
     lock_waiting(path, on_wait).with_path("lock", path)
 }
 

@@ -5,15 +5,16 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use sys::fs::LockedTempDir;
+use sys::path::ConfinedRootDir;
+
 use super::checkout::{checkout_request, export};
 use super::clone;
 use super::git_command::GitCommandRunner;
-use crate::sys::fs::LockedTempDir;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::step::containers::sub_config::SubConfigRepository;
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::{IoErrorContextExt, VaggaError};
-use crate::vagga::storage::ProjectStorage;
+use crate::build::step::containers::sub_config::SubConfigRepository;
+use crate::config::VaggaProject;
+use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::storage::ProjectStorage;
 
 /// Checks out a revision and returns its directory. An existing checkout is reused unless `refresh` is set.
 /// Runs on the host, as the invoking user.

@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use common::config::schema::ABSOLUTE;
+
 use super::address::in_project;
 use super::checkout::{check_out, checkout_request};
-use crate::config::schema::ABSOLUTE;
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use super::address::GitRepositoryLocation;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::proxies;
+use crate::failure::VaggaError;
+use crate::proxies;
 
 /// Protocols allowed for remote repositories. `ext` is excluded because it runs commands.
 const REMOTE_PROTOCOLS: &str = "git:http:https:ssh";

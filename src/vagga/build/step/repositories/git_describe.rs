@@ -4,12 +4,13 @@ use std::io::Write;
 use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
+use common::config::schema::ABSOLUTE;
+
 use super::git_command;
-use crate::config::schema::ABSOLUTE;
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::config::VaggaProject;
+use crate::config::VaggaProject;
 
 keys! {
     /// Includes the output of `git describe` in the container's version hash.

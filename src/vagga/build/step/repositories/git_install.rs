@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use common::config::schema::RELATIVE;
+
 use super::address::{cache_name, in_project};
 use super::checkout::{check_out, checkout_request};
-use crate::config::schema::RELATIVE;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::source_mtimes;
-use crate::vagga::build::step::{
+use crate::build::command::InContainerBuildCommand;
+use crate::build::source_mtimes;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder, MAKE_INSTALL,
 };
 

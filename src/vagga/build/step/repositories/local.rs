@@ -11,11 +11,12 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::config::document::read_limited;
-use crate::sys::path::{is_escape_error, ConfinedRootDir};
-use crate::vagga::config::VaggaProject;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::repository::GitRepositoryMounts;
+use common::config::document::read_limited;
+use sys::path::{is_escape_error, ConfinedRootDir};
+
+use crate::config::VaggaProject;
+use crate::failure::VaggaError;
+use crate::repository::GitRepositoryMounts;
 
 /// The entries of a Git directory that `git clone` reads, apart from `objects`.
 const CLONED_ENTRIES: [&str; 4] = ["HEAD", "packed-refs", "refs", "reftable"];
@@ -180,8 +181,9 @@ fn read_if_exists(file: &Path) -> io::Result<Option<Vec<u8>>> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn alternates_of_alternates_must_stay_in_the_project() {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::checkout::CachedGitCommit;
 use super::git_command::GitCommandRunner;
-use crate::vagga::failure::VaggaError;
+use crate::failure::VaggaError;
 
 /// A submodule entry in a commit's tree.
 #[derive(Debug, PartialEq, Eq)]

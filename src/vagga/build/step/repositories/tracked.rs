@@ -6,8 +6,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::git_command::read_only_git;
-use crate::vagga::failure::VaggaError;
-use crate::vagga::storage::ProjectStorage;
+use crate::failure::VaggaError;
+use crate::storage::ProjectStorage;
 
 /// Name of the cache directory that is used when the regular cache is tracked by Git.
 const FALLBACK_CACHE_DIR: &str = ".cache.own";

@@ -3,12 +3,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use sys::path::ConfinedRootDir;
+
 use super::gemfile::{lock_file, read_gemfiles, significant_lines};
 use super::gems::{prepare, provide_bundler, provide_feature, BIN_DIR};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::RequiredDistroTool;
-use crate::vagga::build::step::{
+use crate::build::command::InContainerBuildCommand;
+use crate::build::distro::RequiredDistroTool;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

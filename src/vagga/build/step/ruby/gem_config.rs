@@ -1,6 +1,6 @@
 //! The `!GemConfig` build step, which configures RubyGems.
 
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

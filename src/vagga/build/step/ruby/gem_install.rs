@@ -1,8 +1,8 @@
 //! The `!GemInstall` build step, which installs Ruby gems.
 
 use super::gems::{prepare, rubygems_version, BIN_DIR};
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::step::{
+use crate::build::command::InContainerBuildCommand;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
 
 /// Returns the trimmed lines of `text` that are neither blank nor comments.
 pub fn significant_lines(text: &str) -> impl Iterator<Item = &str> {
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn finds_files_referenced_by_gemfile() {
-        let dir = crate::vagga::storage::tests::StorageTestDir::new("gemfile");
+        let dir = crate::storage::tests::StorageTestDir::new("gemfile");
         for (name, text) in [
             (
                 "Gemfile",

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::gem_config::GemConfigStep;
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::distro::RequiredDistroTool;
-use crate::vagga::build::guest;
-use crate::vagga::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::build::command::InContainerBuildCommand;
+use crate::build::distro::RequiredDistroTool;
+use crate::build::guest;
+use crate::build::step::{settings, ImageBuilder, IoErrorContextExt, VaggaError};
 
 /// Directory in which the executables of gems are installed.
 pub const BIN_DIR: &str = "/usr/local/bin";

@@ -1,7 +1,7 @@
 //! The `!Alpine` build step, which installs an Alpine base system.
 
-use crate::vagga::build::alpine::system;
-use crate::vagga::build::step::{
+use crate::build::alpine::system;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

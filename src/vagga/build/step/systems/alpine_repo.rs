@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::vagga::build::alpine::system::AlpinePackageManager;
-use crate::vagga::build::step::{
+use crate::build::alpine::system::AlpinePackageManager;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

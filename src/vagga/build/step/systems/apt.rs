@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::system::AptPackageManager;
-use crate::vagga::build::step::{ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder};
+use crate::build::debian::mirror::AptDistroFamily;
+use crate::build::debian::system::AptPackageManager;
+use crate::build::step::{ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder};
 
 /// Runs `call` with the container's apt package manager. If the container's distribution does not use apt,
 /// returns an error that names the build step and the distribution.

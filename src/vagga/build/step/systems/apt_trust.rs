@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use super::apt::with_apt;
-use crate::vagga::build::debian::keys::trust;
-use crate::vagga::build::step::{
+use crate::build::debian::keys::trust;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

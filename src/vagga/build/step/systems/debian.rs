@@ -1,9 +1,9 @@
 //! The `!Debian` build step, which installs a Debian base system.
 
-use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
-use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::system::AptPackageManager;
-use crate::vagga::build::step::{
+use crate::build::debian::bootstrap::{self, DebianBootstrapSpec};
+use crate::build::debian::mirror::AptDistroFamily;
+use crate::build::debian::system::AptPackageManager;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

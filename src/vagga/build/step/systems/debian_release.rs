@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
+use common::config::schema::ConfigKeyDefault;
+
 use super::apt::hash_trust;
-use crate::config::schema::ConfigKeyDefault;
-use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
-use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::system::AptPackageManager;
-use crate::vagga::build::debian::variant::DebianBootstrapVariant;
-use crate::vagga::build::step::{
+use crate::build::debian::bootstrap::{self, DebianBootstrapSpec};
+use crate::build::debian::mirror::AptDistroFamily;
+use crate::build::debian::system::AptPackageManager;
+use crate::build::debian::variant::DebianBootstrapVariant;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

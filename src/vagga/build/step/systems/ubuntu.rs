@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use crate::vagga::build::command::InContainerBuildCommand;
-use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
-use crate::vagga::build::debian::mirror::AptDistroFamily;
-use crate::vagga::build::debian::system::AptPackageManager;
-use crate::vagga::build::step::{
+use crate::build::command::InContainerBuildCommand;
+use crate::build::debian::bootstrap::{self, DebianBootstrapSpec};
+use crate::build::debian::mirror::AptDistroFamily;
+use crate::build::debian::system::AptPackageManager;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -1,8 +1,8 @@
 //! The `!UbuntuPPA` build step, which adds an Ubuntu PPA.
 
 use super::apt::with_ubuntu;
-use crate::vagga::build::debian::keys::add_ppa;
-use crate::vagga::build::step::{
+use crate::build::debian::keys::add_ppa;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use super::apt::hash_trust;
 use super::ubuntu::{finish, with_locales};
-use crate::vagga::archive::ArchiveUnpackOptions;
-use crate::vagga::build::debian::bootstrap::{self, DebianBootstrapSpec};
-use crate::vagga::build::debian::mirror::{target_arch, AptDistroFamily};
-use crate::vagga::build::debian::release_quirks;
-use crate::vagga::build::debian::system::AptPackageManager;
-use crate::vagga::build::step::archives::unpack;
-use crate::vagga::build::step::{
+use crate::archive::ArchiveUnpackOptions;
+use crate::build::debian::bootstrap::{self, DebianBootstrapSpec};
+use crate::build::debian::mirror::{target_arch, AptDistroFamily};
+use crate::build::debian::release_quirks;
+use crate::build::debian::system::AptPackageManager;
+use crate::build::step::archives::unpack;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

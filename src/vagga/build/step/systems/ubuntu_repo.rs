@@ -1,7 +1,7 @@
 //! The `!UbuntuRepo` build step, which adds an apt repository.
 
 use super::apt::with_apt;
-use crate::vagga::build::step::{
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
 

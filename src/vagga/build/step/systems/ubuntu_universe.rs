@@ -1,11 +1,10 @@
 //! The `!UbuntuUniverse` build step, which enables Ubuntu's `universe` component.
 
+use common::config::keys::HasConfigSchema;
+use common::config::schema::ConfigValueSchema;
+
 use super::apt::{with_apt, with_ubuntu};
-use crate::config::keys::HasConfigSchema;
-use crate::config::schema::ConfigValueSchema;
-use crate::vagga::build::step::{
-    BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder,
-};
+use crate::build::step::{BuildStep, ImageBuilder, VaggaError, VersionHashError, VersionHashInputEncoder};
 
 /// The `!UbuntuUniverse` step, which takes no value.
 pub struct UbuntuUniverseStep;

@@ -1,10 +1,11 @@
 //! Tests of the descriptions and serialization of build steps. The names of cached layers are derived from
 //! the steps' options as JSON, so the serialization must not change.
 
+use common::config::load_text;
+
 use super::*;
-use crate::config::load_text;
-use crate::vagga::config::schema::CONFIG;
-use crate::vagga::config::ProjectConfig;
+use crate::config::schema::CONFIG;
+use crate::config::ProjectConfig;
 
 #[test]
 fn long_scripts_are_truncated_to_one_line() {

@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use crate::container::dev::GENERATED_FILES_DIR;
-use crate::container::plan::FileOwnerOverride;
-use crate::container::{dev, BindMountSource, MountOperation};
-use crate::sys::mount::MountFlags;
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
-use crate::vagga::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
-use crate::vagga::failure::{exit, VaggaError};
-use crate::vagga::masking::{self, MaskedProjectDirs};
+use common::container::dev::GENERATED_FILES_DIR;
+use common::container::plan::FileOwnerOverride;
+use common::container::{dev, BindMountSource, MountOperation};
+use sys::mount::MountFlags;
+use sys::path::ConfinedRootDir;
 
 use super::home;
 pub use super::service_mounts::DefaultMountConvention;
 use super::service_mounts::{service_mounts, ServiceMount};
+use crate::config::volume::{PersistentVolumeOptions, TmpfsVolumeOptions};
+use crate::config::{ContainerCommandConfig, ProjectConfig, VaggaContainerConfig, VaggaVolumeConfig};
+use crate::failure::{exit, VaggaError};
+use crate::masking::{self, MaskedProjectDirs};
 
 /// Mount point of the project inside the container.
 pub const PROJECT_MOUNT_POINT: &str = "/work";

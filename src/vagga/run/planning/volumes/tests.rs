@@ -1,8 +1,8 @@
 //! Tests of the mount plans for plain containers, for each kind of volume and for invalid volumes.
 
 use super::*;
-use crate::vagga::config::range::default_ranges;
-use crate::vagga::config::volume::{SnapshotVolumeOptions, TmpfsSubdirOptions};
+use crate::config::range::default_ranges;
+use crate::config::volume::{SnapshotVolumeOptions, TmpfsSubdirOptions};
 
 fn container() -> VaggaContainerConfig {
     VaggaContainerConfig {
@@ -10,7 +10,7 @@ fn container() -> VaggaContainerConfig {
         gids: default_ranges(),
         resolv_conf_path: Some("/etc/resolv.conf".into()),
         hosts_file_path: Some("/etc/hosts".into()),
-        ..crate::vagga::config::samples::container()
+        ..crate::config::samples::container()
     }
 }
 

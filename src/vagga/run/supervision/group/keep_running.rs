@@ -12,8 +12,8 @@ use super::member::{ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSuper
 use super::{
     signal_name, LauncherSupervisionMode, ServiceControlRequest, ServiceGroupAction, ServiceGroupStateMachine,
 };
-use crate::vagga::config::command::ServiceGroupStopMode;
-use crate::vagga::failure::exit;
+use crate::config::command::ServiceGroupStopMode;
+use crate::failure::exit;
 
 /// Number of consecutive restarts after which a start request no longer waits for a service.
 const CRASH_LOOP_RESTARTS: u32 = 7;

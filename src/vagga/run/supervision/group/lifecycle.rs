@@ -18,15 +18,16 @@
 
 use std::time::Instant;
 
+use common::cli::units::duration;
+use sys::process::ChildWaitStatus;
+
 use super::member::{
     ServiceGroupMember, ServiceHealthcheckState, ServiceLifecyclePhase, ServiceSupervisionRules,
 };
 use super::shutdown::{ShutdownEscalationTimer, KILL_MARGIN};
 use super::{signal_name, LauncherSupervisionMode, ServiceGroupAction, ServiceGroupStateMachine};
-use crate::cli::units::duration;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::config::command::{ServiceGroupStopMode, ServiceRestartPolicy};
-use crate::vagga::failure::exit;
+use crate::config::command::{ServiceGroupStopMode, ServiceRestartPolicy};
+use crate::failure::exit;
 
 impl ServiceGroupStateMachine {
     /// Adds a service and returns its index. Services without dependencies start when the state machine

@@ -3,9 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use sys::process::ChildWaitStatus;
+
 use super::ServiceControlRequest;
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::config::command::ServiceRestartPolicy;
+use crate::config::command::ServiceRestartPolicy;
 
 /// Delay before the first restart.
 const INITIAL_RESTART_DELAY: Duration = Duration::from_millis(100);

@@ -23,9 +23,10 @@ mod status;
 
 use std::time::{Duration, Instant};
 
-use crate::sys::process::ChildWaitStatus;
-use crate::vagga::config::command::ServiceGroupStopMode;
-pub use crate::vagga::sandbox::DEFAULT_GRACE_PERIOD;
+use sys::process::ChildWaitStatus;
+
+use crate::config::command::ServiceGroupStopMode;
+pub use crate::sandbox::DEFAULT_GRACE_PERIOD;
 
 pub use keep_running::ServiceStartProgress;
 use member::ServiceGroupMember;

@@ -16,7 +16,7 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::time::{Instant, SystemTime};
 
-use crate::sys::{clock, tty};
+use sys::{clock, tty};
 
 use super::group::ServiceGroupStateMachine;
 use super::terminal::ControllingTerminal;

@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
-use crate::cli::columns::table;
-use crate::vagga::run::supervision::group::ServiceStatusSnapshot;
+use common::cli::columns::table;
+
+use crate::run::supervision::group::ServiceStatusSnapshot;
 
 /// Returns a heading with the service group's name, followed by one line per service with its name, state,
 /// start time and restart count.

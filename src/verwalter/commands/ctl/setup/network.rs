@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use crate::cluster::subnet::{is_public, IpSubnet};
-use crate::sys::interfaces;
+use cluster::subnet::{is_public, IpSubnet};
+use sys::interfaces;
 
 /// Name prefixes of the bridge interfaces that container and VM managers create. Other nodes cannot reach the
 /// private addresses of these interfaces.

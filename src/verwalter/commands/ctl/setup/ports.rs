@@ -4,20 +4,21 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::Duration;
 
+use cluster::api_client::DaemonApiClient;
+use cluster::ClusterSecretKey;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Value};
-
-use super::{encrypted_mesh, print_line, CANTAL_PORT};
-use crate::cluster::api_client::DaemonApiClient;
-use crate::cluster::ClusterSecretKey;
-use crate::verwalter::ctl::flags::EXIT_PROBLEMS_FOUND;
-use crate::verwalter::distribution::DISTRIBUTION_PORT_OFFSET;
-use crate::verwalter::mesh::{daemon_options, links, LocalMesh, DEFAULT_STORAGE_DIR};
-use crate::verwalter::port_check::{
+use verwalter_model::distribution::DISTRIBUTION_PORT_OFFSET;
+use verwalter_model::remote::{source_address, DEFAULT_PORT};
+use verwalter_node::mesh::daemon_options::CANTAL_PORT;
+use verwalter_node::mesh::{daemon_options, links, LocalMesh, DEFAULT_STORAGE_DIR};
+use verwalter_node::port_check::{
     firewall_commands, firewall_rules, BlockedPorts, NodePort, PortCheckHost, PortProbe, PortProbeReport,
     TransportProtocol,
 };
-use crate::verwalter::remote::{source_address, DEFAULT_PORT};
+
+use super::{encrypted_mesh, print_line};
+use crate::ctl::flags::EXIT_PROBLEMS_FOUND;
 
 /// A port counts as blocked after this many rounds. They last long enough for TCP to repeat a lost packet.
 const MAX_ROUNDS: usize = 30;

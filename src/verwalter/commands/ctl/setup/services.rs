@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use common::lithos_config::master::{LithosDirectories, DEFAULT_DEVFS_DIR, DEFAULT_PATH as LITHOS_CONFIG};
+use sys::fs::replace;
+
 use super::print_line;
-use crate::lithos_config::master::{LithosDirectories, DEFAULT_DEVFS_DIR, DEFAULT_PATH as LITHOS_CONFIG};
-use crate::sys::fs::replace;
 
 const UNITS: [&str; 3] = ["cantal", "lithos", "verwalter"];
 /// Time to wait after starting the systemd units before checking that they run. systemd reports a unit as
@@ -22,7 +23,7 @@ pub fn prepare_lithos() -> Result<(), String> {
         fs::create_dir_all(directory).map_err(|e| format!("cannot create {}: {e}", directory.display()))?;
     }
     if !Path::new(LITHOS_CONFIG).exists() {
-        let defaults = include_bytes!("../../../../packaging/master.yaml");
+        let defaults = include_bytes!("../../../../../packaging/master.yaml");
         replace(LITHOS_CONFIG.as_ref(), defaults, 0o644)
             .map_err(|e| format!("cannot write {LITHOS_CONFIG}: {e}"))?;
         print_line(&format!("wrote {LITHOS_CONFIG}"))?;

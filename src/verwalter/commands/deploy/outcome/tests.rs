@@ -1,7 +1,8 @@
+use verwalter_model::distribution::messages::ActiveAppVersionHealth;
+use verwalter_model::schedule::rollout::RolloutSummary;
+use verwalter_model::testing::sample_manifest;
+
 use super::*;
-use crate::verwalter::distribution::manifest::tests::sample_manifest;
-use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
-use crate::verwalter::schedule::rollout::RolloutSummary;
 
 const fn at(millis: u64) -> MonotonicTime {
     MonotonicTime::from_millis(millis)

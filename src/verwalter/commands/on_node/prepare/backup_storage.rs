@@ -3,14 +3,13 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use verwalter_model::secrets_key;
+use verwalter_node::backups::settings::{NODE_KEY_FILE, REPOSITORIES_DIR, STORAGE_DIR, STORAGE_USER};
+use verwalter_node::cluster_backup::node_files::AUTHORIZED_KEYS_FILE;
+use verwalter_node::host::files::write_file;
+use verwalter_node::host::programs::PackagedProgram;
+
 use super::{run, NodePreparation};
-use crate::verwalter::applications::backups::settings::{
-    NODE_KEY_FILE, REPOSITORIES_DIR, STORAGE_DIR, STORAGE_USER,
-};
-use crate::verwalter::applications::node::programs::PackagedProgram;
-use crate::verwalter::provision::cluster_backup::node_files::AUTHORIZED_KEYS_FILE;
-use crate::verwalter::provision::write_file;
-use crate::verwalter::secrets_key;
 
 pub const BACKUP_PROGRAMS: [PackagedProgram; 3] = [
     PackagedProgram {

@@ -3,24 +3,24 @@
 use std::process::Command;
 use std::time::Duration;
 
-use super::{is_finished, ClusterRebuild};
-use crate::daemon::executable;
-use crate::secrets::openssh;
-use crate::verwalter::applications::admission::release_rules::{
+use common::cli::output::print_line;
+use common::daemon::executable;
+use common::secrets::openssh;
+use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::distribution::manifest::generate_version_name;
+use verwalter_model::distribution::manifest::ReleaseManifest;
+use verwalter_model::distribution::messages::ApplicationReleaseHistory;
+use verwalter_model::distribution::release_rules::{
     decode_processes, repeatable_variables, stopped_services,
 };
-use crate::verwalter::applications::client::redeploy;
-use crate::verwalter::applications::model::input::ApplicationSettings;
-use crate::verwalter::distribution::client::payload::{
-    generate_version_name, sign_manifest, signing_time_secs,
-};
-use crate::verwalter::distribution::client::DeployOptions;
-use crate::verwalter::distribution::manifest::ReleaseManifest;
-use crate::verwalter::distribution::messages::ApplicationReleaseHistory;
-use crate::verwalter::provision::cluster_dir::{fetch_json, fetch_preflight};
-use crate::verwalter::provision::print_line;
-use crate::verwalter::provision::ssh::quote;
-use crate::verwalter::provision::wait::wait_until;
+
+use super::{is_finished, ClusterRebuild};
+use crate::cluster_directory::{fetch_json, fetch_preflight};
+use crate::deploy::payload::{sign_manifest, signing_time_secs};
+use crate::deploy::redeploy;
+use crate::deploy::DeployOptions;
+use crate::provision::ssh::quote;
+use crate::provision::wait::wait_until;
 
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The exit code of `verwalter recover` if no destination has a backup.

@@ -3,24 +3,27 @@
 use std::fs;
 use std::path::Path;
 
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::lithos_config::images::SandboxImageConfig;
+use common::lithos_config::sandboxes;
+use common::secrets::openssh;
+use sys::fs::LockedTempDir;
+use sys::time::UnixTime;
+use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::distribution::sandbox_rules::SANDBOXES_DIR;
+use verwalter_node::cluster_backup::contents::{ALERT_RULES_FILE, WEBHOOK_FILE};
+use verwalter_node::cluster_backup::restore::downloaded;
+use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
+use verwalter_node::host::files::{remove_path, write_file};
+use verwalter_node::proxy::console_site::DOMAIN_FILE;
+
 use super::{ClusterRebuild, PREVIOUS_FILES_DIR};
-use crate::cli::output::print_stderr;
-use crate::lithos_config::images::SandboxImageConfig;
-use crate::lithos_config::sandboxes;
-use crate::secrets::openssh;
-use crate::sys::fs::LockedTempDir;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::admission::sandbox_rules::SANDBOXES_DIR;
-use crate::verwalter::applications::templates::console_site::DOMAIN_FILE;
-use crate::verwalter::ctl::setup::ACCEPT_FILE;
-use crate::verwalter::distribution::manifest::is_application_name;
-use crate::verwalter::provision::apply::ConfigurationChange;
-use crate::verwalter::provision::cluster_backup::contents::{ALERT_RULES_FILE, WEBHOOK_FILE};
-use crate::verwalter::provision::cluster_backup::restore::downloaded;
-use crate::verwalter::provision::prepare::run;
-use crate::verwalter::provision::sandbox::ReservedHostIds;
-use crate::verwalter::provision::ssh::quote;
-use crate::verwalter::provision::{print_line, remove_path, webhook, write_file};
+use crate::cluster_directory::apply::ConfigurationChange;
+use crate::cluster_directory::sandbox::ReservedHostIds;
+use crate::on_node::prepare::run;
+use crate::provision::ssh::quote;
+use crate::provision::webhook;
 
 impl ClusterRebuild<'_> {
     fn read_downloaded(&self, path: &str) -> Result<Option<String>, String> {
@@ -137,7 +140,7 @@ impl ClusterRebuild<'_> {
         ]
         .map(|path| path.display().to_string());
         let script = format!("tar -c -C {} .", quote(&downloaded(path).to_string_lossy()));
-        crate::sys::fs::replace(archive.as_ref(), &self.source.ssh.read_bytes(&script)?, 0o600)
+        sys::fs::replace(archive.as_ref(), &self.source.ssh.read_bytes(&script)?, 0o600)
             .and_then(|()| fs::create_dir(&unpacked))
             .map_err(|e| e.to_string())?;
         run("tar", ["-x", "--no-same-owner", "-f", &archive, "-C", &unpacked])?;

@@ -8,13 +8,15 @@ mod configuration;
 
 use std::path::Path;
 
-use super::apply::OwnedCluster;
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use verwalter_node::cluster_backup::contents::ClusterBackupContents;
+use verwalter_node::cluster_backup::restore::REBUILD_DIR;
+
 use super::server::SetupServer;
 use super::ssh::quote;
-use super::{print_line, vagga_settings};
-use crate::cli::output::print_stderr;
-use crate::verwalter::provision::cluster_backup::contents::ClusterBackupContents;
-use crate::verwalter::provision::cluster_backup::restore::REBUILD_DIR;
+use crate::cluster_directory::apply::OwnedCluster;
+use crate::cluster_directory::vagga_settings;
 
 /// A deployment ignores hidden directories.
 pub const PREVIOUS_FILES_DIR: &str = ".before-rebuild";

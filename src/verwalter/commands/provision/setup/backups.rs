@@ -1,21 +1,20 @@
 //! The steps of `verwalter setup` that enable backups and keep their files current.
 
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::cli::ParsedArgs;
+use common::secrets::openssh;
 use rustc_serialize::hex::ToHex;
+use sys::random;
+use verwalter_node::backups::settings::{PASSWORD_FILE, SETTINGS_FILE, STORAGE_DIR, STORAGE_USER};
+use verwalter_node::cluster_backup::node_files::{ClusterBackupSetup, SETUP_FILE};
+use verwalter_node::cluster_backup::storage::{owner_password, StorageRequest};
 
 use super::{ClusterSetup, ClusterSetupOption};
-use crate::cli::output::print_stderr;
-use crate::cli::ParsedArgs;
-use crate::secrets::openssh;
-use crate::sys::random;
-use crate::verwalter::applications::backups::settings::{
-    PASSWORD_FILE, SETTINGS_FILE, STORAGE_DIR, STORAGE_USER,
-};
-use crate::verwalter::provision::cluster_backup::node_files::{ClusterBackupSetup, SETUP_FILE};
-use crate::verwalter::provision::cluster_backup::storage::{owner_password, StorageRequest};
-use crate::verwalter::provision::off_site::OffSiteAccess;
-use crate::verwalter::provision::server::SetupServer;
-use crate::verwalter::provision::ssh::quote;
-use crate::verwalter::provision::{backup_nodes, members, print_line, rebuild};
+use crate::provision::off_site::OffSiteAccess;
+use crate::provision::server::SetupServer;
+use crate::provision::ssh::quote;
+use crate::provision::{backup_nodes, members, rebuild};
 
 enum StorageChange {
     Keep,

@@ -2,15 +2,17 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use cluster::subnet::IpSubnet;
+use common::cli::output::print_line;
+use common::cli::output::print_stderr;
+use common::cli::ParsedArgs;
+use verwalter_node::mesh::{wireguard, MemberList, MeshStage, SignedMemberList, DEFAULT_STORAGE_DIR};
+
 use super::{ClusterSetup, ClusterSetupOption};
-use crate::cli::output::print_stderr;
-use crate::cli::ParsedArgs;
-use crate::cluster::subnet::IpSubnet;
-use crate::verwalter::mesh::{wireguard, MemberList, MeshStage, SignedMemberList, DEFAULT_STORAGE_DIR};
-use crate::verwalter::provision::members::{self, ConfiguredEndpoints};
-use crate::verwalter::provision::migration::{has_listeners, TransportMigration};
-use crate::verwalter::provision::server::SetupServer;
-use crate::verwalter::provision::{print_line, rotate_key};
+use crate::provision::members::{self, ConfiguredEndpoints};
+use crate::provision::migration::{has_listeners, TransportMigration};
+use crate::provision::rotate_key;
+use crate::provision::server::SetupServer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterTransport {

@@ -1,13 +1,16 @@
 //! The steps of `verwalter setup --restore-from` that precede the creation of the new cluster.
 
+use common::cli::output::print_line;
 use serde_json::json;
+use verwalter_node::cluster_backup::storage::{owner_password, StorageRequest};
+use verwalter_node::host::files::remove_path;
 
 use super::ClusterSetup;
-use crate::verwalter::provision::cluster_backup::storage::{owner_password, StorageRequest};
-use crate::verwalter::provision::off_site::OffSiteAccess;
-use crate::verwalter::provision::rebuild::{has_download, is_finished, PREVIOUS_FILES_DIR};
-use crate::verwalter::provision::server::SetupServer;
-use crate::verwalter::provision::{backup_nodes, print_line, remove_path, vagga_settings};
+use crate::cluster_directory::vagga_settings;
+use crate::provision::backup_nodes;
+use crate::provision::off_site::OffSiteAccess;
+use crate::provision::rebuild::{has_download, is_finished, PREVIOUS_FILES_DIR};
+use crate::provision::server::SetupServer;
 
 /// Returns whether `servers` include a cluster that was rebuilt from `source` and has never written to it.
 fn is_rebuilt_from(source: &OffSiteAccess, servers: &[SetupServer]) -> bool {

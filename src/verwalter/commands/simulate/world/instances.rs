@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use serde_json::{json, Map, Value};
+use verwalter_model::schedule::diff::sanitize_for_terminal;
+use verwalter_model::schedule::roles;
 
 use super::{SimulatedCluster, SimulatedNode};
-use crate::verwalter::roles;
-use crate::verwalter::schedule::diff::sanitize_for_terminal;
 
 impl SimulatedCluster {
     /// Counts `target` across the running nodes. If `target` is an application, written as `ROLE`, the result

@@ -6,7 +6,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::{MachineId, SeededRng};
 use serde_json::{Map, Value};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::schedule::ClusterSchedule;
 
 use super::super::packet_filter::ElectionPacketFilter;
 use super::super::role::ElectionRole;
@@ -15,10 +18,7 @@ use super::super::{
     ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionSettings,
     LeaderElectionStateMachine, PersistedElectionVote,
 };
-use crate::cluster::{MachineId, SeededRng};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::exchange::{self, ScheduleReplicationStateMachine};
-use crate::verwalter::schedule::ClusterSchedule;
+use crate::schedule_exchange::{self, ScheduleReplicationStateMachine};
 
 /// Interval at which each node receives its peer list.
 const PEER_LIST_INTERVAL: Duration = Duration::from_secs(1);
@@ -238,11 +238,11 @@ impl SimulatedElectionCluster {
                 let view = self.nodes[n].peer_list.clone();
                 self.step_election(n, ElectionEvent::Peers(&view));
                 let others: Vec<_> = self.nodes[n].election.members().iter().map(|m| m.id).collect();
-                self.step_exchange(n, exchange::ScheduleReplicationEvent::Peers(&others));
+                self.step_exchange(n, schedule_exchange::ScheduleReplicationEvent::Peers(&others));
             }
         }
         self.step_election(n, ElectionEvent::Timer);
-        self.step_exchange(n, exchange::ScheduleReplicationEvent::Timer);
+        self.step_exchange(n, schedule_exchange::ScheduleReplicationEvent::Timer);
         if self.nodes[n]
             .exchange
             .should_resign(self.nodes[n].clock(self.now))
@@ -272,7 +272,7 @@ impl SimulatedElectionCluster {
                 let server = self.nodes[to].id;
                 self.step_exchange(
                     from,
-                    exchange::ScheduleReplicationEvent::Fetched(server, schedule),
+                    schedule_exchange::ScheduleReplicationEvent::Fetched(server, schedule),
                 );
             }
             ElectionSimulationEvent::Response(..) => {}
@@ -280,7 +280,7 @@ impl SimulatedElectionCluster {
                 let status = self.nodes[n].election.status();
                 if self.nodes[n].up && status.is_leader && status.epoch == epoch {
                     self.note(n, &format!("decides {}", schedule_keys(&schedule)));
-                    self.step_exchange(n, exchange::ScheduleReplicationEvent::Computed(schedule));
+                    self.step_exchange(n, schedule_exchange::ScheduleReplicationEvent::Computed(schedule));
                     self.nodes[n].disk = self.nodes[n].exchange.last().cloned();
                     self.step_election(n, ElectionEvent::Announce);
                 }
@@ -302,7 +302,7 @@ impl SimulatedElectionCluster {
             .election
             .is_fresh_message(packet.id, &packet.message)
         {
-            self.step_exchange(to, exchange::ScheduleReplicationEvent::Packet(packet));
+            self.step_exchange(to, schedule_exchange::ScheduleReplicationEvent::Packet(packet));
         }
     }
 
@@ -316,7 +316,7 @@ impl SimulatedElectionCluster {
             self.changed = true;
             self.note_state(n);
             let status = self.nodes[n].election.status();
-            self.step_exchange(n, exchange::ScheduleReplicationEvent::Election(&status));
+            self.step_exchange(n, schedule_exchange::ScheduleReplicationEvent::Election(&status));
         }
         for action in actions {
             match action {
@@ -332,7 +332,7 @@ impl SimulatedElectionCluster {
         self.reschedule(n);
     }
 
-    fn step_exchange(&mut self, n: usize, event: exchange::ScheduleReplicationEvent<'_>) {
+    fn step_exchange(&mut self, n: usize, event: schedule_exchange::ScheduleReplicationEvent<'_>) {
         let mut actions = Vec::new();
         let node = &mut self.nodes[n];
         let now = node.clock(self.now);
@@ -340,15 +340,15 @@ impl SimulatedElectionCluster {
         for action in actions {
             self.changed = true;
             match action {
-                exchange::ScheduleReplicationAction::Fetch(from) => {
+                schedule_exchange::ScheduleReplicationAction::Fetch(from) => {
                     if let Some(server) = self.nodes.iter().position(|node| node.id == from) {
                         let after = self.delay();
                         self.enqueue(after, ElectionSimulationEvent::Request(n, server));
                     }
                 }
-                exchange::ScheduleReplicationAction::ParentsCollected
-                | exchange::ScheduleReplicationAction::ParentAdded => self.run_scheduler(n),
-                exchange::ScheduleReplicationAction::Confirmed(schedule) => {
+                schedule_exchange::ScheduleReplicationAction::ParentsCollected
+                | schedule_exchange::ScheduleReplicationAction::ParentAdded => self.run_scheduler(n),
+                schedule_exchange::ScheduleReplicationAction::Confirmed(schedule) => {
                     self.note(n, &format!("has {}", schedule_keys(&schedule)));
                     self.nodes[n].disk = Some(schedule);
                 }

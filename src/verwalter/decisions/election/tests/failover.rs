@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use sys::time::MonotonicTime;
+
 use super::cluster::{SimulatedElectionCluster, SimulatedNetworkConditions};
-use crate::sys::time::MonotonicTime;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

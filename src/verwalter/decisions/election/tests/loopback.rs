@@ -6,15 +6,16 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use cluster::{ClusterKeyring, ClusterSecretKey, MachineId, SeededRng};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::schedule::ScheduleIdentityStamp;
+
 use super::super::{
     ElectionAction, ElectionEvent, ElectionMessage, ElectionPacket, ElectionPacketCodec,
     ElectionPacketFilter, ElectionSettings, ElectionStatus, LeaderElectionStateMachine,
     PersistedElectionVote, MAX_PACKET_BYTES,
 };
 use super::cluster::id;
-use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId, SeededRng};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 #[derive(Debug, Default)]
 struct IdleCost {

@@ -3,18 +3,18 @@
 use std::net::IpAddr;
 use std::path::Path;
 
+use cluster::{ClusterKeyring, ClusterSecretKey, MachineId};
 use rustc_serialize::hex::{FromHex, ToHex};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::facts::{NodeZoneAndCapacity, MAX_ZONE_BYTES};
+use verwalter_model::schedule::order::SchedulePosition;
+use verwalter_model::schedule::ScheduleIdentityStamp;
 
 use super::super::packet::ElectionPacketError;
 use super::super::{
     ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionPacketCodec, ElectionPacketFilter,
     MAX_NAME_BYTES, MAX_PACKET_BYTES,
 };
-use crate::cluster::{ClusterKeyring, ClusterSecretKey, MachineId};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::facts::{NodeZoneAndCapacity, MAX_ZONE_BYTES};
-use crate::verwalter::schedule::order::SchedulePosition;
-use crate::verwalter::schedule::ScheduleIdentityStamp;
 
 const fn at(millis: u64) -> MonotonicTime {
     MonotonicTime::from_millis(millis)
@@ -248,7 +248,7 @@ fn accepts_address_change_but_rejects_duplicate_id() {
 
 #[test]
 fn fuzz_corpus_decodes_as_expected() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/election_packet");
+    let dir = sys::testing::repository_root().join("fuzz/corpus/election_packet");
     if std::env::var_os("UPDATE_CORPUS").is_some() {
         write_corpus(&dir);
     }

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use cluster::SeededRng;
+use sys::time::MonotonicTime;
+
 use super::super::role::ElectionRole;
 use super::super::timing::{
     ELECTION_TIMEOUT_RANGE, HEARTBEAT_INTERVAL, PEER_TIMEOUT, RESIGN_BACKOFF, VOTE_LOCK,
@@ -11,8 +14,6 @@ use super::super::{
     LeaderElectionStateMachine, PersistedElectionVote,
 };
 use super::cluster::id;
-use crate::cluster::SeededRng;
-use crate::sys::time::MonotonicTime;
 
 const fn at(millis: u64) -> MonotonicTime {
     MonotonicTime::from_millis(millis)

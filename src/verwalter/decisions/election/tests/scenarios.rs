@@ -21,7 +21,6 @@
 //! | `show` | prints the state of every node |
 
 use std::fmt::Write;
-use std::path::Path;
 use std::time::Duration;
 
 use super::cluster::{describe, id, letter, SimulatedElectionCluster};
@@ -117,7 +116,7 @@ fn replay(text: &str) -> String {
 
 #[test]
 fn scenarios_match_recorded_output() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/verwalter/election/scenarios");
+    let dir = sys::testing::repository_root().join("src/verwalter/election/scenarios");
     let update = std::env::var_os("UPDATE_SCENARIOS").is_some();
     let mut count = 0;
     for entry in std::fs::read_dir(dir).unwrap() {

@@ -18,6 +18,9 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
+use cluster::SeededRng;
+use sys::time::MonotonicTime;
+
 use super::super::role::ElectionRole;
 use super::super::timing::MINORITY_LEADER_DELAY;
 use super::super::{
@@ -25,8 +28,6 @@ use super::super::{
     LeaderElectionStateMachine, PersistedElectionVote,
 };
 use super::cluster::id;
-use crate::cluster::SeededRng;
-use crate::sys::time::MonotonicTime;
 
 const MAX_NODES: usize = 4;
 const MAX_EPOCHS: usize = 6;

@@ -4,18 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use common::metrics::job::JobState;
 use serde_json::json;
+use verwalter_model::application::status::{ApplicationReleaseOutcome, ApplicationStatus};
 
 use super::faults::Fault;
 use super::node::{data_format, SimulatedNode};
 use super::{check, Verdict, Violation};
-use crate::metrics::job::JobState;
-use crate::verwalter::applications::machine;
-use crate::verwalter::applications::machine::input::{NodeAction, StepInput, UploadedRelease};
-use crate::verwalter::applications::machine::output::{NodeRole, StepOutput};
-use crate::verwalter::applications::machine::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
-use crate::verwalter::applications::machine::state::ApplicationRecords;
-use crate::verwalter::applications::model::status::{ApplicationReleaseOutcome, ApplicationStatus};
+use crate::releases;
+use crate::releases::input::{NodeAction, StepInput, UploadedRelease};
+use crate::releases::output::{NodeRole, StepOutput};
+use crate::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
+use crate::releases::state::ApplicationRecords;
 
 pub const HOSTS: [&str; 3] = ["a", "b", "c"];
 const STEP_INTERVAL: Duration = Duration::from_secs(3);
@@ -168,7 +168,7 @@ impl SimulatedCluster {
         if let Some(fault) = self.fault {
             fault.distort_input(&mut self.input);
         }
-        let mut output = machine::step(&self.input, &mut RoundRobinPlacer).unwrap();
+        let mut output = releases::step(&self.input, &mut RoundRobinPlacer).unwrap();
         if let Some(fault) = self.fault {
             fault.distort_output(&self.input, &mut output);
         }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use cluster::SeededRng;
 use serde_json::json;
+use verwalter_model::application::data::DataOperationKind::{Move, Recovery, Restore};
+use verwalter_model::application::data::{
+    DataAssignment, DataOperation, DataOperationPhase, DataReport, DataRequest, OPERATION_ACTION,
+};
 
 use super::cluster::{SimulatedCluster, HOSTS};
 use super::{check, Verdict, Violation};
-use crate::cluster::SeededRng;
-use crate::verwalter::applications::machine::input::NodeAction;
-use crate::verwalter::applications::model::data::DataOperationKind::{Move, Recovery, Restore};
-use crate::verwalter::applications::model::data::{
-    DataAssignment, DataOperation, DataOperationPhase, DataReport, DataRequest, OPERATION_ACTION,
-};
+use crate::releases::input::NodeAction;
 
 struct DataScenario {
     cluster: SimulatedCluster,

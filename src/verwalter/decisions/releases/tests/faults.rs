@@ -1,10 +1,11 @@
 //! Design faults that the simulation must detect. Each one disables a safeguard by changing the machine's input or
 //! output, so the machine itself has no switches for tests.
 
+use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+
 use super::Violation;
-use crate::verwalter::applications::machine::input::{NodeAction, StepInput};
-use crate::verwalter::applications::machine::output::StepOutput;
-use crate::verwalter::applications::model::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use crate::releases::input::{NodeAction, StepInput};
+use crate::releases::output::StepOutput;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Fault {

@@ -11,12 +11,12 @@ mod replicas;
 use std::time::Duration;
 
 use serde_json::json;
+use verwalter_model::application::status::{ApplicationReleaseOutcome, ReleasePhase};
 
 use self::cluster::{SimulatedCluster, HOSTS};
 use self::faults::{Fault, EXPECTED_VIOLATIONS};
 use super::input::UploadedRelease;
-use crate::cluster::SeededRng;
-use crate::verwalter::applications::model::status::{ApplicationReleaseOutcome, ReleasePhase};
+use ::cluster::SeededRng;
 
 const EVENTS_PER_SCENARIO: usize = 30;
 const MAX_STEPS_PER_RELEASE: usize = 40;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::metrics::job::JobState;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::machine::input::ObservedNode;
-use crate::verwalter::applications::model::data::DataReport;
-use crate::verwalter::applications::model::input::{ReportedJobRun, ServiceInstanceCounts};
-use crate::verwalter::applications::model::variables::{ScheduledProcessEntry, ScheduledProcessKind};
+use common::metrics::job::JobState;
+use sys::time::UnixTime;
+use verwalter_model::application::data::DataReport;
+use verwalter_model::application::input::{ReportedJobRun, ServiceInstanceCounts};
+use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
+
+use crate::releases::input::ObservedNode;
 
 /// The name of an image decides its behavior: it may contain `crashes`, `fails` or `hangs`. The image `db.N`
 /// upgrades its files to format N, and cannot read a newer format.

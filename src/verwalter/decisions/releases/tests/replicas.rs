@@ -6,9 +6,9 @@ use std::time::Duration;
 use serde_json::{from_value, json};
 
 use super::node::SimulatedNode;
-use crate::verwalter::applications::machine;
-use crate::verwalter::applications::machine::input::StepInput;
-use crate::verwalter::applications::machine::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
+use crate::releases;
+use crate::releases::input::StepInput;
+use crate::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
 
 struct PinnedPlacer;
 
@@ -65,7 +65,7 @@ impl Cluster {
             let report = node.is_reachable().then(|| node.report(id, true, input.now));
             input.nodes.insert(host.to_string(), report.unwrap_or_default());
         }
-        let output = machine::step(input, &mut PinnedPlacer).unwrap();
+        let output = releases::step(input, &mut PinnedPlacer).unwrap();
         for (host, node) in self.nodes.iter_mut().filter(|(_, node)| node.is_reachable()) {
             node.apply(
                 &output

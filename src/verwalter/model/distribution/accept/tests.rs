@@ -1,40 +1,15 @@
-use super::*;
-use crate::secrets::samples::PUBLIC_KEY;
-use crate::sys::fs::tests::TestTempDir;
 use std::os::unix::fs::PermissionsExt;
 
-fn write(path: &Path, text: &str) {
-    fs::write(path, text).unwrap();
-    fs::set_permissions(path, fs::Permissions::from_mode(0o644)).unwrap();
-}
+use common::secrets::samples::PUBLIC_KEY;
+use sys::testing::TestTempDir;
 
-pub fn settings(dir: &Path) -> ImageDistributionSettings {
-    ImageDistributionSettings {
-        config: dir.into(),
-        storage: "/var/lib/verwalter".into(),
-        schedule: dir.join("schedule.json"),
-        address: ([127, 0, 0, 1], 8380).into(),
-        binds_localhost: false,
-        hostname: "alpha".into(),
-        zone: String::new(),
-        cluster: String::new(),
-        key: None,
-        lithos_metrics: None,
-    }
-}
-
-/// Writes an `accept.yaml` into `dir` and loads it. The file lists the first sample key as the owner key,
-/// followed by `extra_yaml`.
-pub fn load_rules(dir: &Path, extra_yaml: &str) -> Result<Option<DeployAcceptanceRules>, String> {
-    write(
-        &dir.join(ACCEPT_FILE),
-        &format!("owners: [\"{}\"]\n{extra_yaml}", PUBLIC_KEY.trim()),
-    );
-    DeployAcceptanceRules::read(&settings(dir))
-}
+use super::*;
+use crate::testing::load_rules;
+use crate::testing::settings;
+use crate::testing::write;
 
 fn other_public_key() -> String {
-    let keys = super::super::manifest::tests::keys();
+    let keys = crate::testing::keys();
     openssh::public_key_line(keys[1].public())
 }
 
@@ -125,7 +100,7 @@ fn deploy_keys_are_limited_to_listed_applications() {
         "{:?}",
         loaded.problems
     );
-    let keys = super::super::manifest::tests::keys();
+    let keys = crate::testing::keys();
     let signer = |number: usize| {
         loaded
             .find_signer(&openssh::fingerprint(keys[number].public()))

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::model::variables::NETWORK_ROLE;
+use sys::time::MonotonicTime;
+use verwalter_model::application::variables::NETWORK_ROLE;
 
 /// The desired or actual state of a role (application) on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]

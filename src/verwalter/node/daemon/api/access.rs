@@ -11,15 +11,15 @@
 //! All other clients get a redacted schedule that only shows the placement of services (see
 //! `redacted_schedule`). With `--require-login`, remote clients need a credential even for that.
 
+use cluster::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
+use cluster::{auth, read_access, ClockReading};
 use serde_json::{json, Map, Value};
+use verwalter_model::application::status::has_application_state;
+use verwalter_model::error_subject::FailingDaemonComponent;
+use verwalter_model::schedule::ClusterSchedule;
 
 use super::routes::VerwalterEndpoint;
-use crate::cluster::{auth, read_access, ClockReading};
-use crate::http::{is_forwarded, HttpConnectionId, HttpRequest, HttpResponse};
-use crate::verwalter::applications::model::status::has_application_state;
-use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::error_subject::FailingDaemonComponent;
-use crate::verwalter::schedule::ClusterSchedule;
+use crate::daemon::VerwalterDaemon;
 
 /// Paths in a schedule that unauthenticated clients may read. `*` matches any key.
 const PUBLIC_SCHEDULE_PATHS: [&[&str]; 18] = [

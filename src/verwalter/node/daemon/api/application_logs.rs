@@ -3,17 +3,15 @@
 
 use std::path::Path;
 
+use cluster::http::{HttpRequest, HttpResponse};
 use serde_derive::Serialize;
+use sys::time::UnixTime;
+use verwalter_model::application::output_log::{self, ApplicationLogLine};
 
-use crate::http::{HttpRequest, HttpResponse};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::output_log::{self, ApplicationLogLine};
-use crate::verwalter::applications::node::retained_log::{
-    self, LogChunk, LogPosition, LogReadError, CHUNK_BYTES,
-};
-use crate::verwalter::daemon::api::query_parameter;
-use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::instances::log::read_failure_lines;
+use crate::daemon::api::query_parameter;
+use crate::daemon::VerwalterDaemon;
+use crate::host::instance_log::read_failure_lines;
+use crate::host::retained_log::{self, LogChunk, LogPosition, LogReadError, CHUNK_BYTES};
 
 /// Maximum number of lines in the response to a request without `after`.
 const MAX_OLD_LINES: usize = 1000;
@@ -143,8 +141,9 @@ pub fn failure(daemon: &VerwalterDaemon, application: &str) -> HttpResponse {
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     fn line(process: &str, text: &str) -> String {
         format!("2031-04-05T06:07:08Z shop/{process}.0: {text}\n")

@@ -5,16 +5,16 @@
 
 use std::collections::BTreeMap;
 
+use cluster::ClockReading;
+use common::application::process::PROCESSES_VARIABLE;
 use serde_json::{json, Map, Value};
+use verwalter_model::application::status::has_application_state;
+use verwalter_model::distribution::release_rules::{RESTART_VARIABLE, STOPPED_VARIABLE};
+use verwalter_model::instances::InstancesByRole;
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
-use crate::application::process::PROCESSES_VARIABLE;
-use crate::cluster::ClockReading;
-use crate::verwalter::applications::admission::release_rules::{RESTART_VARIABLE, STOPPED_VARIABLE};
-use crate::verwalter::applications::model::status::has_application_state;
-use crate::verwalter::applications::probes::application_statuses;
-use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::instances::InstancesByRole;
-use crate::verwalter::schedule::rollout::RoleRolloutProgress;
+use crate::daemon::VerwalterDaemon;
+use crate::probes::application_statuses;
 
 /// The instances on each reachable node whose report this node has, by hostname.
 type InstancesByNode<'a> = BTreeMap<&'a str, &'a InstancesByRole>;

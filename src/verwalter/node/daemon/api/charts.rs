@@ -8,10 +8,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::http::{HttpMethod, OutgoingHttpRequest};
 use serde_json::{json, Map, Value};
-
-use crate::http::{HttpMethod, OutgoingHttpRequest};
-use crate::sys::time;
+use sys::time;
 
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// Timeout of a chart query. The cantal agent itself waits up to three seconds for the other nodes.

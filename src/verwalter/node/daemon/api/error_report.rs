@@ -3,18 +3,18 @@
 //! Most errors appear in the status of every node. Only one node reports such an error, so that the operator
 //! receives one notification.
 
+use cluster::status_errors::{ReportedStatusError, StatusErrorKind, REPORT_PATH};
+use cluster::{api_client, ClockReading};
 use serde_json::{json, Map, Value};
+use verwalter_model::application::data::BACKUP_SUBJECT;
+use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::instances::ClusterProblemKind;
+use verwalter_model::schedule::roles;
 
 use super::access::SENSITIVE_ERRORS;
 use super::status::status_errors;
-use crate::cluster::status_errors::{ReportedStatusError, StatusErrorKind, REPORT_PATH};
-use crate::cluster::{api_client, ClockReading};
-use crate::verwalter::applications::model::data::BACKUP_SUBJECT;
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::daemon::outgoing_requests::OutgoingRequestKind;
-use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::instances::ClusterProblemKind;
-use crate::verwalter::roles;
+use crate::daemon::outgoing_requests::OutgoingRequestKind;
+use crate::daemon::VerwalterDaemon;
 
 const MAX_TEXT_CHARS: usize = 400;
 /// Limit for the entries of a report, below the limit of cantal's HTTP server.

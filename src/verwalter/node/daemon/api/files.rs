@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use common::config::document::read_limited;
 use rustc_serialize::hex::ToHex;
 use sha1::{Digest, Sha1};
 
-use crate::config::document::read_limited;
-use crate::verwalter::template::directory;
+use crate::template_engines::directory;
 
 /// The subdirectories of the configuration directory that are listed.
 const LISTED_DIRECTORIES: [&str; 3] = ["runtime", "scheduler", "templates"];

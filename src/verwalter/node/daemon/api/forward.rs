@@ -12,13 +12,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{access, logins};
-use crate::cluster::read_access::{self, REQUIRE_LOGIN_HEADER};
-use crate::cluster::{api_client, auth, ClockReading};
-use crate::http::{
+use cluster::http::{
     HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest, ReceivedHttpResponse,
 };
-use crate::verwalter::daemon::VerwalterDaemon;
+use cluster::read_access::{self, REQUIRE_LOGIN_HEADER};
+use cluster::{api_client, auth, ClockReading};
+
+use super::{access, logins};
+use crate::daemon::VerwalterDaemon;
 
 /// A forwarded response is held in memory. Clients read larger logs with range requests.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;

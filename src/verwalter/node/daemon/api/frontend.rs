@@ -5,12 +5,11 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use cluster::http::{HttpRequest, HttpResponse};
 use regex::Regex;
 use rustc_serialize::base64::{ToBase64, STANDARD};
 use sha2::{Digest, Sha256};
-
-use crate::http::{HttpRequest, HttpResponse};
-use crate::sys::path::ConfinedRootDir;
+use sys::path::ConfinedRootDir;
 
 /// The subdirectories of a custom web UI whose files are served as static assets. All other paths return
 /// `index.html`, for client-side routing.
@@ -116,9 +115,10 @@ fn content_type(path: &str) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use cluster::http::{HttpHeaders, HttpMethod};
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::http::{HttpHeaders, HttpMethod};
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn serves_only_assets_and_deep_links() {

@@ -4,17 +4,17 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use cluster::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField, SubscriptionUpdatePolicy};
+use cluster::http::{HttpConnectionId, WebSocketMessage};
+use cluster::ClockReading;
+use common::daemon::usage::CpuMemoryIoMonitor;
 use serde_json::{json, Value};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_decisions::schedule_exchange::ScheduleReplicationStatus;
+use verwalter_model::schedule::ClusterSchedule;
 
 use super::{access, status};
-use crate::cluster::ClockReading;
-use crate::daemon::usage::CpuMemoryIoMonitor;
-use crate::graphql::{GraphqlFieldResolver, GraphqlSchema, SelectedGraphqlField, SubscriptionUpdatePolicy};
-use crate::http::{HttpConnectionId, WebSocketMessage};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::exchange::ScheduleReplicationStatus;
-use crate::verwalter::schedule::ClusterSchedule;
+use crate::daemon::VerwalterDaemon;
 
 /// The daemon's GraphQL schema.
 pub static SCHEMA: LazyLock<GraphqlSchema> =

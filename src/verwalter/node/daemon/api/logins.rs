@@ -5,18 +5,18 @@
 
 use std::path::PathBuf;
 
+use cluster::http::{HttpConnectionId, HttpRequest, HttpResponse};
+use cluster::read_access::{read_token, READ_TOKEN_HEADER, REQUIRE_LOGIN_HEADER};
+use cluster::{api_client, auth, ClockReading};
 use serde_json::Value;
+use verwalter_model::audit::AuditRecord;
+use verwalter_model::distribution::accept::{AuthorizedSigner, ConsoleAccess, DeployAcceptanceRules};
+use verwalter_model::events::one_line;
+use verwalter_model::ssh::login::NamedLogin;
 
 use super::forward::ForwardingTarget;
-use crate::cluster::read_access::{read_token, READ_TOKEN_HEADER, REQUIRE_LOGIN_HEADER};
-use crate::cluster::{api_client, auth, ClockReading};
-use crate::http::{HttpConnectionId, HttpRequest, HttpResponse};
-use crate::verwalter::audit::AuditRecord;
-use crate::verwalter::daemon::health::history::action_words;
-use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::distribution::accept::{AuthorizedSigner, ConsoleAccess, DeployAcceptanceRules};
-use crate::verwalter::events::one_line;
-use crate::verwalter::transport::login::NamedLogin;
+use crate::daemon::health::history::action_words;
+use crate::daemon::VerwalterDaemon;
 
 /// Carries the user's name to the handler, also on another node. Only a holder of the cluster key can forge it.
 pub const USER_HEADER: &str = "Cluster-User";

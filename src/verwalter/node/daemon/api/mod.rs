@@ -4,6 +4,8 @@
 //! `--require-login`, any client may read the rest, except web pages from other origins.
 
 mod access;
+mod application_logs;
+mod applications;
 mod charts;
 pub mod error_report;
 mod files;
@@ -12,6 +14,7 @@ mod frontend;
 pub mod graphql;
 pub mod logins;
 pub mod port_checks;
+mod releases;
 pub mod routes;
 mod status;
 
@@ -19,27 +22,25 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use cluster::http::{
+    self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,
+};
+use cluster::{api_client, ClockReading};
+use common::lithos_config::master::LithosDirectories;
 use serde_json::{json, Value};
+use sys::path::ConfinedRootDir;
+use sys::poller::EpollEventBuffer;
+use verwalter_model::audit;
+use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 use self::routes::{VerwalterEndpoint, ROUTES};
 use super::health::history;
-use super::{page, VerwalterDaemon};
-use crate::cluster::{api_client, ClockReading};
-use crate::http::{
-    self, protect, CachedHttpBody, HttpConnectionId, HttpMethod, HttpRequest, HttpResponse, HttpRouteMatch,
-};
-use crate::lithos_config::master::LithosDirectories;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::poller::EpollEventBuffer;
-use crate::verwalter::applications::web::logs;
-use crate::verwalter::applications::web::overview;
-use crate::verwalter::applications::web::releases;
-use crate::verwalter::audit;
-use crate::verwalter::distribution::manifest::is_application_name;
-use crate::verwalter::logs::external::ExternalLogDirs;
-use crate::verwalter::logs::reader::{self, RequestedLogStream};
-use crate::verwalter::mesh::SignedMemberList;
-use crate::verwalter::schedule::{backup, ClusterSchedule, ScheduleIdentityStamp};
+use super::{web_ui, VerwalterDaemon};
+use crate::deployment_logs::external::ExternalLogDirs;
+use crate::deployment_logs::reader::{self, RequestedLogStream};
+use crate::mesh::SignedMemberList;
+use crate::schedule_store::backup;
 
 /// Caches the serialized schedule, because all followers fetch it at the same time.
 #[derive(Default)]
@@ -94,7 +95,7 @@ fn respond(
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<Option<HttpResponse>, HttpResponse> {
-    if let Some(asset) = page::asset(request) {
+    if let Some(asset) = web_ui::asset(request) {
         return Ok(Some(asset));
     }
     protect(request, &daemon.options.all_names)?;
@@ -160,13 +161,15 @@ fn dispatch(
             }
         }
         VerwalterEndpoint::Instances => HttpResponse::from_cached(daemon.instances.report_response()),
-        VerwalterEndpoint::Applications => HttpResponse::json(&overview::describe_all(
+        VerwalterEndpoint::Applications => HttpResponse::json(&applications::describe_all(
             daemon,
             query_parameter(request, "name"),
             now,
         )),
-        VerwalterEndpoint::ApplicationLog => logs::read(application_name(matched)?, request)?,
-        VerwalterEndpoint::ApplicationFailure => logs::failure(daemon, application_name(matched)?),
+        VerwalterEndpoint::ApplicationLog => application_logs::read(application_name(matched)?, request)?,
+        VerwalterEndpoint::ApplicationFailure => {
+            application_logs::failure(daemon, application_name(matched)?)
+        }
         VerwalterEndpoint::ApplicationReleases => {
             let call = releases::list_request(daemon, application_name(matched)?)?;
             return daemon.relay(call, client).map(|()| None);
@@ -256,7 +259,7 @@ fn dispatch(
             .map(|()| None)
         }
         // The remaining routes are web UI pages. Routes that return plain values were handled earlier.
-        _ => page::page_for_path(&request.path),
+        _ => web_ui::page_for_path(&request.path),
     };
     Ok(Some(response))
 }

@@ -5,9 +5,10 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::http::{HttpConnectionId, HttpResponse, HttpServer};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::port_check::PortProbe;
+use cluster::http::{HttpConnectionId, HttpResponse, HttpServer};
+use sys::time::MonotonicTime;
+
+use crate::port_check::PortProbe;
 
 /// Time after a client's last request at which its probe is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,14 +4,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::http::{HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
+use cluster::{api_client, auth, ClockReading, ClusterSecretKey};
 use serde_json::{json, Map, Value};
 
-use crate::cluster::{api_client, auth, ClockReading, ClusterSecretKey};
-use crate::http::{HttpMethod, HttpRequest, HttpResponse, OutgoingHttpRequest};
-use crate::verwalter::daemon::api::logins::user_name;
-use crate::verwalter::daemon::deployment::distribution_supervisor::listen_address;
-use crate::verwalter::daemon::health::history::describe_action;
-use crate::verwalter::daemon::VerwalterDaemon;
+use crate::daemon::api::logins::user_name;
+use crate::daemon::deployment::distribution_supervisor::listen_address;
+use crate::daemon::health::history::describe_action;
+use crate::daemon::VerwalterDaemon;
 
 /// The timeout and signature lifetime of a request. The distribution process runs at a low priority.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

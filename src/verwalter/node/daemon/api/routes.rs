@@ -1,6 +1,6 @@
 //! The route table of verwalter's HTTP API and web UI.
 
-use crate::http::{HttpRoute, HttpRouteTable};
+use cluster::http::{HttpRoute, HttpRouteTable};
 
 /// The handler that serves an HTTP route of the verwalter daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
+use cluster::ClockReading;
 use serde_json::{json, Value};
+use sys::time;
+use verwalter_decisions::election::ElectionStatus;
+use verwalter_decisions::schedule_exchange::{ScheduleReplicationStateMachine, ScheduleReplicationStatus};
+use verwalter_model::schedule::roles;
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use super::access;
-use crate::cluster::ClockReading;
-use crate::sys::time;
-use crate::verwalter::daemon::membership::peers::public_address_warning;
-use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::election::ElectionStatus;
-use crate::verwalter::exchange::{ScheduleReplicationStateMachine, ScheduleReplicationStatus};
-use crate::verwalter::render::VERSION;
-use crate::verwalter::roles;
-use crate::verwalter::schedule::rollout::RoleRolloutProgress;
+use crate::daemon::membership::peers::public_address_warning;
+use crate::daemon::VerwalterDaemon;
+use crate::render::VERSION;
 
 /// Returns the `errors` of `/v1/status`, by subject. `error_report` raises an alert for each.
 pub fn status_errors(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<String, String> {
@@ -240,7 +240,7 @@ pub fn peers(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
     let network = &daemon.network;
     let is_leader = network.status().is_leader;
     let members = network.election().members();
-    let peer = |member: &crate::verwalter::election::ElectionMember| {
+    let peer = |member: &verwalter_decisions::election::ElectionMember| {
         let peer = network.peers().get(&member.id)?;
         let report = network.exchange().report(member.id);
         Some(json!({

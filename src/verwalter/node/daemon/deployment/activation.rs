@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::distribution::ipc::ConfigActivationReport;
+
 use super::active_schedule::ActiveScheduleManager;
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::apply::{RenderState, RoleStatus};
-use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
-use crate::verwalter::daemon::scheduling::SchedulerDriver;
-use crate::verwalter::distribution::ipc::ConfigActivationReport;
+use crate::apply::{RenderState, RoleStatus};
+use crate::daemon::membership::network::ClusterProtocolDriver;
+use crate::daemon::scheduling::SchedulerDriver;
 
 /// Delay between installing a configuration and first reporting its effects. The event loop needs this time
 /// to read the inotify events that the installation caused.

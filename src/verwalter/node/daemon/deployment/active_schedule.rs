@@ -6,20 +6,21 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::http::{HttpConnectionId, HttpResponse};
 use serde_json::Value;
+use sys::calendar::UtcDateTime;
+use sys::poller::EpollPoller;
+use sys::time::MonotonicTime;
+use verwalter_model::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
+use verwalter_model::schedule::roles;
+use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 use super::query_module::{WasmQueryAssignedRoles, WasmQueryModule, WasmQueryResult};
-use crate::http::{HttpConnectionId, HttpResponse};
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::poller::EpollPoller;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::apply::{
+use crate::apply::{
     RendererLaunchMethod, RoleStatus, RoleTemplateVariables, ScheduleApplier, ScheduleApplierSettings,
 };
-use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
-use crate::verwalter::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
-use crate::verwalter::roles;
-use crate::verwalter::schedule::{backup, disk, ClusterSchedule, ScheduleIdentityStamp};
+use crate::daemon::flags::VerwalterDaemonOptions;
+use crate::schedule_store::{backup, disk};
 
 /// Delay before retrying to save a schedule.
 const SAVE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -392,10 +393,11 @@ impl ActiveScheduleManager {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+    use sys::time::UnixTime;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::time::UnixTime;
-    use crate::verwalter::daemon::flags::tests::parse_options;
+    use crate::daemon::flags::tests::parse_options;
 
     #[test]
     fn schedule_is_saved_in_next_loop_iteration() {

@@ -12,35 +12,35 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use common::daemon::journal::JOURNAL_STREAM_VARIABLE;
+use common::lithos_config::master::LithosDirectories;
+use common::metrics::instance::InstanceExitCause;
 use serde_json::{json, Map, Value};
-
-use super::activation::{ConfigActivationTracker, RoleFailureTimes};
-use super::active_schedule::ActiveScheduleManager;
-use crate::daemon::journal::JOURNAL_STREAM_VARIABLE;
-use crate::lithos_config::master::LithosDirectories;
-use crate::metrics::instance::InstanceExitCause;
-use crate::sys::poller::{EpollInterest, EpollPoller};
-use crate::sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::model::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
-use crate::verwalter::applications::probes::application_statuses;
-use crate::verwalter::applications::templates::served_domains;
-use crate::verwalter::apply::RenderState;
-use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
-use crate::verwalter::daemon::health::instances::InstanceHealthTracker;
-use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
-use crate::verwalter::daemon::scheduling::SchedulerDriver;
-use crate::verwalter::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
-use crate::verwalter::distribution::ipc::{
+use sys::poller::{EpollInterest, EpollPoller};
+use sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::application::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
+use verwalter_model::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
+use verwalter_model::distribution::ipc::{
     ConfigActivationReport, DaemonToDistributionUpdate, DeployedReleaseCatalog, ImageDistributionReport,
     ImageDistributionSettings, JsonLineChannel, NodeProxyStatus, RoleHealthLevel, RoleImagesAndHealth,
 };
-use crate::verwalter::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
-use crate::verwalter::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
-use crate::verwalter::instances::state::ReportedInstanceExitCause;
-use crate::verwalter::instances::{self, instance_problems, InstancesByRole, ServiceInstanceStatus};
-use crate::verwalter::schedule::disk;
-use crate::verwalter::schedule::rollout::RoleRolloutProgress;
+use verwalter_model::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
+use verwalter_model::instances::state::ReportedInstanceExitCause;
+use verwalter_model::instances::{instance_problems, InstancesByRole, ServiceInstanceStatus};
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
+
+use super::activation::{ConfigActivationTracker, RoleFailureTimes};
+use super::active_schedule::ActiveScheduleManager;
+use crate::apply::RenderState;
+use crate::daemon::flags::VerwalterDaemonOptions;
+use crate::daemon::health::instances::InstanceHealthTracker;
+use crate::daemon::membership::network::ClusterProtocolDriver;
+use crate::daemon::scheduling::SchedulerDriver;
+use crate::distribution::process::{DAEMON_SOCKET_FD, PROCESS_NAME};
+use crate::probes::application_statuses;
+use crate::proxy::caddy::served_domains;
+use crate::schedule_store::disk;
 
 /// Delay before the distribution process is restarted. It doubles with each further failure.
 const INITIAL_RESTART_BACKOFF: Duration = Duration::from_secs(1);
@@ -523,7 +523,7 @@ fn role_state(
             RoleHealthLevel::Failing(
                 [
                     vec![reason],
-                    instances::log::read_failure_lines(role, instances).unwrap_or_default(),
+                    crate::host::instance_log::read_failure_lines(role, instances).unwrap_or_default(),
                 ]
                 .concat(),
             )

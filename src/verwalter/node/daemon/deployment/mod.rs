@@ -5,9 +5,10 @@ pub mod active_schedule;
 pub mod distribution_supervisor;
 mod query_module;
 
+use cluster::ClockReading;
+use verwalter_model::application::variables::NETWORK_ROLE;
+
 use super::VerwalterDaemon;
-use crate::cluster::ClockReading;
-use crate::verwalter::applications::model::variables::NETWORK_ROLE;
 
 impl VerwalterDaemon {
     /// Passes the results of the network role to the load balancer, and repairs a damaged network.

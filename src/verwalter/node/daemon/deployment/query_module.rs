@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
+use cluster::http::{HttpConnectionId, HttpResponse};
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Value};
+use sys::poller::EpollPoller;
+use sys::time::MonotonicTime;
+use verwalter_model::schedule::ClusterSchedule;
 
-use crate::http::{HttpConnectionId, HttpResponse};
-use crate::sys::poller::EpollPoller;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::apply::{deployment_id, RoleTemplateVariables};
-use crate::verwalter::schedule::ClusterSchedule;
-use crate::verwalter::scheduler::query::{WasmQueryRequest, WasmQueryRunner};
-use crate::verwalter::scheduler::SchedulerResourceLimits;
+use crate::apply::{deployment_id, RoleTemplateVariables};
+use crate::scheduler::query::WasmQueryRunner;
+use crate::scheduler::worker::query::WasmQueryRequest;
+use crate::scheduler::SchedulerResourceLimits;
 
 /// Maximum number of concurrent queries. Each query runs in its own process.
 const MAX_CONCURRENT_QUERIES: usize = 4;

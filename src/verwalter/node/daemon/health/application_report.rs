@@ -3,15 +3,16 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
-use super::wireguard_key;
-use crate::metrics::instance::ServiceInstancePhase;
-use crate::metrics::job;
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::input::{
+use common::metrics::instance::ServiceInstancePhase;
+use common::metrics::job;
+use sys::time::UnixTime;
+use verwalter_model::application::input::{
     JobRunsByApplication, NodeApplicationReport, ReportedJobRun, ServiceInstanceCounts, WireguardEndpoint,
 };
-use crate::verwalter::instances::state::ReportedInstancePhase;
-use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
+use verwalter_model::instances::state::ReportedInstancePhase;
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
+
+use crate::host::wireguard_key;
 
 /// The local files and addresses from which a [`NodeApplicationReport`] is built.
 pub struct ApplicationReportCollector {
@@ -126,9 +127,9 @@ fn count(instances: &[ServiceInstanceStatus]) -> ServiceInstanceCounts {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use sys::testing::TestTempDir;
 
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn reports_jobs_services_and_the_key() {

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use common::daemon::metric_files::CANTAL_PATH;
+use common::metrics::{schedule, MetricsWriter, PublishedMetricSpec};
+use sys::time::UnixTime;
+
 use super::request_metrics::{self, METRICS_PER_APPLICATION};
-use crate::daemon::metric_files::CANTAL_PATH;
-use crate::metrics::{schedule, MetricsWriter, PublishedMetricSpec};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::probes::responses::ResponseCounts;
+use crate::probes::responses::ResponseCounts;
 
 /// Index of the counter of operator actions in the daemon's metric files.
 const ACTIONS_INDEX: usize = 0;

@@ -5,16 +5,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use cluster::ClockReading;
 use serde_json::Value;
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::application::status::recent_changes;
+use verwalter_model::events::{ClusterEvent, ClusterEventLog};
+use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
+use verwalter_model::schedule::ClusterSchedule;
 
 use super::instances::InstanceHealthTracker;
-use crate::cluster::ClockReading;
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::model::status::recent_changes;
-use crate::verwalter::daemon::membership::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
-use crate::verwalter::events::{ClusterEvent, ClusterEventLog};
-use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
-use crate::verwalter::schedule::ClusterSchedule;
+use crate::daemon::membership::network::{ClusterProtocolDriver, ELECTION_GRACE_PERIOD};
 
 /// The attributes of a cluster problem that the event history compares. A change in any of them is an event.
 #[derive(Clone, PartialEq, Eq)]
@@ -205,9 +205,10 @@ pub fn action_words(action: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use serde_json::json;
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn crash_loop_is_one_event_and_unreachable_node_is_not_a_recovery() {

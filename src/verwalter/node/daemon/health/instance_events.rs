@@ -5,8 +5,8 @@
 use std::io;
 use std::path::Path;
 
-use crate::sys::inotify::InotifyWatcher;
-use crate::sys::poller::{EpollInterest, EpollPoller};
+use sys::inotify::InotifyWatcher;
+use sys::poller::{EpollInterest, EpollPoller};
 
 #[derive(Default)]
 pub struct InstanceEvents {
@@ -40,11 +40,12 @@ impl InstanceEvents {
 
 #[cfg(test)]
 mod tests {
+    use common::metrics::{MetricsWriter, PublishedMetricSpec};
+    use sys::poller::EpollEventBuffer;
+    use sys::testing::TestTempDir;
+    use sys::time::MonotonicTime;
+
     use super::*;
-    use crate::metrics::{MetricsWriter, PublishedMetricSpec};
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::sys::poller::EpollEventBuffer;
-    use crate::sys::time::MonotonicTime;
 
     #[test]
     fn notifications_arrive_after_the_directory_is_recreated() {

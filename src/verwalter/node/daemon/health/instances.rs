@@ -8,25 +8,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
+use cluster::{ClockReading, MachineId};
 use serde_json::Value;
-
-use crate::cluster::{ClockReading, MachineId};
-use crate::http::{CachedHttpBody, HttpMethod, OutgoingHttpRequest};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::backups::monitor::DataMonitor;
-use crate::verwalter::applications::model::input::NodeApplicationReport;
-use crate::verwalter::applications::node::health_report::ApplicationReportCollector;
-use crate::verwalter::applications::probes::RequestPathReport;
-use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
-use crate::verwalter::daemon::membership::network::ClusterProtocolDriver;
-use crate::verwalter::daemon::TIMER_SLACK;
-use crate::verwalter::election::ElectionMember;
-use crate::verwalter::instances::lithos::LithosInstanceStatusReader;
-use crate::verwalter::instances::roles::{NodeRoleHealthFields, RoleApplyProgress};
-use crate::verwalter::instances::{
+use sys::time::MonotonicTime;
+use verwalter_decisions::election::ElectionMember;
+use verwalter_model::application::input::NodeApplicationReport;
+use verwalter_model::instances::roles::{NodeRoleHealthFields, RoleApplyProgress};
+use verwalter_model::instances::{
     self, ClusterProblem, ClusterProblemKind, InstancesByRole, NodeHealthReport,
 };
-use crate::verwalter::schedule::canonical;
+use verwalter_model::schedule::canonical;
+
+use crate::backups::monitor::DataMonitor;
+use crate::daemon::flags::VerwalterDaemonOptions;
+use crate::daemon::health::application_report::ApplicationReportCollector;
+use crate::daemon::membership::network::ClusterProtocolDriver;
+use crate::daemon::TIMER_SLACK;
+use crate::host::instances::LithosInstanceStatusReader;
+use crate::probes::RequestPathReport;
 
 /// Maximum interval between scans of lithos's metric files. Scans normally coincide with a heartbeat and run
 /// every 2 seconds.

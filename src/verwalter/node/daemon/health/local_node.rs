@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use cluster::ClockReading;
+use common::lithos_config::master::LithosDirectories;
+use common::metrics::schedule::MISSING_INSTANCES;
+use verwalter_model::error_subject::FailingDaemonComponent;
+
 use super::missing_instances;
-use crate::cluster::ClockReading;
-use crate::lithos_config::master::LithosDirectories;
-use crate::metrics::schedule::MISSING_INSTANCES;
-use crate::verwalter::daemon::membership::network::NodeStatusReport;
-use crate::verwalter::daemon::membership::peers;
-use crate::verwalter::daemon::{VerwalterDaemon, PEER_POLL_INTERVAL};
-use crate::verwalter::error_subject::FailingDaemonComponent;
+use crate::daemon::membership::network::NodeStatusReport;
+use crate::daemon::membership::peers;
+use crate::daemon::{VerwalterDaemon, PEER_POLL_INTERVAL};
 
 impl VerwalterDaemon {
     /// Updates the daemon's metrics and the status that this node sends in its election packets.

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 
-use super::last_vote::ElectionVoteFile;
-use super::network::NodeStatusReport;
-use super::peers::DiscoveredPeer;
-use crate::cluster::{MachineId, PORT_CHECK_PAYLOAD};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::election::{
+use cluster::{MachineId, PORT_CHECK_PAYLOAD};
+use sys::time::MonotonicTime;
+use verwalter_decisions::election::{
     ElectionAction, ElectionEvent, ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionPacketCodec,
     ElectionPacketFilter, LeaderElectionStateMachine, MAX_PACKET_BYTES,
 };
-use crate::verwalter::facts::NodeZoneAndCapacity;
-use crate::verwalter::schedule::ScheduleIdentityStamp;
+use verwalter_model::facts::NodeZoneAndCapacity;
+use verwalter_model::schedule::ScheduleIdentityStamp;
+
+use super::last_vote::ElectionVoteFile;
+use super::network::NodeStatusReport;
+use super::peers::DiscoveredPeer;
 
 /// Maximum number of packets to read per event loop iteration, so that other work is not starved.
 const MAX_PACKETS_PER_POLL: usize = 1000;

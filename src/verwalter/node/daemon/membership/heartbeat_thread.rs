@@ -8,10 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::SigSet;
+use sys::time::MonotonicTime;
+use verwalter_decisions::election::ElectionEvent;
 
 use super::election_io::{ElectionIo, ReceivedPacket};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::election::ElectionEvent;
 
 const BACKGROUND_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time after which a blocked node stops sending heartbeats, so that a node with a hung disk is replaced.

@@ -7,14 +7,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cluster::http::{HttpMethod, OutgoingHttpRequest};
 use serde_derive::Deserialize;
 use serde_json::Value;
+use sys::time::MonotonicTime;
+use verwalter_model::instances::ClusterProblem;
+use verwalter_model::remote::source_address;
 
 use super::network::ClusterProtocolDriver;
-use crate::http::{HttpMethod, OutgoingHttpRequest};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::instances::ClusterProblem;
-use crate::verwalter::remote::source_address;
 
 /// Interval between two status requests.
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
@@ -109,8 +109,9 @@ fn diagnose(status: &IsolationProbeResponse, peer: SocketAddr, local_ip: Option<
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn duplicate_machine_id_is_detected_by_address() {

@@ -4,8 +4,8 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::replace;
-use crate::verwalter::election::PersistedElectionVote;
+use sys::fs::replace;
+use verwalter_decisions::election::PersistedElectionVote;
 
 /// Manages the file that stores this node's last election vote. If a write fails, the vote is kept in memory
 /// for a retry.
@@ -87,8 +87,9 @@ impl ElectionVoteFile {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn failed_write_is_retried_and_vote_can_be_overwritten() {

@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::probes::tunnel::TunnelProbes;
-use crate::verwalter::applications::probes::{REPORT_DELAY, ROUND_INTERVAL};
-use crate::verwalter::applications::templates::is_mesh_intact;
-use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
-use crate::verwalter::mesh::links::SavedEndpoints;
-use crate::verwalter::mesh::{own_command, restore_command, LocalMesh, MemberList, SignedMemberList};
+use sys::time::MonotonicTime;
+use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
+
+use crate::builtin_templates::is_mesh_intact;
+use crate::mesh::links::SavedEndpoints;
+use crate::mesh::{own_command, restore_command, LocalMesh, MemberList, SignedMemberList};
+use crate::probes::tunnel::TunnelProbes;
+use crate::probes::{REPORT_DELAY, ROUND_INTERVAL};
 
 /// Interval for fetching the member list and saving the endpoints while nothing indicates a change.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);

@@ -8,9 +8,10 @@ pub mod mesh_monitor;
 pub mod network;
 pub mod peers;
 
+use cluster::{ClockReading, MachineId};
+use verwalter_decisions::schedule_exchange::ScheduleReplicationAction;
+
 use super::VerwalterDaemon;
-use crate::cluster::{ClockReading, MachineId};
-use crate::verwalter::exchange::ScheduleReplicationAction;
 
 impl VerwalterDaemon {
     /// Reloads the cluster keys if they have changed on disk.

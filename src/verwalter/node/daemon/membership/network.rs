@@ -7,27 +7,27 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::{ClusterKeyring, MachineId, SeededRng};
 use nix::sys::socket::{setsockopt, sockopt};
+use sys::poller::{EpollInterest, EpollPoller};
+use sys::random;
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_decisions::election::{
+    ElectionEvent, ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus,
+    LeaderElectionStateMachine, LeaderReachableClusterShare, PersistedElectionVote,
+};
+use verwalter_decisions::schedule_exchange::{self, ScheduleReplicationStateMachine};
+use verwalter_model::facts::NodeZoneAndCapacity;
+use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
+use verwalter_model::schedule::exclusion::read_exclusion_time;
+use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
 
 use super::election_io::{peer_address, ElectionIo, ReceivedPacket};
 use super::heartbeat_thread::HeartbeatThread;
 use super::last_vote::ElectionVoteFile;
 use super::peers::{CantalPeerList, ClusterPeerTable, DiscoveredPeer};
-use crate::cluster::{ClusterKeyring, MachineId, SeededRng};
-use crate::sys::poller::{EpollInterest, EpollPoller};
-use crate::sys::random;
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::daemon::flags::VerwalterDaemonOptions;
-use crate::verwalter::election::{
-    ElectionEvent, ElectionPacketCodec, ElectionPacketFilter, ElectionSettings, ElectionStatus,
-    LeaderElectionStateMachine, LeaderReachableClusterShare, PersistedElectionVote,
-};
-use crate::verwalter::exchange::{self, ScheduleReplicationStateMachine};
-use crate::verwalter::facts::NodeZoneAndCapacity;
-use crate::verwalter::instances::{ClusterProblem, ClusterProblemKind};
-use crate::verwalter::mesh::MemberList;
-use crate::verwalter::schedule::exclusion::read_exclusion_time;
-use crate::verwalter::schedule::{ClusterSchedule, ScheduleIdentityStamp};
+use crate::daemon::flags::VerwalterDaemonOptions;
+use crate::mesh::MemberList;
 
 /// Size of the UDP socket's receive buffer. All nodes reply to the leader's ping at once, and even the
 /// shortest reply occupies about 800 bytes of the buffer. The kernel's default buffer would overflow at about
@@ -100,7 +100,7 @@ pub struct ClusterProtocolDriver {
     /// Whether a node has applied its schedule or changed its error count since the last call of
     /// `take_progress`.
     progressed: bool,
-    actions: Vec<exchange::ScheduleReplicationAction>,
+    actions: Vec<schedule_exchange::ScheduleReplicationAction>,
     /// The election state at the last call of `poll`.
     election_snapshot: Option<ElectionChangeDetectionKey>,
 }
@@ -442,10 +442,10 @@ impl ClusterProtocolDriver {
                 self.changed_peers.insert(packet.id);
             }
             self.step_exchange(
-                exchange::ScheduleReplicationEvent::Election(&self.election.status()),
+                schedule_exchange::ScheduleReplicationEvent::Election(&self.election.status()),
                 now,
             );
-            self.step_exchange(exchange::ScheduleReplicationEvent::Packet(packet), now);
+            self.step_exchange(schedule_exchange::ScheduleReplicationEvent::Packet(packet), now);
         }
     }
 
@@ -486,7 +486,7 @@ impl ClusterProtocolDriver {
         self.service_revisions.retain(|id, _| peers.contains_key(id));
         self.last_seen_at.retain(|id, _| peers.contains_key(id));
         self.step_election(ElectionEvent::Peers(&ids), now);
-        self.step_exchange(exchange::ScheduleReplicationEvent::Peers(&ids), now);
+        self.step_exchange(schedule_exchange::ScheduleReplicationEvent::Peers(&ids), now);
     }
 
     /// Handles a finished schedule download. `schedule` is `None` if the download failed.
@@ -496,7 +496,10 @@ impl ClusterProtocolDriver {
         schedule: Option<Rc<ClusterSchedule>>,
         now: MonotonicTime,
     ) {
-        self.step_exchange(exchange::ScheduleReplicationEvent::Fetched(from, schedule), now);
+        self.step_exchange(
+            schedule_exchange::ScheduleReplicationEvent::Fetched(from, schedule),
+            now,
+        );
     }
 
     /// Returns the earlier schedules from which the next scheduler run computes the new schedule.
@@ -517,7 +520,10 @@ impl ClusterProtocolDriver {
     pub fn on_schedule_computed(&mut self, schedule: Rc<ClusterSchedule>, now: MonotonicTime) {
         let hash = |stamp: &ScheduleIdentityStamp| stamp.hash.clone();
         let before = self.exchange.stamp().map(hash);
-        self.step_exchange(exchange::ScheduleReplicationEvent::Computed(schedule), now);
+        self.step_exchange(
+            schedule_exchange::ScheduleReplicationEvent::Computed(schedule),
+            now,
+        );
         if self.exchange.stamp().map(hash) != before {
             self.step_election(ElectionEvent::Announce, now);
         }
@@ -536,7 +542,7 @@ impl ClusterProtocolDriver {
 
     /// Runs the timers of the leader election and of schedule replication. Returns the replication actions
     /// that the caller must perform.
-    pub fn poll(&mut self, now: MonotonicTime) -> Vec<exchange::ScheduleReplicationAction> {
+    pub fn poll(&mut self, now: MonotonicTime) -> Vec<schedule_exchange::ScheduleReplicationAction> {
         self.election_snapshot = self.tick(now);
         std::mem::take(&mut self.actions)
     }
@@ -561,8 +567,11 @@ impl ClusterProtocolDriver {
         self.step_election(ElectionEvent::Timer, now);
         let status = self.status();
         self.leaderless_since = (!status.is_stable).then(|| self.leaderless_since.unwrap_or(now));
-        self.step_exchange(exchange::ScheduleReplicationEvent::Election(&status), now);
-        self.step_exchange(exchange::ScheduleReplicationEvent::Timer, now);
+        self.step_exchange(
+            schedule_exchange::ScheduleReplicationEvent::Election(&status),
+            now,
+        );
+        self.step_exchange(schedule_exchange::ScheduleReplicationEvent::Timer, now);
         let election_snapshot = (status.epoch, status.leader, status.minority, status.partition);
         status.is_stable.then_some(election_snapshot)
     }
@@ -572,7 +581,7 @@ impl ClusterProtocolDriver {
         self.election.status()
     }
 
-    fn step_exchange(&mut self, event: exchange::ScheduleReplicationEvent<'_>, now: MonotonicTime) {
+    fn step_exchange(&mut self, event: schedule_exchange::ScheduleReplicationEvent<'_>, now: MonotonicTime) {
         self.exchange.step(event, now, &mut self.actions);
     }
 

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::subnet::is_public;
+use cluster::MachineId;
 use serde_derive::Deserialize;
 use serde_json::Value;
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_decisions::election::timing::MEMBERSHIP_RETENTION;
 
-use crate::cluster::subnet::is_public;
-use crate::cluster::MachineId;
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::election::timing::MEMBERSHIP_RETENTION;
-use crate::verwalter::mesh::MemberList;
+use crate::mesh::MemberList;
 
 /// Maximum change in the cantal agent's reported start time that does not count as a restart of the agent.
 /// The reported time shifts slightly when the system clock is adjusted.

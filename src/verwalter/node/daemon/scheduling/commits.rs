@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::http::{HttpConnectionId, HttpResponse};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::schedule::ScheduleIdentityStamp;
+use cluster::http::{HttpConnectionId, HttpResponse};
+use sys::time::MonotonicTime;
+use verwalter_model::schedule::ScheduleIdentityStamp;
 
 /// This is shorter than the request timeout of the command-line client.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -2,11 +2,13 @@
 
 use std::rc::Rc;
 
-use crate::cluster::ClockReading;
-use crate::http::{HttpConnectionId, HttpResponse};
-use crate::verwalter::applications::model::status::has_application_state;
-use crate::verwalter::daemon::VerwalterDaemon;
-use crate::verwalter::schedule::{rollback, ClusterSchedule};
+use cluster::http::{HttpConnectionId, HttpResponse};
+use cluster::ClockReading;
+use verwalter_model::application::status::has_application_state;
+use verwalter_model::schedule::ClusterSchedule;
+
+use crate::daemon::VerwalterDaemon;
+use crate::schedule_store::rollback;
 
 impl VerwalterDaemon {
     /// Informs the scheduler whether this node is the leader, and in which election epoch. If this node has

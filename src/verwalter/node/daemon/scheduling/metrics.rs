@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster::http::{HttpMethod, OutgoingHttpRequest};
+use cluster::{ClockReading, MachineId};
 use serde_json::{json, Map, Value};
-
-use crate::cluster::{ClockReading, MachineId};
-use crate::http::{HttpMethod, OutgoingHttpRequest};
-use crate::sys::time::MonotonicTime;
+use sys::time::MonotonicTime;
 
 /// Interval between two polls of the agents.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -165,8 +164,9 @@ fn to_dataset(response: &Value, is_sum: bool) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use sys::time::UnixTime;
+
     use super::*;
-    use crate::sys::time::UnixTime;
 
     const NOW: ClockReading = ClockReading {
         monotonic: MonotonicTime::from_millis(5),

@@ -10,7 +10,16 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::http::{HttpConnectionId, HttpResponse};
+use cluster::ClockReading;
+use cluster::MachineId;
 use serde_json::Value;
+use sys::poller::EpollPoller;
+use sys::time::MonotonicTime;
+use verwalter_decisions::election::ElectionMember;
+use verwalter_model::application::status;
+use verwalter_model::error_subject::FailingDaemonComponent;
+use verwalter_model::schedule::ClusterSchedule;
 
 use self::commits::PendingCommits;
 use self::metrics::SchedulerInputMetrics;
@@ -19,17 +28,8 @@ use super::deployment::distribution_supervisor::ImageDistributionSupervisor;
 use super::flags::VerwalterDaemonOptions;
 use super::health::instances::InstanceHealthTracker;
 use super::membership::network::ClusterProtocolDriver;
-use crate::cluster::ClockReading;
-use crate::cluster::MachineId;
-use crate::http::{HttpConnectionId, HttpResponse};
-use crate::sys::poller::EpollPoller;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::applications::model::status;
-use crate::verwalter::election::ElectionMember;
-use crate::verwalter::error_subject::FailingDaemonComponent;
-use crate::verwalter::schedule::ClusterSchedule;
-use crate::verwalter::scheduler::worker::unhandled_actions::UNHANDLED_KEY;
-use crate::verwalter::scheduler::{
+use crate::scheduler::worker::unhandled_actions::UNHANDLED_KEY;
+use crate::scheduler::{
     SchedulerClusterSnapshot, SchedulerEvent, SchedulerResourceLimits, SchedulerRunner, SchedulerSnapshotPeer,
 };
 

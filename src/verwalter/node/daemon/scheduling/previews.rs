@@ -3,12 +3,12 @@
 
 use std::collections::VecDeque;
 
+use cluster::http::{HttpConnectionId, HttpResponse};
+use cluster::ClockReading;
 use serde_json::Value;
+use sys::time::MonotonicTime;
 
-use crate::cluster::ClockReading;
-use crate::http::{HttpConnectionId, HttpResponse};
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::scheduler::{OneShotSchedulerWorker, SchedulerClusterSnapshot, SchedulerRunner};
+use crate::scheduler::{OneShotSchedulerWorker, SchedulerClusterSnapshot, SchedulerRunner};
 
 const MAX_QUEUED_PREVIEWS: usize = 20;
 

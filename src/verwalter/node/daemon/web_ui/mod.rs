@@ -12,9 +12,10 @@
 
 use std::sync::OnceLock;
 
+use cluster::http::page::{self, WebPageLayout};
+use cluster::http::{CachedHttpBody, HttpRequest, HttpResponse};
+
 use super::api::routes::ROUTES;
-use crate::http::page::{self, WebPageLayout};
-use crate::http::{CachedHttpBody, HttpRequest, HttpResponse};
 
 const FRAME: WebPageLayout<'_> = WebPageLayout {
     tool: "verwalter",
@@ -94,8 +95,9 @@ pub fn page_for_path(path: &str) -> HttpResponse {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::process::Command;
+
+    use super::*;
 
     #[test]
     fn assets_load_nothing_external_and_inject_no_html() {
@@ -119,14 +121,14 @@ mod tests {
     /// Runs the JavaScript tests. Skipped if Node.js is not installed, because nothing else needs it.
     #[test]
     fn javascript_tests_pass() {
-        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/src/verwalter/daemon/page");
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/daemon/web_ui");
         match Command::new("node")
             .arg("page.test.mjs")
             .current_dir(dir)
             .output()
         {
             Ok(run) => assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stdout)),
-            Err(_) => crate::skip::skip("node is not installed"),
+            Err(_) => sys::testing::skip("node is not installed"),
         }
     }
 }

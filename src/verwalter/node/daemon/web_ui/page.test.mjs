@@ -7,7 +7,7 @@ import test from "node:test";
 const resolve = `import { existsSync } from "node:fs";
 export function resolve(name, context, next) {
   if (!name.startsWith("/") && !name.startsWith("./")) return next(name, context);
-  const found = ["./", "../../../http/page/"].map(folder => new URL(folder + name.replace(/^\\.?\\//, ""), ${JSON.stringify(import.meta.url)}));
+  const found = ["./", "../../../../cluster/http/page/"].map(folder => new URL(folder + name.replace(/^\\.?\\//, ""), ${JSON.stringify(import.meta.url)}));
   return next(found.find(existsSync).href, context);
 }`;
 register(`data:text/javascript,${encodeURIComponent(resolve)}`);

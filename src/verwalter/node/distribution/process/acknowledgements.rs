@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use cluster::http::{HttpConnectionId, HttpResponse};
 use serde_json::json;
-
-use crate::http::{HttpConnectionId, HttpResponse};
-use crate::sys::time::MonotonicTime;
+use sys::time::MonotonicTime;
 
 /// This is shorter than the timeout of the daemon, which forwards the request.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(12);

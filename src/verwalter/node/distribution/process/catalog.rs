@@ -4,12 +4,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::config::document::read_limited;
-use crate::lithos_config::master::LithosDirectories;
-use crate::lithos_config::sandboxes;
-use crate::verwalter::applications::admission::sandbox_rules::{self, ApplicationSettingsByName};
-use crate::verwalter::applications::model::input::ApplicationSettings;
-use crate::verwalter::distribution::store::{load_state, save_state};
+use common::config::document::read_limited;
+use common::lithos_config::master::LithosDirectories;
+use common::lithos_config::sandboxes;
+use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::distribution::sandbox_rules::{self, ApplicationSettingsByName};
+
+use crate::distribution::store::{load_state, save_state};
 
 type SandboxFileContents = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -68,8 +69,9 @@ fn read_files(dir: &Path) -> Option<SandboxFileContents> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn only_changed_files_are_parsed_again() {

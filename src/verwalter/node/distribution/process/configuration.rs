@@ -3,16 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ImageDistributionProcess;
-use crate::cluster::ClockReading;
-use crate::verwalter::applications::admission::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
-use crate::verwalter::applications::server::report_api::instance_reader;
-use crate::verwalter::distribution::ipc::RoleHealthLevel;
-use crate::verwalter::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, CONFIGURATION};
-use crate::verwalter::distribution::messages::{
+use cluster::ClockReading;
+use verwalter_model::distribution::ipc::RoleHealthLevel;
+use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::messages::{
     ActiveConfiguration, NodeReleaseAnnouncement, ReleaseRolloutStatus,
 };
-use crate::verwalter::distribution::revisions::ConfigListings;
+use verwalter_model::distribution::revisions::ConfigListings;
+use verwalter_model::distribution::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
+
+use super::ImageDistributionProcess;
+use crate::distribution::process::report_api::instance_reader;
 
 /// Describes the active configuration. `installed` is the content of this node's directories.
 pub(super) fn describe(
@@ -155,8 +156,9 @@ fn unrevoked_keys(
 
 #[cfg(test)]
 mod tests {
+    use verwalter_model::testing::sample_manifest;
+
     use super::*;
-    use crate::verwalter::distribution::manifest::tests::sample_manifest;
 
     #[test]
     fn a_concurrent_deployment_is_refused_unless_the_client_is_old() {

@@ -3,20 +3,20 @@
 //!
 //! A browser has no deploy key. It can therefore only repeat a stored release, which an authorized key has signed.
 
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::ClockReading;
+use common::secrets::Ed25519PrivateKey;
 use serde_derive::Deserialize;
 use serde_json::json;
+use sys::random;
+use verwalter_decisions::releases::repeat::{previous_release, repeat, RedeployAction};
+use verwalter_model::distribution::manifest::generate_version_name;
+use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
 
 use super::report_api::describe_release;
 use super::running_release;
-use crate::cluster::ClockReading;
-use crate::http::{HttpRequest, HttpResponse};
-use crate::secrets::Ed25519PrivateKey;
-use crate::sys::random;
-use crate::verwalter::applications::client::redeploy::{previous_release, repeat, RedeployAction};
-use crate::verwalter::distribution::client::payload::generate_version_name;
-use crate::verwalter::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
-use crate::verwalter::distribution::process::routes::DistributionApiRejection;
-use crate::verwalter::distribution::process::{deploy_api, ImageDistributionProcess};
+use crate::distribution::process::routes::DistributionApiRejection;
+use crate::distribution::process::{deploy_api, ImageDistributionProcess};
 
 /// The `key` of a release that was created in the web UI, in place of a fingerprint.
 const CONSOLE_KEY_NAME: &str = "console";

@@ -8,30 +8,32 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::routes::DistributionApiRejection;
-use super::{configuration, reports, ImageDistributionProcess};
-use crate::cli::units;
-use crate::cluster::ClockReading;
-use crate::http::{HttpRequest, HttpResponse};
-use crate::image::architecture::HOST_ARCHITECTURE;
-use crate::image::description::MAX_DESCRIPTION_BYTES;
-use crate::image::layout::ImageBlockLayout;
-use crate::lithos_config::host_resources::SandboxHostPaths;
-use crate::lithos_config::master::LithosDirectories;
-use crate::sys::calendar::UtcDateTime;
-use crate::sys::time;
-use crate::verwalter::applications::admission::{release_rules, secret_rules};
-use crate::verwalter::applications::server::running_release;
-use crate::verwalter::distribution::accept::AuthorizedSigner;
-use crate::verwalter::distribution::file_times::{FileTimeTable, ImagePart};
-use crate::verwalter::distribution::manifest::{
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::ClockReading;
+use common::cli::units;
+use common::image::architecture::HOST_ARCHITECTURE;
+use common::image::description::MAX_DESCRIPTION_BYTES;
+use common::image::layout::ImageBlockLayout;
+use common::lithos_config::host_resources::SandboxHostPaths;
+use common::lithos_config::master::LithosDirectories;
+use sys::calendar::UtcDateTime;
+use sys::time;
+use verwalter_model::distribution::accept::AuthorizedSigner;
+use verwalter_model::distribution::file_times::{FileTimeTable, ImagePart};
+use verwalter_model::distribution::manifest::{
     application_of, is_application_name, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
 };
-use crate::verwalter::distribution::messages::{
+use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
-use crate::verwalter::distribution::sandbox::SandboxImageSettings;
-use crate::verwalter::distribution::{auth, block_ranges, index_delta, listing, release_variables};
+use verwalter_model::distribution::release_rules;
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
+use verwalter_model::distribution::{auth, block_ranges, index_delta, listing, release_variables};
+
+use super::routes::DistributionApiRejection;
+use super::{configuration, reports, ImageDistributionProcess};
+use crate::distribution::process::running_release;
+use crate::distribution::secret_rules;
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);

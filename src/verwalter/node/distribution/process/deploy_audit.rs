@@ -1,15 +1,16 @@
 //! Adds deployments to the audit history.
 
-use crate::cluster::ClockReading;
-use crate::http::{HttpRequest, HttpResponse};
-use crate::verwalter::applications::admission::release_rules::{
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::ClockReading;
+use verwalter_model::audit::AuditRecord;
+use verwalter_model::distribution::auth;
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+use verwalter_model::distribution::release_rules::{
     CANCEL_JOB_VARIABLE, CANCEL_VARIABLE, RESTART_VARIABLE, ROLLBACK_VARIABLE, STOPPED_VARIABLE,
 };
-use crate::verwalter::audit::AuditRecord;
-use crate::verwalter::distribution::auth;
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-use crate::verwalter::distribution::process::routes::DistributionApiRejection;
-use crate::verwalter::distribution::process::{deploy_api, ImageDistributionProcess};
+
+use crate::distribution::process::routes::DistributionApiRejection;
+use crate::distribution::process::{deploy_api, ImageDistributionProcess};
 
 /// Handles the upload of a manifest. A client sends its manifest several times, so only the request that stores or
 /// refuses the release is recorded.

@@ -8,11 +8,18 @@
 //! | `configuration` | the status of a configuration deployment on all nodes |
 //! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
 
+mod acknowledgements;
+mod catalog;
 mod configuration;
-pub mod deploy_api;
+mod console_api;
+mod deploy_api;
+mod deploy_audit;
 mod peer_requests;
-pub mod reports;
-pub mod routes;
+mod removal;
+mod report_api;
+mod reports;
+mod routes;
+mod running_release;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,30 +27,31 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use super::accept::DeployAcceptanceRules;
-use super::exchange::{ImageTransferPeerRequest, ImageTransferStateMachine};
-use super::ipc::{
+use cluster::http::{self, HttpClient, HttpConnectionId, HttpLimits, HttpRequestId, HttpServer};
+use cluster::{ClockReading, ClusterKeyring, WallAndMonotonicClock};
+use common::image::architecture;
+use sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
+use sys::time::MonotonicTime;
+use sys::{descriptors, inheritance, memory, random};
+use verwalter_decisions::image_exchange::{ImageTransferPeerRequest, ImageTransferStateMachine};
+use verwalter_model::distribution::accept::DeployAcceptanceRules;
+use verwalter_model::distribution::ipc::StatefulContainerConfigPaths;
+use verwalter_model::distribution::ipc::{
     DaemonToDistributionUpdate, ImageDistributionReport, ImageDistributionSettings, JsonLineChannel,
 };
-use super::manifest::SignedReleaseManifest;
-use super::rate_limit::TransferRateLimiter;
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+use verwalter_model::distribution::rate_limit::TransferRateLimiter;
+use verwalter_model::distribution::MAX_BATCH_BYTES;
+
 use super::store::configuration::ConfigInstaller;
 use super::store::retention::ImageRetentionTracker;
 use super::store::revocations::PendingDeployKeyRevocations;
 use super::store::schedule_reader::ScheduledImageNameReader;
 use super::store::ImageStore;
-use super::volumes::{self, StatefulContainerConfigPaths};
-use super::MAX_BATCH_BYTES;
-use crate::cluster::{ClockReading, ClusterKeyring, WallAndMonotonicClock};
-use crate::http::{self, HttpClient, HttpConnectionId, HttpLimits, HttpRequestId, HttpServer};
-use crate::image::architecture;
-use crate::sys::poller::{EpollEventBuffer, EpollInterest, EpollPoller};
-use crate::sys::time::MonotonicTime;
-use crate::sys::{descriptors, inheritance, memory, random};
-use crate::verwalter::applications::server::acknowledgements::PendingAcknowledgements;
-use crate::verwalter::applications::server::catalog::LocalApplicationCatalog;
-use crate::verwalter::applications::server::removal;
-use crate::verwalter::applications::server::removal::ApplicationRemovalTracker;
+use super::volumes;
+use crate::distribution::process::acknowledgements::PendingAcknowledgements;
+use crate::distribution::process::catalog::LocalApplicationCatalog;
+use crate::distribution::process::removal::ApplicationRemovalTracker;
 
 /// Program name that makes the verwalter executable run as the distribution process.
 pub const PROCESS_NAME: &str = "verwalter-carrier";
@@ -139,7 +147,7 @@ impl ImageDistributionProcess {
         let rules = DeployAcceptanceRules::read(&settings)?.ok_or_else(|| {
             format!(
                 "{} is missing, so this node accepts no deployments; `verwalter init` or `verwalter join` creates it",
-                settings.config.join(super::accept::ACCEPT_FILE).display()
+                settings.config.join(verwalter_model::distribution::accept::ACCEPT_FILE).display()
             )
         })?;
         let keys = ClusterKeyring::load(settings.key.as_deref())?;

@@ -1,18 +1,19 @@
-//! Sends the requests for manifests, image indexes and blocks to peers, as planned by the `exchange` module.
+//! Sends the requests for manifests, image indexes and blocks to peers, as planned by `image_exchange`.
 //! Verifies and stores the responses.
 
 use std::io;
 use std::time::Duration;
 
+use cluster::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
+use cluster::{api_client, auth as cluster_auth, ClockReading};
+use common::image::description::MAX_DESCRIPTION_BYTES;
+use common::image::layout::ImageBlockLayout;
+use sys::random;
+use verwalter_decisions::image_exchange::{ImagePeerRequestResult, ImageTransferPeerRequest};
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+use verwalter_model::distribution::{auth, block_ranges};
+
 use super::{reports, ImageDistributionProcess};
-use crate::cluster::{api_client, auth as cluster, ClockReading};
-use crate::http::{HttpMethod, HttpRequestId, OutgoingHttpRequest, ReceivedHttpResponse};
-use crate::image::description::MAX_DESCRIPTION_BYTES;
-use crate::image::layout::ImageBlockLayout;
-use crate::sys::random;
-use crate::verwalter::distribution::exchange::{ImagePeerRequestResult, ImageTransferPeerRequest};
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-use crate::verwalter::distribution::{auth, block_ranges};
 
 /// Maximum number of missing blocks listed in one request. The peer chooses which of them to send.
 const MAX_REQUESTED_BLOCKS: usize = 32 << 10;
@@ -83,12 +84,12 @@ pub(super) fn send_request(
         );
     };
     let path = request_path(&request);
-    let signed_parts = cluster::SignedRequestParts {
+    let signed_parts = cluster_auth::SignedRequestParts {
         method: &method.to_string(),
         path: &path,
         body: &body,
     };
-    let token = cluster::sign_request(
+    let token = cluster_auth::sign_request(
         key,
         signed_parts,
         &(now.wall + AUTH_TOKEN_LIFETIME).as_secs().to_string(),

@@ -12,15 +12,15 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
+use sys::fs::remove_tree;
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::distribution::ipc::DaemonToDistributionUpdate;
+use verwalter_model::distribution::manifest::{application_of, is_image_name};
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
+use verwalter_model::distribution::sandbox_rules::{self, ApplicationSettingsByName};
 
-use crate::sys::fs::remove_tree;
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::admission::sandbox_rules::{self, ApplicationSettingsByName};
-use crate::verwalter::distribution::ipc::DaemonToDistributionUpdate;
-use crate::verwalter::distribution::manifest::{application_of, is_image_name};
-use crate::verwalter::distribution::process::PROCESS_NAME;
-use crate::verwalter::distribution::sandbox::SandboxImageSettings;
-use crate::verwalter::distribution::store::{load_state, save_state, ImageStore};
+use crate::distribution::process::PROCESS_NAME;
+use crate::distribution::store::{load_state, save_state, ImageStore};
 
 /// The first argument of the child process that deletes images. The second one is the image directory.
 pub const DELETE_IMAGES_ARG: &str = "--delete-removed-images";
@@ -168,9 +168,10 @@ pub fn delete_renamed_images(dir: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+    use verwalter_model::application::input::ApplicationSettings;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::verwalter::applications::model::input::ApplicationSettings;
 
     #[test]
     fn sandbox_files_wait_for_the_role_to_leave() {

@@ -4,33 +4,33 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::{fs, io};
 
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::ClockReading;
+use common::application::process::{
+    ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RUN_COMMAND_PREFIX,
+};
 use serde::Deserialize as _;
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
-
-use super::report::{
+use sys::fs::space;
+use verwalter_model::application::output_log;
+use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::application::variables::ApplicationRoleVariables;
+use verwalter_model::distribution::application_report::{
     ApplicationReport, ApplicationReportNode, ApplicationReportProcess, ApplicationReportRelease,
 };
-use crate::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, RUN_COMMAND_PREFIX};
-use crate::cluster::ClockReading;
-use crate::http::{HttpRequest, HttpResponse};
-use crate::sys::fs::space;
-use crate::verwalter::applications::admission::release_rules::{
-    stopped_services, CANCEL_JOB_VARIABLE, CANCEL_VARIABLE,
-};
-use crate::verwalter::applications::admission::volume_rules::processes_with_volumes;
-use crate::verwalter::applications::model::output_log;
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::applications::model::variables::ApplicationRoleVariables;
-use crate::verwalter::applications::node::data_directory::DataDirectory;
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-use crate::verwalter::distribution::process::routes::DistributionApiRejection;
-use crate::verwalter::distribution::process::{deploy_api, reports, ImageDistributionProcess};
-use crate::verwalter::distribution::sandbox::SandboxImageSettings;
-use crate::verwalter::distribution::store::ImageStore;
-use crate::verwalter::instances::lithos::{LithosInstanceStatusReader, DEFAULT_METRICS_PREFIX};
-use crate::verwalter::schedule::rollout::RoleRolloutProgress;
-use crate::verwalter::secrets_key;
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+use verwalter_model::distribution::release_rules::{stopped_services, CANCEL_JOB_VARIABLE, CANCEL_VARIABLE};
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
+use verwalter_model::secrets_key;
+
+use crate::distribution::process::routes::DistributionApiRejection;
+use crate::distribution::process::{deploy_api, reports, ImageDistributionProcess};
+use crate::distribution::store::ImageStore;
+use crate::distribution::volume_rules::processes_with_volumes;
+use crate::host::data_directory::DataDirectory;
+use crate::host::instances::{LithosInstanceStatusReader, DEFAULT_METRICS_PREFIX};
 
 /// Number of bytes at the end of the output log that are searched for the output of jobs.
 const JOB_OUTPUT_SEARCH_BYTES: u64 = 512 << 10;
@@ -279,7 +279,8 @@ fn job_output(report: &ApplicationReport, application: &str) -> BTreeMap<String,
         return BTreeMap::new();
     }
     let (log, _) =
-        output_log::read_end(&output_log::path(application), JOB_OUTPUT_SEARCH_BYTES).unwrap_or_default();
+        common::lithos_config::output_log::read_end(&output_log::path(application), JOB_OUTPUT_SEARCH_BYTES)
+            .unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
     let output = |name: &str| output_log::latest_run(&log, application, name, MAX_JOB_OUTPUT_LINES);
     jobs.into_iter()

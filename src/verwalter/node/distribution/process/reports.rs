@@ -3,25 +3,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster::ClockReading;
+use common::application::process::PROCESSES_VARIABLE;
+use common::image::architecture::HOST_ARCHITECTURE;
 use serde_json::{Map, Value};
-
-use super::ImageDistributionProcess;
-use crate::application::process::PROCESSES_VARIABLE;
-use crate::cluster::ClockReading;
-use crate::image::architecture::HOST_ARCHITECTURE;
-use crate::verwalter::applications::admission::sandbox_rules::ApplicationSettingsByName;
-use crate::verwalter::applications::model::sites::whole_domains;
-use crate::verwalter::applications::model::status::ApplicationStatus;
-use crate::verwalter::distribution::accept::DeployAcceptanceRules;
-use crate::verwalter::distribution::ipc::{
+use verwalter_model::application::sites::whole_domains;
+use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::distribution::accept::DeployAcceptanceRules;
+use verwalter_model::distribution::ipc::{
     DeployedReleaseSummary, ImageDistributionReport, ImageOriginAndRetention, RoleHealthLevel,
     RoleImagesAndHealth,
 };
-use crate::verwalter::distribution::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
-use crate::verwalter::distribution::messages::{
+use verwalter_model::distribution::manifest::{application_of, SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::messages::{
     ActiveAppVersionHealth, NodeReleaseAnnouncement, NodeRolloutStatus, ReleaseRolloutStatus,
 };
-use crate::verwalter::distribution::release_variables;
+use verwalter_model::distribution::release_variables;
+use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
+
+use super::ImageDistributionProcess;
 
 /// Returns the name of the key that signed `release`, or its fingerprint if the key is unknown.
 pub fn signer_name<'a>(rules: &'a DeployAcceptanceRules, release: &'a SignedReleaseManifest) -> &'a str {
@@ -462,11 +462,12 @@ pub(super) fn rollout_status(
 
 #[cfg(test)]
 mod tests {
+    use common::secrets::openssh;
+    use sys::testing::TestTempDir;
+    use verwalter_model::testing::load_rules;
+    use verwalter_model::testing::{keys, sample_manifest};
+
     use super::*;
-    use crate::secrets::openssh;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::verwalter::distribution::accept::tests::load_rules;
-    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
 
     #[test]
     fn a_stored_release_sets_control_variables_only_if_an_owner_signed_it() {

@@ -24,16 +24,17 @@
 //!
 //! A batch of blocks starts with a line that lists the block numbers.
 
+use cluster::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
+use cluster::{auth as cluster_auth, ClockReading};
+use sys::random;
+use verwalter_model::distribution::auth;
+use verwalter_model::distribution::messages::ClusterJoinSettings;
+use verwalter_model::distribution::rate_limit::TransferRateLimiter;
+use verwalter_model::secrets_key;
+use verwalter_model::ssh::login::NamedLogin;
+
 use super::{deploy_api, ImageDistributionProcess};
-use crate::cluster::{auth as cluster, ClockReading};
-use crate::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
-use crate::sys::random;
-use crate::verwalter::applications::server::{console_api, deploy_audit, report_api, running_release};
-use crate::verwalter::distribution::auth;
-use crate::verwalter::distribution::messages::ClusterJoinSettings;
-use crate::verwalter::distribution::rate_limit::TransferRateLimiter;
-use crate::verwalter::secrets_key;
-use crate::verwalter::transport::login::NamedLogin;
+use crate::distribution::process::{console_api, deploy_audit, report_api, running_release};
 
 /// Maximum number of concurrent block responses to peers in the same zone and in other zones.
 ///
@@ -92,7 +93,7 @@ pub(super) fn handle_request(
         (_, parts) => {
             // Reload the cluster keys, because the peer may sign with a key that was just added.
             let _ = process.keys.reload();
-            match cluster::authenticate(process.keys.all(), request, now) {
+            match cluster_auth::authenticate(process.keys.all(), request, now) {
                 Err(rejection) => Ok(rejection),
                 Ok(()) => match (request.method, parts) {
                     (HttpMethod::Get, ["v1", "releases", application]) => {
@@ -118,7 +119,7 @@ pub(super) fn handle_request(
         |(status, message): DistributionApiRejection| match HttpResponse::error(status, &message) {
             response if status == 401 => response.header(
                 "WWW-Authenticate",
-                crate::verwalter::distribution::auth::AUTH_SCHEME.trim_end(),
+                verwalter_model::distribution::auth::AUTH_SCHEME.trim_end(),
             ),
             response => response,
         };

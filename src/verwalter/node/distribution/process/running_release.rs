@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::ClockReading;
+use common::application::process::{DeployedApplication, RULES_VARIABLE};
+use common::application::replicas::check_conversion;
+use common::lithos_config::host_resources::SandboxHostPaths;
+use common::lithos_config::master::LithosDirectories;
+use verwalter_model::distribution::manifest::SignedReleaseManifest;
+use verwalter_model::distribution::messages::require_upgrade;
+use verwalter_model::distribution::release_rules::{has_0_11_format, repeated_version};
+
 use super::report_api;
-use crate::application::process::{DeployedApplication, RULES_VARIABLE};
-use crate::application::replicas::check_conversion;
-use crate::cluster::ClockReading;
-use crate::http::{HttpRequest, HttpResponse};
-use crate::lithos_config::host_resources::SandboxHostPaths;
-use crate::lithos_config::master::LithosDirectories;
-use crate::verwalter::applications::admission::release_rules::{has_0_11_format, repeated_version};
-use crate::verwalter::applications::admission::volume_rules::{detached, processes_with_volumes};
-use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-use crate::verwalter::distribution::messages::require_upgrade;
-use crate::verwalter::distribution::process::routes::DistributionApiRejection;
-use crate::verwalter::distribution::process::{deploy_api, reports, ImageDistributionProcess};
+use crate::distribution::process::routes::DistributionApiRejection;
+use crate::distribution::process::{deploy_api, reports, ImageDistributionProcess};
+use crate::distribution::volume_rules::{detached, processes_with_volumes};
 
 /// Returns the running release, followed by a release that is being rolled out. Fails if they are unknown.
 pub fn active_releases<'a>(

@@ -22,18 +22,19 @@ use nix::fcntl::OFlag;
 
 use self::disk_space::{check_free_space, dedup_key, FileDedupKey};
 pub use self::disk_space::{check_space_for_image, sufficient_reusable_images};
-use self::linked_files::VerifiedLinkedFiles;
-use crate::image::content_digest;
-use crate::image::layout::{
+use common::image::content_digest;
+use common::image::layout::{
     block_digest, ImageBlockLayout, ImageFileKind, ImageLayoutFileNode, SINGLE_FILE_ENTRY_NAME,
 };
-use crate::sys::at;
-use crate::sys::fs::{replace, FileTimestamp};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::distribution::accept::DiskSpaceReserve;
-use crate::verwalter::distribution::block_ranges;
-use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
+use sys::at;
+use sys::fs::{replace, FileTimestamp};
+use sys::path::ConfinedRootDir;
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::accept::DiskSpaceReserve;
+use verwalter_model::distribution::block_ranges;
+use verwalter_model::distribution::manifest::ReleaseManifestImageRef;
+
+use self::linked_files::VerifiedLinkedFiles;
 
 /// The name prefix of the directories that hold partially downloaded images. lithos and `lithos_clean` ignore
 /// directories with this prefix.

@@ -12,21 +12,21 @@ use std::rc::Rc;
 
 use nix::errno::Errno;
 use nix::fcntl::{renameat2, RenameFlags};
+use sys::calendar;
+use sys::fs::{copy_tree, DirTreeCopyOptions, FileTimestamp};
+use sys::path::ConfinedRootDir;
+use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::distribution::accept::{check_replaceable, DeployAcceptanceRules};
+use verwalter_model::distribution::ipc::RoleHealthLevel;
+use verwalter_model::distribution::listing;
+use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::messages::ActiveAppVersionHealth;
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
+use verwalter_model::distribution::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
 
 use super::releases::ReleaseManifestStore;
 use super::{load_state, save_state, ImageStore, RETRY_INTERVAL};
-use crate::sys::calendar;
-use crate::sys::fs::{copy_tree, DirTreeCopyOptions, FileTimestamp};
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::{MonotonicTime, UnixTime};
-use crate::verwalter::applications::admission::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
-use crate::verwalter::applications::server::sandbox_changes::PendingSandboxChanges;
-use crate::verwalter::distribution::accept::{check_replaceable, DeployAcceptanceRules};
-use crate::verwalter::distribution::ipc::RoleHealthLevel;
-use crate::verwalter::distribution::listing;
-use crate::verwalter::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
-use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
-use crate::verwalter::distribution::sandbox::SandboxImageSettings;
+use crate::distribution::store::sandbox_changes::PendingSandboxChanges;
 
 /// Returns the position of the configuration directory `name` in the installation order.
 ///
@@ -202,7 +202,7 @@ fn install(
     let expected = listing::from_layout(&layout, name.as_ref());
     if listing::from_directory(&from.join(name))?.as_ref() != Some(&expected) {
         // The received configuration was modified on disk. Delete it, so that it is downloaded again.
-        let _ = crate::sys::fs::remove_tree(&from);
+        let _ = sys::fs::remove_tree(&from);
         return Err(format!(
             "{} was modified on disk after it was received; verwalter discards it and fetches it again, so \
              no action is needed unless this repeats",

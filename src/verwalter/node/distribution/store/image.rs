@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::manifest::{ReleaseManifestImageRef, SignedReleaseManifest};
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
+
 use super::assembly::{self, ImageAssembler};
 use super::indexes::ImageIndexStore;
 use super::send_counts::BlockSendCounts;
 use super::RETRY_INTERVAL;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::distribution::manifest::{ReleaseManifestImageRef, SignedReleaseManifest};
-use crate::verwalter::distribution::sandbox::SandboxImageSettings;
 
 /// The download state of an image on this node.
 #[derive(Debug)]

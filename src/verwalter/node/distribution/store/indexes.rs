@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::image::layout::ImageBlockLayout;
-use crate::sys::fs::replace;
-use crate::verwalter::distribution::manifest::ReleaseManifestImageRef;
+use common::image::layout::ImageBlockLayout;
+use sys::fs::replace;
+use verwalter_model::distribution::manifest::ReleaseManifestImageRef;
 
 /// Number of image indexes (lists of files and blocks) that are cached in memory. An index takes about 1% of
 /// the size of its image.

@@ -16,13 +16,14 @@
 //! Everything except `good.json`, `revoked.json` and `restarts.json` can be recovered from other nodes.
 
 mod assembly;
-pub mod configuration;
+pub(crate) mod configuration;
 mod image;
 mod indexes;
 mod releases;
-pub mod retention;
-pub mod revocations;
-pub mod schedule_reader;
+pub(crate) mod retention;
+pub(crate) mod revocations;
+mod sandbox_changes;
+pub(crate) mod schedule_reader;
 mod send_counts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,23 +32,25 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use cluster::ClockReading;
+use common::image::layout::ImageBlockLayout;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
+use sys::fs::{remove_tree, replace};
+use sys::time::MonotonicTime;
+use verwalter_decisions::image_exchange::MissingImagePartsLookup;
+use verwalter_model::distribution::accept::DeployAcceptanceRules;
+use verwalter_model::distribution::ipc::DaemonToDistributionUpdate;
+use verwalter_model::distribution::manifest::{
+    application_of, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
+};
+use verwalter_model::distribution::reader::{self, ImageBlockReader};
+use verwalter_model::distribution::sandbox::SandboxImageSettings;
 
 use self::assembly::{ImageAssembler, ReusableImage};
 use self::image::{ImageDownloadPhase, LocallyStoredImage};
 use self::indexes::ImageIndexStore;
 use self::releases::ReleaseManifestStore;
-use super::accept::DeployAcceptanceRules;
-use super::exchange::MissingImagePartsLookup;
-use super::ipc::DaemonToDistributionUpdate;
-use super::manifest::{application_of, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION};
-use super::reader::{self, ImageBlockReader};
-use super::sandbox::SandboxImageSettings;
-use crate::cluster::ClockReading;
-use crate::image::layout::ImageBlockLayout;
-use crate::sys::fs::{remove_tree, replace};
-use crate::sys::time::MonotonicTime;
 
 /// Delay before a failed download or installation is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -525,7 +528,7 @@ impl ImageStore {
             ImageDownloadPhase::Assembling(assembly) => (assembly.layout(), assembly.path(), Some(assembly)),
             _ => (self.indexes.get(&image.reference)?, self.path(name)?, None),
         };
-        let requested = super::block_ranges::decode(requested, layout.block_count())?
+        let requested = verwalter_model::distribution::block_ranges::decode(requested, layout.block_count())?
             .into_iter()
             .flatten();
         let mut available: Vec<usize> = requested
@@ -537,7 +540,8 @@ impl ImageStore {
         available.truncate(reader::batch_len(&layout, &available, max_bytes));
         available.sort_unstable();
         send_counts.record_sent(&available);
-        let mut body = super::block_ranges::encode(available.iter().copied()).into_bytes();
+        let mut body =
+            verwalter_model::distribution::block_ranges::encode(available.iter().copied()).into_bytes();
         body.push(b'\n');
         let read = ImageBlockReader::new(&path, &layout).and_then(|mut reader| {
             available

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use sys::fs::replace;
+use sys::time::{millis, UnixTime};
+use verwalter_model::distribution::accept::MAX_RETAINED_RELEASES;
+use verwalter_model::distribution::ipc::RoleImagesAndHealth;
+use verwalter_model::distribution::manifest::{application_of, SignedReleaseManifest};
+
 use super::list_directory;
-use crate::sys::fs::replace;
-use crate::sys::time::{millis, UnixTime};
-use crate::verwalter::distribution::accept::MAX_RETAINED_RELEASES;
-use crate::verwalter::distribution::ipc::RoleImagesAndHealth;
-use crate::verwalter::distribution::manifest::{application_of, SignedReleaseManifest};
 
 /// The longest time that a manifest is assumed to need to reach a busy node.
 const MAX_MANIFEST_DELAY: Duration = Duration::from_secs(30);
@@ -199,9 +200,10 @@ impl ReleaseManifestStore {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+    use verwalter_model::testing::{keys, sample_manifest};
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
 
     #[test]
     fn pruned_releases_are_not_fetched_again() {

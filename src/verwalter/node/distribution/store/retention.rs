@@ -9,15 +9,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use common::daemon::executable;
+use common::image::NEEDED_IMAGES_FILE;
+use sys::fs::replace;
+use sys::time::MonotonicTime;
+use verwalter_model::distribution::accept::DeployAcceptanceRules;
+use verwalter_model::distribution::ipc::{ImageRetentionReason, RoleHealthLevel};
+use verwalter_model::distribution::messages::ActiveAppVersionHealth;
+
 use super::schedule_reader::ScheduledImageNameReader;
 use super::{load_state, save_state, ImageStore};
-use crate::daemon::executable;
-use crate::image::NEEDED_IMAGES_FILE;
-use crate::sys::fs::replace;
-use crate::sys::time::MonotonicTime;
-use crate::verwalter::distribution::accept::DeployAcceptanceRules;
-use crate::verwalter::distribution::ipc::{ImageRetentionReason, RoleHealthLevel};
-use crate::verwalter::distribution::messages::ActiveAppVersionHealth;
 
 /// Time for which a version must run before it counts as known good.
 const KNOWN_GOOD_AFTER: Duration = Duration::from_secs(10);
@@ -300,12 +301,13 @@ mod tests {
     use std::fs;
     use std::rc::Rc;
 
+    use sys::testing::TestTempDir;
+    use verwalter_model::distribution::manifest::SignedReleaseManifest;
+    use verwalter_model::testing::load_rules;
+    use verwalter_model::testing::{keys, sample_manifest};
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
-    use crate::verwalter::distribution::accept::tests::load_rules;
-    use crate::verwalter::distribution::manifest::tests::{keys, sample_manifest};
-    use crate::verwalter::distribution::manifest::SignedReleaseManifest;
-    use crate::verwalter::distribution::store::image::{ImageDownloadPhase, LocallyStoredImage};
+    use crate::distribution::store::image::{ImageDownloadPhase, LocallyStoredImage};
 
     #[test]
     fn an_image_that_only_a_skipped_schedule_named_is_released_with_the_next_one() {

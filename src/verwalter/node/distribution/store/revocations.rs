@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use verwalter_model::distribution::accept::DeployKeyGrants;
+
 use super::{load_state, save_state};
-use crate::verwalter::distribution::accept::DeployKeyGrants;
 
 /// The deploy key permissions that this node has revoked, but that other nodes may still accept.
 #[derive(Debug)]
@@ -56,8 +57,9 @@ impl PendingDeployKeyRevocations {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn revocation_survives_restart_until_key_is_added_again() {

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::metrics::instance::ServiceInstancePhase;
-use crate::sys::time::UnixTime;
-use crate::verwalter::distribution::store::{load_state, save_state};
-use crate::verwalter::instances::state::ReportedInstancePhase;
-use crate::verwalter::instances::{InstancesByRole, ServiceInstanceStatus};
+use common::metrics::instance::ServiceInstancePhase;
+use sys::time::UnixTime;
+use verwalter_model::instances::state::ReportedInstancePhase;
+use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
+
+use crate::distribution::store::{load_state, save_state};
 
 #[derive(Debug)]
 pub struct PendingSandboxChanges {

@@ -11,9 +11,9 @@ use std::time::{Duration, SystemTime};
 
 use flate2::read::GzDecoder;
 use serde_json::Value;
+use verwalter_model::distribution::ipc::{collect_image_names, RoleImagesAndHealth};
 
 use super::list_directory;
-use crate::verwalter::distribution::ipc::{collect_image_names, RoleImagesAndHealth};
 
 /// Maximum age of the schedule backups whose images are retained for a rollback.
 const BACKUP_RETENTION: Duration = Duration::from_secs(24 * 3600);

@@ -3,7 +3,7 @@
 //! The blocks that were sent least often are sent first. As a result, blocks that no peer has yet spread
 //! quickly. The peers forward the other blocks among themselves.
 
-use crate::verwalter::distribution::exchange::BLOCKS_PER_STRIPE;
+use verwalter_decisions::image_exchange::BLOCKS_PER_STRIPE;
 
 /// The number of times that each block was sent, indexed by block number.
 #[derive(Debug, Default)]

@@ -87,8 +87,9 @@ fn hash_file_contents(path: &Path, hasher: &mut Sha1) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn digest_covers_names_types_and_contents_but_not_timestamps() {

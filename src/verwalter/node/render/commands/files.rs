@@ -7,9 +7,9 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use regex::Regex;
+use sys::fs::replace_owned;
 
 use super::pattern::CapturingGlobPattern;
-use crate::sys::fs::replace_owned;
 
 /// The name and the text of each section of a file that `!SplitText` splits.
 pub type SplitTextSections = Vec<(String, String)>;
@@ -187,8 +187,9 @@ pub fn read_keep_list(path: &Path) -> Result<BTreeSet<String>, String> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     fn split_sections(text: &str) -> Result<SplitTextSections, String> {
         split(

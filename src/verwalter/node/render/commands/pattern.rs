@@ -188,8 +188,9 @@ fn parse_char_class(text: &str) -> Result<(String, &str), String> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::sys::fs::tests::TestTempDir;
 
     #[test]
     fn matches_paths_and_captures_part() {

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-
-use crate::sys::fs::replace;
-use crate::sys::time::UnixTime;
+use sys::fs::replace;
+use sys::time::UnixTime;
 
 /// The time for which a directory must be missing before it counts as removed.
 pub const REMOVAL_DELAY: Duration = Duration::from_secs(30);

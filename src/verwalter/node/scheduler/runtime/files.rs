@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::sys::fs::FileKind;
-use crate::sys::path::ConfinedRootDir;
+use sys::fs::FileKind;
+use sys::path::ConfinedRootDir;
 
 /// The maximum nesting depth of directories.
 pub const MAX_DEPTH: usize = 32;

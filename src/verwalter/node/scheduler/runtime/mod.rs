@@ -6,7 +6,7 @@
 //! limits.
 
 pub mod cache;
-pub mod files;
+pub(crate) mod files;
 mod json;
 mod size_limit;
 pub mod yaml;
@@ -14,13 +14,13 @@ pub mod yaml;
 use std::io::{self, Read};
 use std::path::Path;
 
+use common::config::guard::MAX_FILE_BYTES;
 use serde_json::Value;
+use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
 
 use self::cache::RuntimeMetadataCache;
 use self::files::MetadataTreeListing;
-use crate::config::guard::MAX_FILE_BYTES;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::time::UnixTime;
 
 /// The supported extensions of metadata files, and their parsers. When a file name is turned into a key of
 /// the metadata tree, its extension is removed. The `.d` suffix of a directory name is removed too.

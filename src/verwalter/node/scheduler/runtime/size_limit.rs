@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::Path;
 
+use common::config::guard::MAX_FILE_BYTES;
+use sys::path::ConfinedRootDir;
+
 use super::cache::RuntimeMetadataCache;
 use super::path_to_keys;
-use crate::config::guard::MAX_FILE_BYTES;
-use crate::sys::path::ConfinedRootDir;
 
 /// The maximum combined size of all metadata files.
 pub const MAX_TOTAL_BYTES: u64 = 32 << 20;

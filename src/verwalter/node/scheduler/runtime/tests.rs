@@ -1,10 +1,12 @@
 //! Tests that the metadata in the `runtime/` directory is read as in the original verwalter project: with the
 //! same values, the same keys and the same ignored files.
 
-use super::*;
-use crate::sys::fs::tests::TestTempDir;
-use serde_json::json;
 use std::fs;
+
+use serde_json::json;
+use sys::testing::TestTempDir;
+
+use super::*;
 
 fn create_tree(files: &[(&str, &str)]) -> TestTempDir {
     let t = TestTempDir::new();
@@ -355,7 +357,7 @@ fn yaml_bombs_fail_with_short_errors() {
 
 #[test]
 fn fuzz_corpus_parses_or_reports_position() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/runtime_yaml");
+    let dir = sys::testing::repository_root().join("fuzz/corpus/runtime_yaml");
     let mut outcome_counts = [0, 0];
     for file in fs::read_dir(dir).unwrap() {
         let path = file.unwrap().path();

@@ -1,24 +1,22 @@
 //! Converts YAML 1.2, as written by build tools, to JSON values.
 //!
-//! The limits on size, depth and number of values that [`crate::config::guard`] defines apply after aliases
+//! The limits on size, depth and number of values that [`common::config::guard`] defines apply after aliases
 //! are expanded. The checking code of that module is not used here, because it also enforces the restricted
 //! YAML dialect of configuration files.
 
 use std::collections::HashMap;
 
+use common::config::guard::{MAX_DEPTH, MAX_NODES};
 use serde_json::{Map, Number, Value};
+use verwalter_model::schedule::canonical;
 use yaml_rust2::parser::{Event, Parser, Tag};
 use yaml_rust2::scanner::{Marker, TScalarStyle};
-
-use crate::config::guard::{MAX_DEPTH, MAX_NODES};
-use crate::verwalter::schedule::canonical;
 
 /// `MAX_NODES` limits the number of values in a YAML document. A string counts as one value, plus one more
 /// value for each `BYTES_PER_NODE` bytes of its length.
 const BYTES_PER_NODE: usize = 64;
 
 /// Parses a YAML document and discards any warning about duplicate keys. Used for tests and fuzzing.
-#[cfg(any(test, feature = "internals"))]
 pub fn read(text: &str) -> Result<Value, String> {
     parse_with_warning(text).map(|(value, _)| value)
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-use crate::sys::path::ConfinedRootDir;
-use crate::verwalter::runtime::files;
+use sys::path::ConfinedRootDir;
+
+use crate::scheduler::runtime::files;
 
 /// The maximum combined size of the scheduler's files.
 pub const MAX_CODE_BYTES: usize = 16 << 20;
@@ -228,9 +229,11 @@ pub fn read_file(root: &ConfinedRootDir, path: &Path, limit: usize) -> Result<Ve
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::sys::fs::tests::TestTempDir;
     use std::fs;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
 
     #[test]
     fn reads_lua_files_and_rejects_symlink_escape() {

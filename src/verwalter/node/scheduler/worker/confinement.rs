@@ -4,9 +4,9 @@
 use std::io;
 
 use nix::sys::resource::{setrlimit, Resource};
+use sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition};
 
 use super::outcome::SchedulerResourceLimits;
-use crate::sys::seccomp::{allow_only, SeccompRule, SyscallArgCondition};
 
 /// The address space that the scheduler worker process may use for its executable and message buffers. The
 /// process's address space limit is this amount plus twice the interpreter's memory limit.

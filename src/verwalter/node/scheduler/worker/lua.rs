@@ -8,6 +8,8 @@ use mlua::{
     ChunkMode, Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value as LuaValue, VmState,
 };
 use serde_json::{Map, Value};
+use sys::monotonic::thread_cpu_millis;
+use verwalter_model::schedule::canonical;
 
 use super::code::{self, SchedulerSourceFiles};
 use super::lua_applications::ApplicationStepCall;
@@ -17,8 +19,6 @@ use super::outcome::{
     SchedulerResourceLimits, SchedulerResultAndOutput,
 };
 use super::unhandled_actions::LuaSourceWords;
-use crate::sys::monotonic::thread_cpu_millis;
-use crate::verwalter::schedule::canonical;
 
 /// The number of Lua instructions between two checks of the time limit. This many instructions take a few
 /// milliseconds.

@@ -3,10 +3,10 @@
 use mlua::{Function, Lua, Value as LuaValue};
 use serde::de::DeserializeOwned;
 use serde_json::{json, Value};
+use verwalter_decisions::releases;
+use verwalter_decisions::releases::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
 
 use super::lua_json::JsonObjectMetatables;
-use crate::verwalter::applications::machine;
-use crate::verwalter::applications::machine::placement::{PlacementRequest, ServicePlacement, ServicePlacer};
 
 /// One call from Lua, with the Lua function that places a service.
 pub struct ApplicationStepCall<'a> {
@@ -17,7 +17,7 @@ pub struct ApplicationStepCall<'a> {
 
 impl ApplicationStepCall<'_> {
     pub fn run(&mut self, input: &LuaValue) -> Result<LuaValue, String> {
-        let mut output = json!(machine::step(&self.decode(input)?, self)?);
+        let mut output = json!(releases::step(&self.decode(input)?, self)?);
         remove_fields(&mut output, |value| value.is_null() || *value == false);
         // The public parts of a schedule have no empty tables. A leader of 0.11 needs those of the other parts.
         let is_empty = |value: &Value| {

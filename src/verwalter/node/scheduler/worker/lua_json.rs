@@ -6,8 +6,7 @@
 
 use mlua::{Lua, Table, Value as LuaValue};
 use serde_json::{Map, Number, Value};
-
-use crate::verwalter::schedule::canonical;
+use verwalter_model::schedule::canonical;
 
 /// The maximum nesting depth of a value returned by a scheduler. The limit stops infinite recursion on a
 /// table that contains itself.

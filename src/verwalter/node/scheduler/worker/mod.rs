@@ -13,8 +13,8 @@ mod lua_applications;
 mod lua_json;
 mod outcome;
 mod preview;
-pub mod query;
-pub mod unhandled_actions;
+pub(crate) mod query;
+pub(crate) mod unhandled_actions;
 pub mod unread;
 #[cfg(feature = "wasm")]
 pub mod wasm;
@@ -31,16 +31,17 @@ use self::code::SchedulerSourceFiles;
 use self::outcome::SchedulerResultAndOutput;
 #[cfg(feature = "wasm")]
 use self::wasm::LoadedWasmModule;
+use sys::descriptors::take_inherited;
+use sys::inotify::InotifyWatcher;
+use sys::path::ConfinedRootDir;
+use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
+use sys::time::UnixTime;
+use verwalter_model::application::status::{has_application_state, STATE_KEY};
+use verwalter_model::schedule::canonical;
+
 use super::frame::{SchedulerWorkerMessage, SchedulerWorkerMessageKind};
-use crate::sys::descriptors::take_inherited;
-use crate::sys::inotify::InotifyWatcher;
-use crate::sys::path::ConfinedRootDir;
-use crate::sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};
-use crate::sys::time::UnixTime;
-use crate::verwalter::applications::model::status::{has_application_state, STATE_KEY};
-use crate::verwalter::runtime::cache::RuntimeMetadataCache;
-use crate::verwalter::runtime::{self, files, LoadedRuntimeMetadata};
-use crate::verwalter::schedule::canonical;
+use crate::scheduler::runtime::cache::RuntimeMetadataCache;
+use crate::scheduler::runtime::{self, files, LoadedRuntimeMetadata};
 
 pub use self::outcome::SchedulerResourceLimits;
 
@@ -175,7 +176,7 @@ pub fn main() -> i32 {
     let config = arguments.next().map(PathBuf::from).unwrap_or_default();
     let mut number = || arguments.next()?.to_str()?.parse::<u64>().ok();
     let (Some(memory), Some(time)) = (number(), number()) else {
-        crate::cli::output::print_stderr(
+        common::cli::output::print_stderr(
             "verwalter-scheduler: this internal process must be started by the verwalter daemon\n",
         );
         return 2;
@@ -191,7 +192,7 @@ pub fn main() -> i32 {
     match served {
         Ok(code) => code,
         Err(e) => {
-            crate::cli::output::print_stderr(&format!("verwalter-scheduler: {e}\n"));
+            common::cli::output::print_stderr(&format!("verwalter-scheduler: {e}\n"));
             1
         }
     }
@@ -245,7 +246,7 @@ fn read_files(
     let mut scan = read_metadata(config);
     problems.append(&mut scan.problems);
     for warning in scan.warnings.iter().take(MAX_PROBLEMS) {
-        crate::cli::output::print_stderr(&format!("verwalter-scheduler: {warning}\n"));
+        common::cli::output::print_stderr(&format!("verwalter-scheduler: {warning}\n"));
     }
     let more = problems.len().saturating_sub(MAX_PROBLEMS);
     problems.truncate(MAX_PROBLEMS);

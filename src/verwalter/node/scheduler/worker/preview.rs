@@ -5,9 +5,9 @@
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use verwalter_model::schedule::diff::{diff_schedules, ScheduledRoleChange};
 
 use super::outcome::SchedulerResultAndOutput;
-use crate::verwalter::schedule::diff::{diff_schedules, ScheduledRoleChange};
 
 /// The part of the scheduler input that a preview needs. The first entry of `parents`, the list of previous
 /// schedules, is the active schedule.

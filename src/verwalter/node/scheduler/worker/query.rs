@@ -8,12 +8,12 @@ use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 use serde_json::Value;
+use sys::path::ConfinedRootDir;
 
 use super::code::{read_file, MAX_CODE_BYTES, SCHEDULER_DIR};
 use super::outcome::SchedulerResourceLimits;
 use super::{confinement, WorkerDaemonChannel};
-use crate::sys::path::ConfinedRootDir;
-use crate::verwalter::scheduler::frame::SchedulerWorkerMessageKind;
+use crate::scheduler::frame::SchedulerWorkerMessageKind;
 
 /// The file name of the query module in the scheduler's directory.
 pub const QUERY_MODULE_FILE: &str = "query.wasm";

@@ -1,9 +1,10 @@
 //! Tests of the Lua environment for schedulers, run in-process without a worker.
 
+use serde_json::json;
+
 use super::code::SchedulerSourceFiles;
 use super::lua::LuaScheduler;
 use super::*;
-use serde_json::json;
 
 const LIMITS: SchedulerResourceLimits = SchedulerResourceLimits {
     memory: 64 << 20,
@@ -406,7 +407,7 @@ fn applications_are_unaffected_when_the_leader_alternates_with_release_0_11() {
         ($($name:literal),*) => {
             [$((
                 concat!("released/applications", $name),
-                include_str!(concat!("../../../../tests/fixtures/0.11.0/toolbox/applications", $name, ".lua"))
+                include_str!(concat!("../../../../../tests/fixtures/0.11.0/toolbox/applications", $name, ".lua"))
                     .replace("toolbox/applications/", "released/applications/"),
             )),*]
         };
@@ -427,13 +428,13 @@ fn applications_are_unaffected_when_the_leader_alternates_with_release_0_11() {
 
 #[test]
 fn the_rust_types_decode_the_schedule_of_applications() {
-    use crate::verwalter::applications::model::status::{
+    use verwalter_model::application::status::{
         self, ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
     };
-    use crate::verwalter::applications::model::variables::{
+    use verwalter_model::application::variables::{
         ApplicationRoleVariables, NetworkRoleVariables, NETWORK_ROLE,
     };
-    use crate::verwalter::schedule::rollout::RoleRolloutProgress;
+    use verwalter_model::schedule::rollout::RoleRolloutProgress;
     let main = "return { scheduler = function()
         local simulation = require 'simulation'
         local world = simulation.new()
@@ -451,7 +452,7 @@ fn the_rust_types_decode_the_schedule_of_applications() {
     };
     let schedule = run_with_limits(limits, &files, &json!({})).0.unwrap();
     let schedule = schedule.as_object().unwrap();
-    let roles = crate::verwalter::roles::roles_for_node(schedule, "b", "");
+    let roles = verwalter_model::schedule::roles::roles_for_node(schedule, "b", "");
     let shop: ApplicationRoleVariables = serde_json::from_value(json!(roles["shop"])).unwrap();
     let network: NetworkRoleVariables = serde_json::from_value(json!(roles[NETWORK_ROLE])).unwrap();
     let web = &network.networks["shop"].services["web"];
@@ -501,7 +502,7 @@ fn a_scheduler_that_omits_the_running_applications_fails() {
 
 #[test]
 fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
-    use crate::verwalter::schedule::rollout::RoleRolloutProgress;
+    use verwalter_model::schedule::rollout::RoleRolloutProgress;
     let body = r#"
         local upgrade, states, rollout = require "toolbox/upgrade", {}, nil
         local healthy = { errors = 0, applied = true, instances = { total = 1, ready = 1, crashing = 0 } }
@@ -536,7 +537,7 @@ fn the_rust_type_defines_every_field_of_the_toolbox_rollout_state() {
 /// another test.
 #[test]
 fn lua_api_reference_examples_are_correct() {
-    let page = include_str!("../../../../docs/reference/lua-api.md").replace("\n--> ", " --> ");
+    let page = include_str!("../../../../../docs/reference/lua-api.md").replace("\n--> ", " --> ");
     let blocks: Vec<&str> = page
         .split("\n\n```lua\n")
         .skip(1)

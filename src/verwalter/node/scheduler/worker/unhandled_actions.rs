@@ -9,13 +9,13 @@
 use std::collections::BTreeSet;
 
 use serde_json::{json, Map, Value};
+use verwalter_model::application::data::OPERATION_ACTION;
+use verwalter_model::application::status::STATE_KEY;
+use verwalter_model::schedule::roles;
+use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
 use super::code::SchedulerSourceFiles;
 use super::outcome::OperatorActionResponses;
-use crate::verwalter::applications::model::data::OPERATION_ACTION;
-use crate::verwalter::applications::model::status::STATE_KEY;
-use crate::verwalter::roles;
-use crate::verwalter::schedule::rollout::RoleRolloutProgress;
 
 /// The only JSON key in the response to an operator action that the scheduler ignored. The key's value is the
 /// error message.

@@ -6,7 +6,7 @@
 use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::verwalter::runtime::is_version;
+use crate::scheduler::runtime::is_version;
 
 /// The field of the scheduler input that lists the application metadata files that this node has never been
 /// able to read. Each file is given as a list of path components.
@@ -120,8 +120,9 @@ fn object_at_mut<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     /// Returns the result of `preserve_affected_roles` for a sample schedule. `unread` lists the metadata
     /// files that the scheduler could not read.

@@ -3,21 +3,20 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::config::schema::{ConfigValueSchema, ABSOLUTE};
-use crate::sys::fs::{
+use common::config::schema::{ConfigValueSchema, ABSOLUTE};
+use sys::fs::{
     copy_selected, CopyFilterDecision, CopyPermissionPolicy, DirTreeCopyOptions, DirTreeCopyStats, FileKind,
     FileStatMetadata, FileTimestamp,
 };
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::build::incremental_copy;
-use crate::vagga::build::step::{
+use sys::path::ConfinedRootDir;
+
+use crate::build::incremental_copy;
+use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
-use crate::vagga::selection::{
-    is_transient, walk, BuildStepFileFilter, CompiledFileFilter, FilteredDirWalkError,
-};
-use crate::vagga::version::strip_work_prefix;
-use crate::vagga::version::tree::{link_target, FileAttributesToHash, FileTreeToHash};
+use crate::selection::{is_transient, walk, BuildStepFileFilter, CompiledFileFilter, FilteredDirWalkError};
+use crate::version::strip_work_prefix;
+use crate::version::tree::{link_target, FileAttributesToHash, FileTreeToHash};
 
 /// Access and modification time given to copied files, so that images do not depend on when the project was
 /// checked out.

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{symlink, PermissionsExt};
 
 use super::*;
-use crate::vagga::storage::tests::StorageTestDir;
+use crate::storage::tests::StorageTestDir;
 
 /// Creates the source tree `dir/{exe.sh,hello,second,subdir/file}`.
 fn create_source_tree() -> (StorageTestDir, ConfinedRootDir) {

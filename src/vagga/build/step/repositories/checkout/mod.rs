@@ -2,14 +2,15 @@
 
 use std::path::{Path, PathBuf};
 
+use sys::path::ConfinedRootDir;
+
 use super::address::{self, GitRepositoryLocation};
 use super::git_command::GitCommandRunner;
 use super::{clone, local, submodules};
-use crate::sys::path::ConfinedRootDir;
-use crate::vagga::archive::{unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions};
-use crate::vagga::build::step::archives::unpack;
-use crate::vagga::build::step::{ImageBuilder, IoErrorContextExt, VaggaError};
-use crate::vagga::config::VaggaProject;
+use crate::archive::{unpack_tar, ArchiveEntryWriter, ArchiveError, ArchiveUnpackOptions};
+use crate::build::step::archives::unpack;
+use crate::build::step::{ImageBuilder, IoErrorContextExt, VaggaError};
+use crate::config::VaggaProject;
 
 /// Maximum nesting depth of submodules.
 const MAX_SUBMODULE_DEPTH: u32 = 10;

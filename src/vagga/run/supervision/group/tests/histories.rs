@@ -1,7 +1,6 @@
 //! Property tests of the invariants that hold for any sequence of events.
 
 use super::*;
-use crate::vagga::config::command::ServiceRestartPolicy;
 
 fn events() -> impl Strategy<Value = ServiceGroupEvent> {
     let signal = prop_oneof![

@@ -1,7 +1,7 @@
 //! Tests of service dependencies, readiness checks and restarts.
 
 use super::*;
-use crate::vagga::config::command::ServiceRestartPolicy;
+use crate::config::command::ServiceRestartPolicy;
 
 const MS: Duration = Duration::from_millis(1);
 

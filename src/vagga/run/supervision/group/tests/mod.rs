@@ -1,9 +1,9 @@
 //! Tests of the group state machine with event sequences for single commands and service groups.
 
-use super::*;
+use libc::{SIGCONT, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN};
 use proptest::prelude::*;
 
-use libc::{SIGCONT, SIGINT, SIGKILL, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN};
+use super::*;
 
 const GRACE: Duration = Duration::from_secs(2);
 

@@ -3,12 +3,13 @@
 use std::collections::HashSet;
 use std::path::Path;
 
+use common::cli::units::size;
+use common::image::description::ImageFileExtraAttributes;
+use common::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
+use sys::fs::space;
+use verwalter_model::distribution::accept::DiskSpaceReserve;
+
 use super::{ReusableImage, PARTIAL_IMAGE_PREFIX};
-use crate::cli::units::size;
-use crate::image::description::ImageFileExtraAttributes;
-use crate::image::layout::{ImageBlockLayout, ImageFileKind, ImageLayoutFileNode};
-use crate::sys::fs::space;
-use crate::verwalter::distribution::accept::DiskSpaceReserve;
 
 /// Checks that the disk of the directory `images` has enough free space for a new image. Files that can be
 /// hard-linked from the existing `reusable_images` need no space.

@@ -8,13 +8,12 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
+use common::image::content_digest::{hash_contents, READ_BUFFER_BYTES};
 use nix::fcntl::OFlag;
 use sha2::{Digest as _, Sha256};
-
-use crate::image::content_digest::{hash_contents, READ_BUFFER_BYTES};
-use crate::sys::at;
-use crate::sys::fs::{xattr, FileKind, FileStatMetadata};
-use crate::sys::path::ConfinedRootDir;
+use sys::at;
+use sys::fs::{xattr, FileKind, FileStatMetadata};
+use sys::path::ConfinedRootDir;
 
 #[derive(Debug, Default)]
 pub struct VerifiedLinkedFiles {

@@ -1,8 +1,10 @@
-use super::*;
-use crate::image::scan::{describe, describe_file};
-use crate::sys::fs::tests::TestTempDir;
-use crate::verwalter::distribution::reader::ImageBlockReader;
 use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
+
+use common::image::scan::{describe, describe_file};
+use sys::testing::TestTempDir;
+use verwalter_model::distribution::reader::ImageBlockReader;
+
+use super::*;
 
 /// Creates a sample image with several blocks. Returns the temporary directory, the image's path and the
 /// destination directory.
@@ -247,7 +249,7 @@ fn final_check_does_not_read_linked_files_again() {
         counters.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
     if !Path::new("/proc/thread-self/io").exists() {
-        return crate::skip::skip("needs a kernel with I/O accounting");
+        return sys::testing::skip("needs a kernel with I/O accounting");
     }
     let (_t, image, images) = sample();
     let mut assembly = start_successor(&image, &images);

@@ -7,7 +7,7 @@
 --     applications.place(plan)
 --     return plan:schedule()
 --
--- The state machine in `src/verwalter/applications/machine/` makes all decisions about releases and jobs. This module places the services
+-- The state machine in `src/verwalter/decisions/releases/` makes all decisions about releases and jobs. This module places the services
 -- that it requests, and copies its results into the schedule.
 local _, builtin = ...
 local cluster = require "toolbox/cluster"

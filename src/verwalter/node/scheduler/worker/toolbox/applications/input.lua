@@ -1,4 +1,4 @@
--- Extracts one application's input for the release state machine. `src/verwalter/applications/machine/input.rs` describes the fields.
+-- Extracts one application's input for the release state machine. `src/verwalter/decisions/releases/input.rs` describes the fields.
 local func = require "toolbox/func"
 local health = require "toolbox/health"
 local json = require "toolbox/json"

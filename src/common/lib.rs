@@ -1,0 +1,14 @@
+//! Building blocks and file formats that at least two tools share.
+//!
+//! Code that only one tool uses belongs to that tool. Network protocols are in the crate `cluster`, on which
+//! vagga and lithos do not depend.
+
+pub mod application;
+pub mod cli;
+pub mod config;
+pub mod container;
+pub mod daemon;
+pub mod image;
+pub mod lithos_config;
+pub mod metrics;
+pub mod secrets;

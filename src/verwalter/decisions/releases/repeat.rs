@@ -1,0 +1,362 @@
+//! Selects the stored release that a rollback, restart, stop, start or cancellation repeats, and marks its copy.
+
+use std::collections::BTreeSet;
+
+use common::application::process::ReleaseProcessKind;
+use common::application::process::ReleaseProcesses;
+use common::application::process::PROCESSES_VARIABLE;
+use verwalter_model::application::status::ApplicationReleaseOutcome;
+use verwalter_model::distribution::manifest::ReleaseManifest;
+use verwalter_model::distribution::messages::ApplicationReleaseHistory;
+use verwalter_model::distribution::release_rules::decode_processes;
+use verwalter_model::distribution::release_rules::repeatable_variables;
+use verwalter_model::distribution::release_rules::stopped_services;
+use verwalter_model::distribution::release_rules::CANCEL_JOB_VARIABLE;
+use verwalter_model::distribution::release_rules::CANCEL_VARIABLE;
+use verwalter_model::distribution::release_rules::RESTART_VARIABLE;
+use verwalter_model::distribution::release_rules::ROLLBACK_VARIABLE;
+use verwalter_model::distribution::release_rules::STOPPED_VARIABLE;
+
+/// An operation that repeats a stored release.
+#[derive(Clone, Copy)]
+pub enum RedeployAction<'a> {
+    /// Restores a version, by default the last successful one that differs from the current one.
+    Rollback(Option<&'a str>),
+    /// Restarts a service, by default all that are not stopped.
+    Restart(Option<&'a str>),
+    Stop(&'a [String]),
+    Start(&'a [String]),
+    /// Stops the run of a job, or by default the release in progress and its jobs.
+    Cancel(Option<&'a str>),
+}
+
+/// Returns a copy of the chosen release with the variables of the new one, and a line that describes it.
+pub fn repeat(
+    history: &ApplicationReleaseHistory,
+    application: &str,
+    action: RedeployAction,
+    new_version: &str,
+) -> Result<(ReleaseManifest, String), String> {
+    let original = release_to_repeat(history, application, action)?;
+    let version = &original.version;
+    let processes = decode_processes(original)?.ok_or_else(|| {
+        format!("{application} {version} was not deployed with `vagga --on`; deploy its image again instead")
+    })?;
+    if !history.available.contains(version) {
+        return Err(format!(
+            "the images of {application} {version} are no longer on any reachable node; check out its commit \
+             and deploy it again"
+        ));
+    }
+    let mut manifest = original.clone();
+    manifest.variables = repeatable_variables(original);
+    manifest.based_on = history.releases.first().map(|newest| newest.version.clone());
+    manifest.detached_volumes = Some(BTreeSet::new());
+    let mut stopped = stopped_services(original);
+    let (marker, summary) = match action {
+        RedeployAction::Rollback(_) => {
+            stopped.clear();
+            (
+                ROLLBACK_VARIABLE,
+                format!("rolling {application} back to {version}"),
+            )
+        }
+        RedeployAction::Restart(service) => {
+            stopped.retain(|name| Some(&**name) != service);
+            let mut services = services_to_restart(&processes, application, service)?;
+            services.retain(|name| !stopped.contains(*name));
+            if services.is_empty() && !stopped.is_empty() {
+                return Err(format!(
+                    "all services of {application} are stopped; run `vagga --on {application} _start`"
+                ));
+            }
+            for name in &services {
+                manifest.variables[PROCESSES_VARIABLE][name]["restart"] = new_version.into();
+            }
+            (RESTART_VARIABLE, format!("restarting {}", services.join(", ")))
+        }
+        RedeployAction::Cancel(job) => (RESTART_VARIABLE, mark_cancellation(history, job, &mut manifest)?),
+        RedeployAction::Stop(services) => {
+            stopped.extend(services.iter().cloned());
+            (RESTART_VARIABLE, format!("stopping {}", services.join(", ")))
+        }
+        RedeployAction::Start(services) => {
+            stopped.retain(|name| !services.contains(name));
+            (RESTART_VARIABLE, format!("starting {}", services.join(", ")))
+        }
+    };
+    let mut summary = format!("{summary} as release {new_version}");
+    summary.extend(
+        stopped
+            .intersection(&stopped_services(original))
+            .map(|name| format!("; {name} stays stopped")),
+    );
+    manifest.variables.insert(marker.into(), version.clone().into());
+    if !stopped.is_empty() {
+        manifest
+            .variables
+            .insert(STOPPED_VARIABLE.into(), stopped.into_iter().collect());
+    }
+    Ok((manifest, summary))
+}
+
+fn release_to_repeat<'a>(
+    history: &'a ApplicationReleaseHistory,
+    application: &str,
+    action: RedeployAction,
+) -> Result<&'a ReleaseManifest, String> {
+    let list_hint = format!("`vagga --on {application} _releases` lists the releases");
+    let find = |version: &str| history.releases.iter().find(|release| release.version == version);
+    let rollout = history.rollout.as_ref();
+    let current = || {
+        rollout.and_then(|rollout| find(&rollout.to)).ok_or_else(|| {
+            format!(
+                "no release of {application} is running; deploy one with `vagga --on {application} _deploy`"
+            )
+        })
+    };
+    let busy = |verb: &str, version: &str| {
+        format!(
+            "cannot {verb} {application} during the rollout of {version}; wait until it has finished, or run \
+             `vagga --on {application} _cancel`"
+        )
+    };
+    match (action, history.release_in_progress()) {
+        (RedeployAction::Rollback(Some(version)), _) => {
+            find(version).ok_or_else(|| format!("{application} has no release {version:?}; {list_hint}"))
+        }
+        (RedeployAction::Rollback(None), _) => previous_release(history, current()?).ok_or_else(|| {
+            format!(
+                "{application} has no earlier successful release that differs from the current one; \
+                 {list_hint}"
+            )
+        }),
+        (_, None) => current(),
+        (RedeployAction::Restart(_), Some(version)) => Err(busy("restart", version)),
+        // A service that is starting may wait for a stopped one, so `_start` and `_stop` can amend that rollout.
+        (RedeployAction::Stop(_) | RedeployAction::Start(_), Some(version)) => find(version)
+            .filter(|release| release.variables.contains_key(RESTART_VARIABLE))
+            .ok_or_else(|| busy("stop or start", version)),
+        (RedeployAction::Cancel(_), Some(version)) => {
+            // A first release has no predecessor, so its own copy carries the request.
+            let running = rollout
+                .map(|rollout| &rollout.from)
+                .filter(|from| !from.is_empty());
+            let version = running.unwrap_or(version);
+            find(version).ok_or_else(|| format!("the node has not received {version}; try again"))
+        }
+    }
+}
+
+/// Adds the variable that selects the target of a cancellation, and returns a line that describes it.
+fn mark_cancellation(
+    history: &ApplicationReleaseHistory,
+    job: Option<&str>,
+    manifest: &mut ReleaseManifest,
+) -> Result<String, String> {
+    let vagga = format!("vagga --on {}", manifest.application);
+    let run = history
+        .status
+        .jobs
+        .iter()
+        .find(|(name, run)| run.is_active() && job.map_or(run.next_run_at.is_none(), |job| job == *name));
+    match (job, run, history.release_in_progress()) {
+        (Some(job), None, _) => Err(format!("job {job:?} is not running; `{vagga} _ps` lists the jobs")),
+        (None, None, None) => Err(format!(
+            "no release is in progress; undo the last one with `{vagga} _rollback`, or stop a scheduled run with \
+             `{vagga} _cancel JOB`"
+        )),
+        (_, Some((name, run)), Some(version)) if run.next_run_at.is_some() => Err(format!(
+            "cannot cancel {name} during the rollout of {version}; wait until it has finished, or run \
+             `{vagga} _cancel` first"
+        )),
+        (_, run, Some(version)) => {
+            manifest.variables.insert(CANCEL_VARIABLE.into(), true.into());
+            let job = run.map(|(name, _)| format!(" and job {name}"));
+            Ok(format!("cancelling {version}{}", job.unwrap_or_default()))
+        }
+        (_, Some((name, _)), None) => {
+            manifest.variables.insert(CANCEL_JOB_VARIABLE.into(), name.clone().into());
+            Ok(format!("cancelling job {name}"))
+        }
+    }
+}
+
+/// Returns the newest successful release before `current` that differs from it. A rollback takes the place of the
+/// release that it has restored, so repeated rollbacks go further back.
+///
+/// While a newer release is in progress, the result is the running release, so a rollback cancels the newer one.
+pub fn previous_release<'a>(
+    history: &'a ApplicationReleaseHistory,
+    current: &ReleaseManifest,
+) -> Option<&'a ReleaseManifest> {
+    let is_rollback =
+        |version: &String| *version == current.version && current.variables.contains_key(ROLLBACK_VARIABLE);
+    if history
+        .release_in_progress()
+        .is_some_and(|version| !is_rollback(version))
+    {
+        let running = &history.rollout.as_ref()?.from;
+        return history
+            .releases
+            .iter()
+            .find(|release| release.version == *running);
+    }
+    let content = |release: &ReleaseManifest| repeatable_variables(release).remove(PROCESSES_VARIABLE);
+    let mut resume_at = Some(current.version.as_str());
+    history.releases.iter().find(|release| {
+        if resume_at.is_some_and(|version| version != release.version) {
+            return false;
+        }
+        let result = history.status.results.get(&release.version);
+        let has_run = release.version == current.version
+            || result.is_some_and(|outcome| outcome.result == ApplicationReleaseOutcome::Deployed);
+        let restored = release.variables.get(ROLLBACK_VARIABLE).filter(|_| has_run);
+        resume_at = restored.and_then(|version| version.as_str());
+        has_run && content(release) != content(current)
+    })
+}
+
+fn services_to_restart<'a>(
+    processes: &'a ReleaseProcesses,
+    application: &str,
+    chosen: Option<&'a str>,
+) -> Result<Vec<&'a str>, String> {
+    let services: Vec<&str> = processes
+        .iter()
+        .filter(|(_, process)| process.kind == ReleaseProcessKind::Service)
+        .map(|(name, _)| &**name)
+        .collect();
+    match chosen {
+        None => Ok(services),
+        Some(name) if services.contains(&name) => Ok(vec![name]),
+        Some(name) => Err(format!(
+            "{application} has no service {name:?}; choose one of {}",
+            services.join(", ")
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use verwalter_model::testing::{application_manifest, WEB_IMAGE};
+
+    use super::*;
+
+    /// In this history, v4 is a restart of v3, v2 was rolled back, and the job of v5 has failed.
+    fn history() -> ApplicationReleaseHistory {
+        let releases = [("v5", 5), ("v4", 3), ("v3", 3), ("v2", 2), ("v1", 1)].map(|(version, count)| {
+            let web = json!({"image": WEB_IMAGE, "instances": count, "restart": version});
+            application_manifest(version, json!({ "web": web }))
+        });
+        let deployed = json!({"result": "deployed"});
+        serde_json::from_value(json!({
+            "releases": releases,
+            "available": ["v1", "v4"],
+            "rollout": {"from": "v4", "to": "v4"},
+            "status": {"results": {"v1": deployed, "v2": {"result": "rolled back"}, "v3": deployed, "v4": deployed}},
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn rollback_skips_restarts_and_failed_releases() {
+        let rollback = |version| repeat(&history(), "shop", RedeployAction::Rollback(version), "v6");
+        let variables = rollback(None).unwrap().0.variables;
+        assert_eq!(variables[ROLLBACK_VARIABLE], "v1");
+        assert_eq!(
+            variables["processes"]["web"],
+            json!({"image": WEB_IMAGE, "instances": 1})
+        );
+        assert!(rollback(Some("v2")).unwrap_err().contains("no longer on any"));
+        assert!(rollback(Some("v9")).unwrap_err().contains("no release"));
+    }
+
+    #[test]
+    fn a_second_rollback_goes_further_back() {
+        // v6 is a rollback to v3, and v7 is a restart of v6.
+        let mut history = history();
+        let deployed = history.status.results["v1"].clone();
+        history.status.results.insert("v5".into(), deployed.clone());
+        let restored = history.releases[2].clone();
+        for (version, marker, original) in [("v6", ROLLBACK_VARIABLE, "v3"), ("v7", RESTART_VARIABLE, "v6")] {
+            let mut release = restored.clone();
+            release.version = version.into();
+            release.variables.insert(marker.into(), original.into());
+            history.releases.insert(0, release);
+            history.status.results.insert(version.into(), deployed.clone());
+            assert_eq!(
+                previous_release(&history, &history.releases[0]).unwrap().version,
+                "v1"
+            );
+        }
+        history.releases.pop();
+        assert!(previous_release(&history, &history.releases[0]).is_none());
+    }
+
+    #[test]
+    fn restart_marks_only_the_chosen_service() {
+        let restart = |service| repeat(&history(), "shop", RedeployAction::Restart(service), "v6");
+        let variables = restart(Some("db")).unwrap().0.variables;
+        assert_eq!(variables[RESTART_VARIABLE], "v4");
+        assert_eq!(variables["processes"]["db"]["restart"], "v6");
+        assert_eq!(variables["processes"]["web"].get("restart"), None);
+        assert!(restart(Some("www")).unwrap_err().contains("db, web"));
+    }
+
+    #[test]
+    fn a_rollback_during_a_migration_keeps_the_running_release() {
+        let mut history = history();
+        history.status.preparing = Some("v5".into());
+        let (manifest, _) = repeat(&history, "shop", RedeployAction::Rollback(None), "v6").unwrap();
+        assert_eq!(manifest.variables[ROLLBACK_VARIABLE], "v4");
+    }
+
+    #[test]
+    fn a_cancellation_needs_a_release_in_progress_or_a_running_job() {
+        let mut history = history();
+        let report = json!({"report": {"state": "running", "node": "a", "next_run_at": 1}});
+        history.status.jobs = serde_json::from_value(report).unwrap();
+        let cancel = |history: &_, job| {
+            repeat(history, "shop", RedeployAction::Cancel(job), "v6").map(|(copy, _)| copy.variables)
+        };
+        assert!(cancel(&history, None)
+            .unwrap_err()
+            .contains("no release is in progress"));
+        assert!(cancel(&history, Some("web"))
+            .unwrap_err()
+            .contains("is not running"));
+        assert_eq!(
+            cancel(&history, Some("report")).unwrap()[CANCEL_JOB_VARIABLE],
+            "report"
+        );
+        history.rollout.as_mut().unwrap().to = "v5".into();
+        assert!(cancel(&history, Some("report"))
+            .unwrap_err()
+            .contains("during the rollout"));
+        let variables = cancel(&history, None).unwrap();
+        assert_eq!(variables[RESTART_VARIABLE], "v4");
+        assert_eq!(variables[CANCEL_VARIABLE], true);
+    }
+
+    #[test]
+    fn a_service_stays_stopped_until_it_is_named_or_rolled_back() {
+        let (mut history, db, web) = (history(), ["db".to_string()], ["web".to_string()]);
+        history.releases[1] = repeat(&history, "shop", RedeployAction::Stop(&db), "v6")
+            .unwrap()
+            .0;
+        for (action, expected) in [
+            (RedeployAction::Stop(&web), "db web"),
+            (RedeployAction::Restart(None), "db"),
+            (RedeployAction::Start(&web), "db"),
+            (RedeployAction::Start(&db), ""),
+            (RedeployAction::Restart(Some("db")), ""),
+            (RedeployAction::Rollback(Some("v4")), ""),
+        ] {
+            let (manifest, summary) = repeat(&history, "shop", action, "v7").unwrap();
+            assert_eq!(Vec::from_iter(stopped_services(&manifest)).join(" "), expected);
+            assert_eq!(summary.ends_with("db stays stopped"), !expected.is_empty());
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! The messages that a workstation exchanges with a node in an SSH session of the user `app`.
+
+pub mod login;
+pub mod relay;
+pub mod requests;

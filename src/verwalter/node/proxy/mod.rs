@@ -1,0 +1,9 @@
+//! Configures Caddy, the reverse proxy that terminates HTTPS for the applications.
+
+pub mod caddy;
+mod caddy_files;
+mod caddy_log;
+mod caddy_proxy;
+mod caddy_reload;
+mod caddy_site;
+pub mod console_site;

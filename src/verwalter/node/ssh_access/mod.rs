@@ -1,0 +1,7 @@
+//! Serves the SSH sessions of the user `app`: authorizes the key, and runs the requested operation.
+
+pub mod enter;
+pub mod owner_commands;
+mod pipe;
+mod relay;
+mod service_port;
