@@ -140,11 +140,6 @@ pub fn print_line(line: &str) {
     let _ = print(&format!("{line}\n"));
 }
 
-/// Prints the result of a command, and returns the exit code 0.
-pub fn print_text(text: &str) -> Result<i32, String> {
-    print(text).map(|()| 0).map_err(stdout_error)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -14,6 +14,7 @@ use common::cli::ParsedArgs;
 use sys::fs::try_lock_file;
 use sys::fs::FileLock;
 use sys::fs::LockedTempDir;
+use verwalter_model::failure::{run_command, CommandFailure};
 use verwalter_node::builtin_templates;
 use verwalter_node::builtin_templates::BuiltinTemplate;
 use verwalter_node::deployment_logs::external::ExternalLogDirs;
@@ -38,14 +39,9 @@ const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `verwalter_render` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| -> Result<i32, String> {
-        Ok(match render(&parsed) {
-            Ok(()) => 0,
-            Err(error) => {
-                print_stderr(&format!("Fatal error: {}\n", error.message));
-                error.code
-            }
-        })
+    run_command(&TOOL, |parsed| {
+        render(&parsed)
+            .map_err(|error| CommandFailure::outcome(error.code, format!("Fatal error: {}", error.message)))
     })
 }
 

@@ -8,6 +8,7 @@ pub mod distribution;
 pub mod error_subject;
 pub mod events;
 pub mod facts;
+pub mod failure;
 pub mod instances;
 pub mod remote;
 pub mod schedule;

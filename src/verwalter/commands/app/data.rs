@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use common::cli::columns::table;
 use common::cli::output::print_stderr;
-use common::cli::output::print_text;
 use common::cli::{units, ParsedArgs};
 use sys::time::UnixTime;
+use verwalter_model::failure::{print_text, CommandFailure, CommandResult, EXIT_ERROR};
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
 
 use super::flags::VerwalterAppOption;
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
-use super::{run, ssh, TOOL};
+use super::{run, ssh};
 
 /// An application, with the state of its nodes at the start of a command.
 pub struct DataClient {
@@ -22,7 +22,7 @@ pub struct DataClient {
     pub view: ApplicationClusterView,
 }
 
-pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) -> Result<i32, String> {
+pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) -> CommandResult {
     let client = DataClient::connect(target)?;
     match parsed.positional(0) {
         "backup" => client.run(
@@ -81,13 +81,16 @@ impl DataClient {
     }
 
     /// Runs `command` on `node`, which prints the progress and the result.
-    pub fn run(&self, node: &String, command: DataCommand) -> Result<i32, String> {
-        match run::wait_for_ssh(self.ssh(node, command)?.stdin(Stdio::null()))? {
-            ssh::SSH_FAILURE => Err(format!(
-                "the connection to {node} failed or was lost; see `vagga --on {} _ps` and `verwalter events` before you try again",
+    pub fn run(&self, node: &String, command: DataCommand) -> CommandResult {
+        match run::wait_for_ssh(self.ssh(node, command)?.stdin(Stdio::null())) {
+            Err(failure) if failure.exit_code() == ssh::SSH_FAILURE => Err(CommandFailure::new(format!(
+                "the connection to {node} failed or was lost"
+            ))
+            .with_next_step(format!(
+                "see `vagga --on {} _ps` and `verwalter events` before you try again",
                 self.target.application
-            )),
-            code => Ok(code),
+            ))),
+            result => result,
         }
     }
 
@@ -151,24 +154,27 @@ impl DataClient {
     }
 }
 
-fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Result<i32, String> {
+fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> CommandResult {
     let (application, node) = (&client.target.application, client.data_node()?);
     let (id, source) = (parsed.positionals.get(2), parsed.last(VerwalterAppOption::From));
     let allows_empty_volumes = parsed.has(VerwalterAppOption::AllowEmptyVolumes);
-    let confirm = |replacement: &str| {
+    let confirm = |replacement: &str| -> CommandResult {
         print_text(&format!(
             "This stops {application} and replaces its volumes on {node} with {replacement}.\n"
         ))?;
         if parsed.has(VerwalterAppOption::Yes) {
             return Ok(());
         }
-        require_answer("To continue, type the application's name: ", application)
+        Ok(require_answer(
+            "To continue, type the application's name: ",
+            application,
+        )?)
     };
     if parsed.has(VerwalterAppOption::Undo) {
         let (Ok(generation), None) = (id.map(|text| text.parse().map_err(drop)).transpose(), source) else {
-            return Ok(
-                TOOL.usage_error("--undo takes only the number that a restore has printed, and no --from")
-            );
+            return Err(CommandFailure::usage(
+                "--undo takes only the number that a restore has printed, and no --from",
+            ));
         };
         confirm(&format!(
             "those from before {}",
@@ -200,14 +206,14 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Resu
         is_recovery: false,
         allows_empty_volumes,
     };
-    let code = client.run(node, DataCommand::Restore(request))?;
+    let result = client.run(node, DataCommand::Restore(request));
     if let Some(note) = client
         .release_note(backup)
-        .filter(|_| source == application && code != 1)
+        .filter(|_| source == application && may_have_restored(&result))
     {
         print_text(&note)?;
     }
-    Ok(code)
+    result
 }
 
 pub fn describe(backup: &VolumeBackup) -> String {
@@ -248,4 +254,9 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
         ]
     }));
     table(&rows)
+}
+
+/// Returns `false` if a restore was refused or has failed. Other exit codes can follow the replacement of the data.
+pub fn may_have_restored(result: &CommandResult) -> bool {
+    !matches!(result, Err(failure) if failure.exit_code() == EXIT_ERROR)
 }

@@ -11,6 +11,7 @@ use sys::calendar::UtcDateTime;
 use sys::poll;
 use sys::time::UnixTime;
 use verwalter_model::application::request_log;
+use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{ApplicationLogCursor, ApplicationLogMessage, ApplicationLogQuery};
 
 use super::ssh;
@@ -54,7 +55,7 @@ pub fn print(
     target: &ApplicationTarget,
     query: &ApplicationLogQuery,
     has_default_tail: bool,
-) -> Result<i32, String> {
+) -> CommandResult {
     let view = target.query()?;
     let (application, processes) = (&target.application, &view.overview.processes);
     if let Some(unknown) = query
@@ -64,9 +65,10 @@ pub fn print(
         .filter(|name| !processes.is_empty() && !processes.contains_key(*name))
     {
         let names = Vec::from_iter(processes.keys().map(String::as_str)).join(", ");
-        return Err(format!(
-            "{application} has no process {unknown:?}; its processes are: {names}"
-        ));
+        return Err(
+            CommandFailure::new(format!("{application} has no process {unknown:?}"))
+                .with_next_step(format!("its processes are: {names}")),
+        );
     }
     // Every node is read, because a release can move an instance to any of them.
     let mut streams = Vec::new();
@@ -88,7 +90,7 @@ pub fn print(
         );
     }
     if !query.follow || streams.iter().all(|stream| stream.ssh.is_none()) {
-        return Ok(streams.iter().any(|stream| stream.failures > 0).into());
+        return check_exit_code(streams.iter().any(|stream| stream.failures > 0).into());
     }
     while !poll::has_hung_up(io::stdout().as_fd()) {
         let deadline = Instant::now() + MERGE_INTERVAL;
@@ -113,14 +115,16 @@ pub fn print(
             }
         }
         if let Some(reason) = take_final_refusal(&mut streams) {
-            return Err(format!(
-                "cannot follow the log of {application}, because the cluster refuses the request; check whether \
-                 the key {} is revoked or has expired\n  {reason}",
+            return Err(CommandFailure::new(format!(
+                "cannot follow the log of {application}, because the cluster refuses the request"
+            ))
+            .with_next_step(format!(
+                "check whether the key {} is revoked or has expired\n  {reason}",
                 target.key_file.display()
-            ));
+            )));
         }
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Returns a new refusal if no other node serves its log. An outage alone is retried without a limit.

@@ -19,8 +19,6 @@ use std::path::Path;
 
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
-use self::target::ApplicationTarget;
-use common::cli::output::print_text;
 use common::cli::ParsedArgs;
 use sys::calendar;
 use sys::time::UnixTime;
@@ -28,9 +26,11 @@ use verwalter_decisions::releases::repeat::RedeployAction;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::release_rules::DOWNGRADE_VARIABLE;
+use verwalter_model::failure::{print_text, run_command, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::ApplicationLogQuery;
 use verwalter_node::backups::worker;
 
+use self::target::ApplicationTarget;
 use crate::ctl::rollout_timeout;
 use crate::deploy::redeploy;
 use crate::deploy::DeployOptions;
@@ -42,7 +42,7 @@ const DEFAULT_TAIL_LINES: usize = 100;
 
 /// Runs `verwalter app` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| match parsed.positional(0) {
+    run_command(&TOOL, |parsed| match parsed.positional(0) {
         "authorized-keys" => verwalter_node::ssh_access::enter::print_authorized_keys(),
         "enter" => verwalter_node::ssh_access::enter::serve(parsed.positional(1)),
         _ => run_on_workstation(&parsed),
@@ -56,19 +56,20 @@ pub fn backup_worker_main() -> i32 {
     worker::main(rules.map_or(DiskSpaceReserve::Percent(10), |rules| rules.disk_reserve))
 }
 
-fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, String> {
+fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult {
     let application = parsed.positional(1);
     let is_sharing = parsed.positional(0) == "connect";
     if !is_sharing && !is_application_name(application) {
-        return Ok(TOOL.usage_error(&format!(
-            "invalid application name {application:?}; use lowercase letters, digits, `_`, `.` and `-`"
-        )));
+        return Err(
+            CommandFailure::usage(format!("invalid application name {application:?}"))
+                .with_next_step("use lowercase letters, digits, `_`, `.` and `-`"),
+        );
     }
     let (Some(key), true) = (
         parsed.last(VerwalterAppOption::Key),
         parsed.has(VerwalterAppOption::To),
     ) else {
-        return Ok(TOOL.usage_error("--to ADDRESS and --key FILE are required"));
+        return Err(CommandFailure::usage("--to ADDRESS and --key FILE are required"));
     };
     let destinations = parsed.values(VerwalterAppOption::To);
     let known_hosts = parsed.last(VerwalterAppOption::KnownHosts).map(Path::new);
@@ -104,16 +105,15 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> Result<i32, St
     }
 }
 
-fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> Result<i32, String> {
+fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> CommandResult {
     let utc_offset_at = |time| calendar::local_time_zone(time).map_or(0, |(_, offset)| offset);
     let since = parsed.last(VerwalterAppOption::Since);
     let since = since.map(|text| since::parse(text, UnixTime::now(), utc_offset_at).ok_or(text));
     let since = match since.transpose() {
         Ok(since) => since,
         Err(text) => {
-            return Ok(TOOL.usage_error(&format!(
-            "--since: invalid time {text:?}; use a value such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z"
-        )))
+            return Err(CommandFailure::usage(format!("--since: invalid time {text:?}"))
+                .with_next_step("use a value such as 10m, 2h, 2026-12-24 or 2026-12-24T18:00:00Z"))
         }
     };
     let has_default_tail = since.is_none() && !parsed.has(VerwalterAppOption::Tail);
@@ -123,7 +123,9 @@ fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarge
         Some(text) => text.parse(),
     };
     let Ok(tail) = tail else {
-        return Ok(TOOL.usage_error("--tail: expected a number of lines, such as 500, or all"));
+        return Err(CommandFailure::usage(
+            "--tail: expected a number of lines, such as 500, or all",
+        ));
     };
     let query = ApplicationLogQuery {
         process: parsed.positionals.get(2).cloned(),
@@ -136,14 +138,8 @@ fn print_logs(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarge
 }
 
 /// Runs `rollback`, `cancel`, `restart`, `stop` or `start`.
-fn repeat_release(
-    parsed: &ParsedArgs<VerwalterAppOption>,
-    target: &ApplicationTarget,
-) -> Result<i32, String> {
-    let wait = match rollout_timeout(parsed.last(VerwalterAppOption::Wait)) {
-        Ok(wait) => wait,
-        Err(reason) => return Ok(TOOL.usage_error(&reason)),
-    };
+fn repeat_release(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationTarget) -> CommandResult {
+    let wait = rollout_timeout(parsed.last(VerwalterAppOption::Wait)).map_err(CommandFailure::usage)?;
     let mut options = DeployOptions {
         is_dry_run: parsed.has(VerwalterAppOption::DryRun),
         is_json: parsed.has(VerwalterAppOption::Json),
@@ -159,7 +155,7 @@ fn repeat_release(
         ..DeployOptions::default()
     };
     if options.is_json && !options.is_dry_run {
-        return Ok(TOOL.usage_error("--json requires --dry-run"));
+        return Err(CommandFailure::usage("--json requires --dry-run"));
     }
     if parsed.has(VerwalterAppOption::DowngradeDataStores) {
         options.variables.insert(DOWNGRADE_VARIABLE.into(), true.into());

@@ -6,6 +6,7 @@ use std::process::Command;
 use common::application::process::{ReleaseProcessKind, RUN_COMMAND_PREFIX};
 use sys::poll::{self, SignalReceiver};
 use sys::process;
+use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::ApplicationSshAction;
 use verwalter_node::host::programs::exit_code;
 
@@ -13,7 +14,7 @@ use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{ssh, tables};
 
 /// Runs `command` with this process's standard streams, and returns its exit code.
-pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> Result<i32, String> {
+pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> CommandResult {
     let view = target.query()?;
     let command = resolve_service(&view, &target.application, command)?;
     let node = choose_node(&view, &target.application, command)?;
@@ -25,7 +26,7 @@ pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> R
 }
 
 /// Runs a program in an instance of `service`, preferably a ready one, and returns its exit code.
-pub fn exec(target: &ApplicationTarget, service: &str, arguments: &[String]) -> Result<i32, String> {
+pub fn exec(target: &ApplicationTarget, service: &str, arguments: &[String]) -> CommandResult {
     let (view, application) = (target.query()?, &target.application);
     view.select_services(application, &[service.into()])?;
     let instance = tables::instances(service, &view)
@@ -91,23 +92,25 @@ fn run_on_node(
     view: &ApplicationClusterView,
     node: &String,
     action: ApplicationSshAction,
-) -> Result<i32, String> {
+) -> CommandResult {
     let host = view.hosts.get(node).unwrap_or(node);
     // A terminal would corrupt binary data, and could not pass on the end of the input.
     let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
-    let code = wait_for_ssh(&mut ssh::command(target, node, host, action, has_terminal)?)?;
-    if code == ssh::SSH_FAILURE {
-        common::report!(
-            "ssh exited with code {code}. Unless the program itself exited with that code, the \
-             connection to {node} failed or was lost; {}",
-            ssh::failure_hint(host)
-        );
+    match wait_for_ssh(&mut ssh::command(target, node, host, action, has_terminal)?) {
+        Err(failure) if failure.exit_code() == ssh::SSH_FAILURE => {
+            let code = failure.exit_code();
+            let cause = format!(
+                "ssh exited with code {code}. Unless the program itself exited with that code, the \
+                 connection to {node} failed or was lost"
+            );
+            Err(CommandFailure::outcome(code, cause).with_next_step(ssh::failure_hint(host)))
+        }
+        result => result,
     }
-    Ok(code)
 }
 
 /// Runs `ssh`, and closes its connection if this process receives a stop signal.
-pub fn wait_for_ssh(command: &mut Command) -> Result<i32, String> {
+pub fn wait_for_ssh(command: &mut Command) -> CommandResult {
     let mut child = command.spawn().map_err(crate::transport::openssh::spawn_error)?;
     let failure = |e: io::Error| format!("cannot wait for ssh: {e}");
     let signals =
@@ -122,10 +125,10 @@ pub fn wait_for_ssh(command: &mut Command) -> Result<i32, String> {
             // The node stops the container when the connection closes.
             let _ = process::kill(child.id() as i32, libc::SIGTERM);
             child.wait().map_err(failure)?;
-            return Ok(128 + signal);
+            return Err(CommandFailure::reported(128 + signal));
         }
         match child.try_wait().map_err(failure)? {
-            Some(status) => return Ok(exit_code(status)),
+            Some(status) => return check_exit_code(exit_code(status)),
             None => poll::wait(&[signals.fd()], None).map_err(failure)?,
         };
     }

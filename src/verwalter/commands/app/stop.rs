@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::cli::output::print_text;
 use sys::time::MonotonicTime;
 use verwalter_decisions::releases::repeat::RedeployAction;
+use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
 
 use super::tables::{incoming_version, instances};
 use super::target::{ApplicationClusterView, ApplicationTarget};
@@ -21,7 +21,7 @@ pub fn set_stopped(
     mut options: DeployOptions,
     names: &[String],
     is_stopped: bool,
-) -> Result<i32, String> {
+) -> CommandResult {
     let (application, started_at) = (&target.application, MonotonicTime::now());
     let deadline = started_at + options.wait;
     let view = target.query()?;
@@ -37,10 +37,7 @@ pub fn set_stopped(
         } else {
             RedeployAction::Start(&changed)
         };
-        match redeploy::run(&options, action)? {
-            0 => {}
-            code => return Ok(code),
-        }
+        redeploy::run(&options, action)?;
     }
     let state = if is_stopped { "stopped" } else { "running" };
     let mut printed = String::new();
@@ -56,10 +53,11 @@ pub fn set_stopped(
             ));
         };
         if MonotonicTime::now() >= deadline {
-            common::report!(
-                "cannot confirm that the services are {state}: {reason}; see `vagga --on {application} _ps`"
-            );
-            return Ok(EXIT_UNFINISHED);
+            return Err(CommandFailure::outcome(
+                EXIT_UNFINISHED,
+                format!("cannot confirm that the services are {state}: {reason}"),
+            )
+            .with_next_step(format!("see `vagga --on {application} _ps`")));
         }
         if reason != printed && MonotonicTime::now() >= started_at + NOTICE_DELAY {
             print_text(&format!("waiting: {reason}\n"))?;

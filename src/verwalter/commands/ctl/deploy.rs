@@ -13,9 +13,10 @@ use serde_json::{Map, Value};
 use verwalter_model::distribution::ipc::ImageRetentionReason;
 use verwalter_model::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
 use verwalter_model::distribution::release_rules::{SKIP_BACKUP_VARIABLE, SKIP_JOBS_VARIABLE};
+use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
-use super::flags::{VerwalterCtlOption, TOOL};
+use super::flags::VerwalterCtlOption;
 use super::VerwalterClient;
 use crate::deploy::checkout::ProtectedChanges;
 use crate::deploy::{DeployOptions, LocalBaseImage};
@@ -63,11 +64,8 @@ fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
 }
 
 /// Uploads an image or configuration, and returns the exit code.
-pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> Result<i32, String> {
-    let mut deployment = match parse_deployment(parsed, path) {
-        Ok(deployment) => deployment,
-        Err(reason) => return Ok(TOOL.usage_error(&reason)),
-    };
+pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> CommandResult {
+    let mut deployment = parse_deployment(parsed, path).map_err(CommandFailure::usage)?;
     if let Some(path) = parsed.last(VerwalterCtlOption::Release) {
         let mut file = read_release_file(path)?;
         file.variables.append(&mut deployment.variables);

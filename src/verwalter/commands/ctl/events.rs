@@ -6,6 +6,7 @@ use cluster::api_client::parse_json_response;
 use common::cli::columns::table;
 use serde_json::Value;
 use sys::calendar::UtcDateTime;
+use verwalter_model::failure::{check_exit_code, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::{print_value, VerwalterClient};
@@ -14,7 +15,7 @@ use super::{print_value, VerwalterClient};
 const RECENT_EVENT_COUNT: usize = 5;
 
 /// Prints all events, or only the events that contain `word`.
-pub fn print(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> Result<i32, String> {
+pub fn print(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> CommandResult {
     let all = client.get("/v1/events")?;
     let is_match =
         |event: &&Value| word.is_none_or(|word| has_word(event["text"].as_str().unwrap_or_default(), word));
@@ -29,7 +30,7 @@ pub fn print(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) ->
 }
 
 /// Prints the merged audit history, or only its records that contain `word`. Returns 1 if a node's part is missing.
-pub fn print_audit(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> Result<i32, String> {
+pub fn print_audit(client: &mut VerwalterClient, word: Option<&str>, is_json: bool) -> CommandResult {
     const FIELDS: [&str; 5] = ["user", "source", "node", "action", "result"];
     // The nodes do not come from the leader, so that the history is also available during an outage.
     let (status, peers) = (client.get("/v1/status")?, client.get("/v1/peers")?);
@@ -70,7 +71,8 @@ pub fn print_audit(client: &mut VerwalterClient, word: Option<&str>, is_json: bo
         let [user, source, node, action, result] = fields(record);
         rows.push([time_of(record).to_string(), user, source, node, action, result]);
     }
-    print_value(is_json, &records.into(), |_| table(&rows)).map(|_| code)
+    print_value(is_json, &records.into(), |_| table(&rows))?;
+    check_exit_code(code)
 }
 
 fn time_of(event: &Value) -> UtcDateTime {

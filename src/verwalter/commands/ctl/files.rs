@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{json, Value};
+use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
 use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{print_value, VerwalterClient};
 
 /// Prints how the configuration files of each node differ from the leader's, and returns the exit code.
-pub fn compare(client: &mut VerwalterClient, is_json: bool) -> Result<i32, String> {
+pub fn compare(client: &mut VerwalterClient, is_json: bool) -> CommandResult {
     let leader = client.leader()?;
     let expected = client.get_from(leader, "/v1/files")?;
     let all = client.get_from_all("/v1/files")?.into_iter();
@@ -30,11 +31,11 @@ pub fn compare(client: &mut VerwalterClient, is_json: bool) -> Result<i32, Strin
         lines.collect::<String>()
     };
     print_value(is_json, &json!(differing), |_| text.clone())?;
-    Ok(if differing.is_empty() {
-        0
+    if differing.is_empty() {
+        Ok(())
     } else {
-        EXIT_PROBLEMS_FOUND
-    })
+        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
+    }
 }
 
 fn differences(expected: &Value, actual: &Value) -> Vec<String> {

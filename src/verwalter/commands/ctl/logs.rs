@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster::api_client;
 use common::cli::output;
+use verwalter_model::failure::CommandResult;
 use verwalter_model::remote::explain_error;
 
 use super::VerwalterClient;
@@ -16,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints the deployment log of `role`, or the scheduler's change log if no role is given. Fails if the log
 /// does not exist.
-pub fn print(client: &mut VerwalterClient, role: Option<&str>, follow: bool) -> Result<i32, String> {
+pub fn print(client: &mut VerwalterClient, role: Option<&str>, follow: bool) -> CommandResult {
     let path = match role {
         Some(role) => format!("/v1/log/role/{role}/latest"),
         None => "/v1/log/changes/latest".into(),
@@ -31,7 +32,7 @@ pub fn print(client: &mut VerwalterClient, role: Option<&str>, follow: bool) -> 
     loop {
         output::print(&sanitize(&text)).map_err(output::stdout_error)?;
         if !follow {
-            return Ok(0);
+            return Ok(());
         }
         thread::sleep(POLL_INTERVAL);
         let more = fetch_range(client, &path, &format!("bytes={size}-"))?;

@@ -19,6 +19,7 @@ use common::cli::output::{print, print_stderr, stdout_error};
 use common::cli::ParsedArgs;
 use serde_json::{json, Map, Value};
 use sys::time::UnixTime;
+use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::remote::{self, explain_error};
 use verwalter_model::schedule::diff::{
     diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
@@ -38,7 +39,7 @@ struct VerwalterClient {
 }
 
 /// Runs a command against the local daemon, or the one that `--node` names.
-pub fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
+pub fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
     let words: Vec<&str> = parsed.positionals.iter().map(String::as_str).collect();
     match words[..] {
         ["deploy", ref path @ ..] => return deploy::deploy(parsed, path.first().copied()),
@@ -59,10 +60,7 @@ pub fn run(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
 }
 
 /// Runs a command that needs only the HTTP API.
-pub fn run_with_client(
-    parsed: &ParsedArgs<VerwalterCtlOption>,
-    remote: DaemonApiClient,
-) -> Result<i32, String> {
+pub fn run_with_client(parsed: &ParsedArgs<VerwalterCtlOption>, remote: DaemonApiClient) -> CommandResult {
     let words: Vec<&str> = parsed.positionals.iter().map(String::as_str).collect();
     let mut client = VerwalterClient::from_args(parsed, remote)?;
     let is_json = parsed.has(VerwalterCtlOption::Json);
@@ -113,7 +111,7 @@ pub fn run_with_client(
         ["rollback", name] => {
             let leader = client.leader()?;
             client.post(leader, &format!("/v1/rollback/{name}"), &Value::Null)?;
-            Ok(0)
+            Ok(())
         }
         ["drain", host] => {
             let drain = placement::NodeDrainArgs {
@@ -134,7 +132,10 @@ pub fn run_with_client(
         ["login"] => login(&client, parsed),
         ["rotate-key", ref lost @ ..] => rotate::run(&mut client, parsed, lost),
         [what, role] => run_role_command(&mut client, what, role, parsed.has(VerwalterCtlOption::All)),
-        _ => Err("missing command or wrong number of arguments; see `verwalter --help`".into()),
+        _ => Err(
+            CommandFailure::new("missing command or wrong number of arguments")
+                .with_next_step("see `verwalter --help`"),
+        ),
     }
 }
 
@@ -268,21 +269,25 @@ fn resolve_node_name(
 }
 
 /// Prints `value` as JSON, or as the human-readable text that `text` produces.
-fn print_value(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) -> Result<i32, String> {
+fn print_value(is_json: bool, value: &Value, text: impl Fn(&Value) -> String) -> CommandResult {
     let shown = if is_json {
         format!("{value:#}\n")
     } else {
         text(value)
     };
     print(&shown).map_err(stdout_error)?;
-    Ok(0)
+    Ok(())
 }
 
-fn status(client: &mut VerwalterClient, is_json: bool) -> Result<i32, String> {
+fn status(client: &mut VerwalterClient, is_json: bool) -> CommandResult {
     let status = client.get("/v1/status")?;
     print_value(is_json, &status, show::status_text)?;
     let is_healthy = status["num_errors"] == 0 && status["leader"].is_object();
-    Ok(if is_healthy { 0 } else { EXIT_PROBLEMS_FOUND })
+    if is_healthy {
+        Ok(())
+    } else {
+        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
+    }
 }
 
 fn schedule_data(schedule: &Value) -> Result<Map<String, Value>, String> {
@@ -292,7 +297,7 @@ fn schedule_data(schedule: &Value) -> Result<Map<String, Value>, String> {
     })
 }
 
-fn action(client: &mut VerwalterClient, words: &[&str], dry_run: bool) -> Result<i32, String> {
+fn action(client: &mut VerwalterClient, words: &[&str], dry_run: bool) -> CommandResult {
     let action = match words {
         [text] => serde_json::from_str(text)
             .map_err(|_| "expected ROLE ACTION, or the action as JSON; see `verwalter --help`".to_string())?,
@@ -306,7 +311,7 @@ fn action(client: &mut VerwalterClient, words: &[&str], dry_run: bool) -> Result
             }
             json!({ "button": button })
         }
-        [] => return Err("expected ROLE ACTION".into()),
+        [] => return Err(CommandFailure::new("expected ROLE ACTION")),
     };
     let leader = client.leader()?;
     if dry_run {
@@ -327,24 +332,24 @@ fn action(client: &mut VerwalterClient, words: &[&str], dry_run: bool) -> Result
              needed to change or the scheduler ignores this action\n",
         );
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Sends `action` to the leader's scheduler and prints the response. With `dry_run`, prints what would change
 /// instead.
-fn submit_action(client: &mut VerwalterClient, action: &Value, dry_run: bool) -> Result<i32, String> {
+fn submit_action(client: &mut VerwalterClient, action: &Value, dry_run: bool) -> CommandResult {
     let leader = client.leader()?;
     if dry_run {
         return try_action(client, leader, action);
     }
     let response = client.post(leader, "/v1/wait_action", action)?;
     match response {
-        Value::Null => Ok(0),
+        Value::Null => Ok(()),
         response => print_value(true, &response, |_| String::new()),
     }
 }
 
-fn try_action(client: &mut VerwalterClient, leader: SocketAddr, action: &Value) -> Result<i32, String> {
+fn try_action(client: &mut VerwalterClient, leader: SocketAddr, action: &Value) -> CommandResult {
     let preview = client.post(leader, "/v1/try_action", action)?;
     let differences: Vec<ScheduledRoleChange> =
         serde_json::from_value(preview["changes"].clone()).map_err(|e| {
@@ -361,36 +366,36 @@ fn try_action(client: &mut VerwalterClient, leader: SocketAddr, action: &Value) 
         ""
     };
     print(&format!("{notes}{}{nothing}", format_changes(&differences))).map_err(stdout_error)?;
-    Ok(if differences.is_empty() {
-        0
+    if differences.is_empty() {
+        Ok(())
     } else {
-        EXIT_PROBLEMS_FOUND
-    })
+        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
+    }
 }
 
-fn list_backups(client: &mut VerwalterClient) -> Result<i32, String> {
+fn list_backups(client: &mut VerwalterClient) -> CommandResult {
     let names = client.get("/v1/backups")?;
     let names = names.as_array().into_iter().flatten().filter_map(Value::as_str);
     let text: String = names.map(|name| format!("{name}\n")).collect();
     print(&text).map_err(stdout_error)?;
-    Ok(0)
+    Ok(())
 }
 
-fn diff(client: &mut VerwalterClient, names: &[&str], is_json: bool) -> Result<i32, String> {
+fn diff(client: &mut VerwalterClient, names: &[&str], is_json: bool) -> CommandResult {
     let mut load_backup = |name: &str| schedule_data(&client.get(&format!("/v1/backup/{name}"))?);
     let (before, after) = match names {
         [before, after] => (load_backup(before)?, load_backup(after)?),
         [before] => (load_backup(before)?, client.schedule()?),
         [] => (latest_different_backup(client)?, client.schedule()?),
-        _ => return Err("at most two schedules can be compared".into()),
+        _ => return Err(CommandFailure::new("at most two schedules can be compared")),
     };
     let differences = diff_schedules(&before, &after);
     print_value(is_json, &json!(differences), |_| format_changes(&differences))?;
-    Ok(if differences.is_empty() {
-        0
+    if differences.is_empty() {
+        Ok(())
     } else {
-        EXIT_PROBLEMS_FOUND
-    })
+        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
+    }
 }
 
 /// Returns the data of the newest schedule backup that differs from the current schedule. Returns an empty
@@ -410,16 +415,11 @@ fn latest_different_backup(client: &mut VerwalterClient) -> Result<Map<String, V
 }
 
 /// Runs the `render` or `restore` command for `role`, on one node or on all nodes that have the role.
-fn run_role_command(
-    client: &mut VerwalterClient,
-    command: &str,
-    role: &str,
-    on_all: bool,
-) -> Result<i32, String> {
+fn run_role_command(client: &mut VerwalterClient, command: &str, role: &str, on_all: bool) -> CommandResult {
     let path = format!("/v1/{command}/{role}");
     if !on_all {
         client.post(client.address, &path, &Value::Null)?;
-        return Ok(0);
+        return Ok(());
     }
     let schedule = client.schedule()?;
     let mut failed = Vec::new();
@@ -437,15 +437,15 @@ fn run_role_command(
         }
     }
     if failed.is_empty() {
-        Ok(0)
+        Ok(())
     } else {
-        Err(failed.join("; "))
+        Err(failed.join("; ").into())
     }
 }
 
-fn login(client: &VerwalterClient, parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
+fn login(client: &VerwalterClient, parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
     let key = load_cluster_key(parsed)?.ok_or(MISSING_KEY_MESSAGE)?;
     let page = auth::login_url(&key, client.address, UnixTime::now());
     print(&format!("{page}\n")).map_err(stdout_error)?;
-    Ok(0)
+    Ok(())
 }

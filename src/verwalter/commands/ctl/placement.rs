@@ -9,6 +9,7 @@ use common::metrics::instance::ServiceInstancePhase;
 use common::metrics::job::JobState;
 use serde_json::{json, Map, Value};
 use verwalter_model::application::variables::{APPLICATION_TEMPLATE, NETWORK_ROLE};
+use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 use verwalter_model::instances::state::ReportedInstancePhase;
 use verwalter_model::instances::NodeHealthReport;
 use verwalter_model::remote::parse_address;
@@ -40,52 +41,56 @@ pub struct NodeDrainArgs<'a> {
 impl NodeDrainArgs<'_> {
     /// Sends the drain action and waits until all movable instances have left the node. Returns the exit
     /// code.
-    pub fn run(&self, client: &mut VerwalterClient) -> Result<i32, String> {
+    pub fn run(&self, client: &mut VerwalterClient) -> CommandResult {
         let host = self.host;
         if !client.nodes()?.iter().any(|member| member["hostname"] == host) {
-            return Err(format!("unknown node {host}; `verwalter nodes` lists the nodes"));
+            return Err(CommandFailure::new(format!("unknown node {host}"))
+                .with_next_step("`verwalter nodes` lists the nodes"));
         }
         let mut button = json!({ "action": "drain", "host": host });
         if self.undo {
             button["undo"] = true.into();
         }
-        let code = submit_action(client, &json!({ "button": button }), self.dry_run)?;
+        submit_action(client, &json!({ "button": button }), self.dry_run)?;
         if self.dry_run {
-            return Ok(code);
+            return Ok(());
         }
         let is_drained = NodeDrainProgress::fetch(client, host)?.is_some();
         match (self.undo, is_drained) {
-            (true, true) | (false, false) => Err(
-                "the cluster's scheduler script does not support draining nodes; in scheduler/v1/main.lua \
-                 of the cluster configuration, place services with `plan:spread` from the toolbox/cluster \
-                 module (for examples, see docs/concepts/scheduling.md in the manual)"
-                    .into(),
-            ),
+            (true, true) | (false, false) => Err(CommandFailure::new(
+                "the cluster's scheduler script does not support draining nodes",
+            )
+            .with_next_step(
+                "in scheduler/v1/main.lua of the cluster configuration, place services with `plan:spread` \
+                from the toolbox/cluster module (for examples, see docs/concepts/scheduling.md in the \
+                manual)",
+            )),
             (true, false) => {
                 print_line(&format!(
                     "{host} is available for scheduling again; to move instances to it, run `verwalter balance`"
                 ))?;
-                Ok(0)
+                Ok(())
             }
-            (false, true) if self.no_wait => Ok(0),
+            (false, true) if self.no_wait => Ok(()),
             (false, true) => self.wait_until_drained(client),
         }
     }
 
     /// Prints the progress of draining the node, until the node has no instances left or the remaining
     /// instances cannot be moved.
-    fn wait_until_drained(&self, client: &mut VerwalterClient) -> Result<i32, String> {
+    fn wait_until_drained(&self, client: &mut VerwalterClient) -> CommandResult {
         let (mut last_printed, mut failures) = (String::new(), 0);
         let mut polls_with_obstacle = 0;
         loop {
             match NodeDrainProgress::fetch(client, self.host) {
-                Ok(None) => {
-                    return Err(format!(
-                        "the drain of {} was cancelled; the node is no longer marked as drained, so run \
-                     `verwalter drain` again if you still need it",
-                        self.host
-                    ))
-                }
+                Ok(None) => return Err(CommandFailure::new(format!(
+                    "the drain of {} was cancelled",
+                    self.host
+                ))
+                .with_next_step(
+                    "the node is no longer marked as drained, so run `verwalter drain` again if you still \
+                need it",
+                )),
                 Ok(Some(progress)) => {
                     let text = progress.text(self.host);
                     if text != last_printed {
@@ -93,7 +98,7 @@ impl NodeDrainArgs<'_> {
                         last_printed = text;
                     }
                     if let Some(code) = progress.exit_code() {
-                        return Ok(code);
+                        return check_exit_code(code);
                     }
                     failures = 0;
                     let obstacle = progress.obstacle.filter(|_| progress.remaining.is_empty());
@@ -102,10 +107,10 @@ impl NodeDrainArgs<'_> {
                         obstacle.filter(|_| polls_with_obstacle == MAX_POLLS_WITH_OBSTACLE)
                     {
                         print_line(&obstacle.text(self.host))?;
-                        return Ok(EXIT_PROBLEMS_FOUND);
+                        return Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND));
                     }
                 }
-                Err(e) if failures == MAX_FAILED_POLLS => return Err(e),
+                Err(e) if failures == MAX_FAILED_POLLS => return Err(e.into()),
                 Err(_) => failures += 1,
             }
             sleep(POLL_INTERVAL);
@@ -270,7 +275,7 @@ impl NodeDrainProgress {
 }
 
 /// Asks the scheduler to spread the instances of `role`, or of all roles, evenly across the nodes.
-pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) -> Result<i32, String> {
+pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) -> CommandResult {
     let mut button = json!({ "action": "balance" });
     if let Some(role) = role {
         let leader = client.leader()?;
@@ -279,7 +284,8 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
             .as_object()
             .map(verwalter_model::schedule::roles::names);
         if !names.is_some_and(|names| names.iter().any(|name| name == role)) {
-            return Err(format!("unknown role {role}; `verwalter roles` lists the roles"));
+            return Err(CommandFailure::new(format!("unknown role {role}"))
+                .with_next_step("`verwalter roles` lists the roles"));
         }
         button["role"] = role.into();
     }
@@ -291,7 +297,7 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
     // A cluster without applications has no schedule.
     let schedule = |client: &mut VerwalterClient| schedule_data(&client.get_from(leader, "/v1/schedule")?);
     let before = schedule(client);
-    let code = submit_action(client, &action, false)?;
+    submit_action(client, &action, false)?;
     let result = match (before, schedule(client)) {
         (Ok(before), Ok(after)) if diff_schedules(&before, &after).is_empty() => {
             "the scheduler found no instance to move"
@@ -301,11 +307,11 @@ pub fn balance(client: &mut VerwalterClient, role: Option<&str>, dry_run: bool) 
     };
     // Standard output is reserved for the JSON response of a custom scheduler.
     print_stderr(&format!("{result}\n"));
-    Ok(code)
+    Ok(())
 }
 
 /// Asks the scheduler to retry the version of `role` that was rolled back.
-pub fn retry(client: &mut VerwalterClient, role: &str) -> Result<i32, String> {
+pub fn retry(client: &mut VerwalterClient, role: &str) -> CommandResult {
     let leader = client.leader()?;
     let schedule = client.get_from(leader, "/v1/schedule")?;
     let rollout = match schedule["data"].as_object() {
@@ -313,9 +319,9 @@ pub fn retry(client: &mut VerwalterClient, role: &str) -> Result<i32, String> {
         None => None,
     };
     let Some(failed) = rollout.and_then(|rollout| rollout.failed) else {
-        return Err(format!(
+        return Err(CommandFailure::new(format!(
             "nothing to retry: {role} has no version that was rolled back"
-        ));
+        )));
     };
     let button = json!({ "role": role, "action": "retry", "version": failed });
     submit_action(client, &json!({ "button": button }), false)

@@ -11,6 +11,7 @@ use cluster::{generate_next_key, KEY_FILE};
 use common::cli::output::{print, stdout_error};
 use common::cli::ParsedArgs;
 use serde_json::{json, Value};
+use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::flags::VerwalterCtlOption;
 use super::{key_file, VerwalterClient};
@@ -29,7 +30,7 @@ pub fn run(
     client: &mut VerwalterClient,
     parsed: &ParsedArgs<VerwalterCtlOption>,
     lost: &[&str],
-) -> Result<i32, String> {
+) -> CommandResult {
     let local = shell_safe_node(&client.get("/v1/status")?)?;
     let peers = client.get("/v1/peers")?;
     let (lost, others) = partition_peers(peers.as_array().map_or(&[], Vec::as_slice), lost)?;
@@ -41,15 +42,15 @@ pub fn run(
     })?;
     let is_plain_path = file.to_str().is_some_and(|path| is_shell_safe(path, "/-_.+@"));
     if !is_plain_path {
-        return Err(format!(
+        return Err(CommandFailure::new(format!(
             "{}: the path of the key file may contain only letters, digits and -_.+@, because it is used \
              in shell commands",
             file.display()
-        ));
+        )));
     }
     generate_next_key(&file)?;
     print(&rotation_script(&file, &local.host, &others, &lost)).map_err(stdout_error)?;
-    Ok(0)
+    Ok(())
 }
 
 /// Splits `peers` into two lists. The first has the lost (for example compromised) nodes given in `names`,

@@ -26,6 +26,7 @@ use sys::random;
 use verwalter_model::distribution::messages::ClusterJoinSettings;
 use verwalter_model::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use verwalter_model::facts::MAX_ZONE_BYTES;
+use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::remote::resolve_addresses;
 use verwalter_model::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
 use verwalter_model::secrets_key;
@@ -35,7 +36,7 @@ use verwalter_node::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT};
 use verwalter_node::mesh::{LocalMesh, DEFAULT_STORAGE_DIR};
 use verwalter_node::port_check::PortCheckHost;
 
-use super::flags::{VerwalterCtlOption, TOOL};
+use super::flags::VerwalterCtlOption;
 
 /// The cluster name that the `init` command uses. The cluster key is enough to tell clusters apart, but the
 /// monitoring agent cantal also requires a name.
@@ -47,11 +48,10 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 type NodeSetupConfigFile = (&'static str, String, u32);
 
 /// Sets up this host as the first node of a new cluster.
-pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
+pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> CommandResult {
     if !parsed.has(VerwalterCtlOption::Owner) {
-        return Ok(TOOL.usage_error(
-            "--owner FILE is required; pass the .pub file of a key made with `ssh-keygen -t ed25519 -N \
-             '' -f NEW_FILE`",
+        return Err(CommandFailure::usage("--owner FILE is required").with_next_step(
+            "pass the .pub file of a key made with `ssh-keygen -t ed25519 -N '' -f NEW_FILE`",
         ));
     }
     let mut rules = String::from("# What this machine takes, and from whom.\nowners:\n");
@@ -96,7 +96,7 @@ pub fn init(parsed: &ParsedArgs<VerwalterCtlOption>) -> Result<i32, String> {
     print_line(&format!(
         "To add a node, install the package on it, copy {KEY_FILE} to it, and run: verwalter join {local_ip}"
     ))?;
-    Ok(0)
+    Ok(())
 }
 
 /// Returns the mesh that `verwalter setup` has created on this host before it runs `init` or `join`.
@@ -135,11 +135,10 @@ configuration:
 }
 
 /// Sets up this host as a node of the cluster that contains the node `other`.
-pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32, String> {
+pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> CommandResult {
     if !Path::new(KEY_FILE).exists() {
-        return Err(format!(
-            "{KEY_FILE} is missing; copy it from {other} and keep its mode 0600"
-        ));
+        return Err(CommandFailure::new(format!("{KEY_FILE} is missing"))
+            .with_next_step(format!("copy it from {other} and keep its mode 0600")));
     }
     let key = ClusterSecretKey::read(KEY_FILE.as_ref())?;
     let mut remote = DaemonApiClient::new(Some(key.clone()), REQUEST_TIMEOUT)?;
@@ -191,7 +190,7 @@ pub fn join(parsed: &ParsedArgs<VerwalterCtlOption>, other: &str) -> Result<i32,
             Vec::from_iter(names).join(", ")
         ))?;
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Contacts the node `name` at the first of its addresses that works. Private addresses are tried first.

@@ -50,6 +50,7 @@ use verwalter_model::distribution::messages::{DeployPreflightResponse, ReleaseRo
 use verwalter_model::distribution::release_rules::{RESTART_VARIABLE, SKIP_JOBS_VARIABLE};
 use verwalter_model::distribution::release_variables::IGNORED_VARIABLE;
 use verwalter_model::distribution::sandbox_rules::SANDBOXES_DIR;
+use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
 use self::upload::{ReleaseUploadError, ReleaseUploader};
@@ -140,7 +141,7 @@ struct DeploySession<'a> {
 
 impl DeployOptions {
     /// Runs the deployment and returns the exit code. Fails if the release is rejected or cannot be uploaded.
-    pub fn run(&self) -> Result<i32, String> {
+    pub fn run(&self) -> CommandResult {
         let key = read_key(&self.key)?;
         self.deploy(
             &key,
@@ -148,7 +149,7 @@ impl DeployOptions {
         )
     }
 
-    pub fn deploy<'a>(&'a self, key: &'a Ed25519PrivateKey, source: DeploySource<'a>) -> Result<i32, String> {
+    pub fn deploy<'a>(&'a self, key: &'a Ed25519PrivateKey, source: DeploySource<'a>) -> CommandResult {
         let mut session = DeploySession {
             deployment: self,
             source,
@@ -163,8 +164,8 @@ impl DeployOptions {
         let mut refusal = None;
         while let Some(address) = session.candidates.pop_front() {
             let reason = match session.deploy_via(address) {
-                Ok(code) => return Ok(code),
-                Err(ReleaseUploadError::Fatal(reason)) => return Err(reason),
+                Ok(code) => return check_exit_code(code),
+                Err(ReleaseUploadError::Fatal(reason)) => return Err(reason.into()),
                 Err(ReleaseUploadError::RejectedByNode(reason)) => refusal.insert(reason).clone(),
                 Err(ReleaseUploadError::Unreachable(reason)) => {
                     let should_retry = session
@@ -187,15 +188,19 @@ impl DeployOptions {
                         "{reason}\n{} was uploaded, but its rollout status is unknown; run `verwalter roles` to see it\n",
                         monitor.name()
                     ));
-                    return Ok(EXIT_UNFINISHED);
+                    return Err(CommandFailure::reported(EXIT_UNFINISHED));
                 }
                 (None, None) if session.last_response_at.is_none() || refusal.is_some() => {
-                    return Err(refusal.unwrap_or(reason))
+                    return Err(refusal.unwrap_or(reason).into())
                 }
-                (None, None) => return Err(format!("{reason} (run the same command again to resume)")),
+                (None, None) => {
+                    return Err(CommandFailure::new(format!(
+                        "{reason} (run the same command again to resume)"
+                    )))
+                }
             }
         }
-        Err("no node to deploy to; pass --to ADDRESS".into())
+        Err(CommandFailure::new("no node to deploy to").with_next_step("pass --to ADDRESS"))
     }
 }
 

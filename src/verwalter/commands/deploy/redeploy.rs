@@ -8,13 +8,14 @@ use verwalter_decisions::releases::repeat::RedeployAction;
 use verwalter_model::distribution::manifest::generate_version_name;
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
 use verwalter_model::distribution::messages::DeployPreflightResponse;
+use verwalter_model::failure::CommandResult;
 
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
 use crate::deploy::upload::{ReleaseUploadError, ReleaseUploader};
 use crate::deploy::{read_key, DeployOptions, DeploySource};
 
 /// Performs `action`, and returns the exit code of `deploy`.
-pub fn run(options: &DeployOptions, action: RedeployAction) -> Result<i32, String> {
+pub fn run(options: &DeployOptions, action: RedeployAction) -> CommandResult {
     let source = DeploySource::Earlier(RepeatedRelease { action, signed: None });
     options.deploy(&read_key(&options.key)?, source)
 }
@@ -24,7 +25,7 @@ pub fn send(
     options: &DeployOptions,
     key: &Ed25519PrivateKey,
     release: SignedReleaseManifest,
-) -> Result<i32, String> {
+) -> CommandResult {
     let (action, signed) = (RedeployAction::Restart(None), Some(Box::new(release)));
     options.deploy(key, DeploySource::Earlier(RepeatedRelease { action, signed }))
 }

@@ -7,6 +7,7 @@ use common::cli::{
     CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 use serde::de::DeserializeOwned;
+use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_node::backups::repository::ResticRepository;
 use verwalter_node::backups::settings::{BackupSettings, STORAGE_USER};
 use verwalter_node::cluster_backup::node_files::ClusterBackupSetup;
@@ -36,14 +37,16 @@ pub const TOOL: CliProgramSpec<()> = CliProgramSpec {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed))
+    run_command(&TOOL, |parsed| run(&parsed))
 }
 
-fn run(parsed: &ParsedArgs<()>) -> Result<i32, String> {
+fn run(parsed: &ParsedArgs<()>) -> CommandResult {
     let storage_dir = Path::new(parsed.last(()).unwrap_or(DEFAULT_STORAGE_DIR));
     match Vec::from_iter(parsed.positionals.iter().map(String::as_str))[..] {
         [] if !BackupSettings::are_installed() || !nix::unistd::geteuid().is_root() => {
-            return Err("run this command as root on a node, after `verwalter setup --backup-to URL`".into())
+            return Err(CommandFailure::new(
+                "run this command as root on a node, after `verwalter setup --backup-to URL`",
+            ))
         }
         [] => {
             save::run(storage_dir, true)?;
@@ -60,9 +63,9 @@ fn run(parsed: &ParsedArgs<()>) -> Result<i32, String> {
         ["install-images", application] => restore::install_images(application, storage_dir)?,
         ["install"] => read_input::<ClusterBackupSetup>()?.install()?,
         ["test-nodes", ref names @ ..] => test_nodes(names)?,
-        _ => return Ok(TOOL.usage_error("expected no arguments")),
+        _ => return Err(CommandFailure::usage("expected no arguments")),
     }
-    Ok(0)
+    Ok(())
 }
 
 fn read_input<T: DeserializeOwned>() -> Result<T, String> {

@@ -19,6 +19,7 @@ use serde_json::{json, Value};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::{parse_owner_key, DeployAcceptanceConfig};
 use verwalter_model::distribution::sandbox_rules;
+use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_model::remote::DEFAULT_PORT;
 use verwalter_model::schedule::exclusion::EXCLUSION_FILE;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
@@ -77,10 +78,10 @@ pub struct NodeMeshState {
 }
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed))
+    run_command(&TOOL, |parsed| run(&parsed))
 }
 
-fn run(parsed: &ParsedArgs<MeshOption>) -> Result<i32, String> {
+fn run(parsed: &ParsedArgs<MeshOption>) -> CommandResult {
     let storage = Path::new(parsed.last(MeshOption::Storage).unwrap_or(DEFAULT_STORAGE_DIR));
     let mesh = || -> Result<LocalMesh, String> {
         let hint = "this host is not a node of an encrypted cluster; `verwalter setup --transport encrypted` converts a cluster";
@@ -112,9 +113,9 @@ fn run(parsed: &ParsedArgs<MeshOption>) -> Result<i32, String> {
         ["open-ports"] => daemon_options::write(&mesh()?, false, storage)?,
         ["fetch"] => fetch_newer_list(&mesh()?, storage)?,
         ["reconnect"] => reconnect(&mesh()?, storage)?,
-        _ => return Ok(TOOL.usage_error("expected the action `links`")),
+        _ => return Err(CommandFailure::usage("expected the action `links`")),
     }
-    Ok(0)
+    Ok(())
 }
 
 fn state(storage: &Path) -> Result<NodeMeshState, String> {
@@ -188,7 +189,7 @@ fn peer_addresses(peers: &Value) -> Vec<IpAddr> {
 }
 
 /// Tests the tunnels to the nodes `names`, or to all nodes, and returns the exit code.
-fn print_links(mesh: &LocalMesh, names: &[String], storage: &Path, is_json: bool) -> Result<i32, String> {
+fn print_links(mesh: &LocalMesh, names: &[String], storage: &Path, is_json: bool) -> CommandResult {
     let links = links::check(mesh, names, storage)?;
     let mut text = format!("{} has the mesh address {}\n", mesh.own.name, mesh.own.address);
     for link in &links {
@@ -216,11 +217,11 @@ fn print_links(mesh: &LocalMesh, names: &[String], storage: &Path, is_json: bool
         text + &problems.concat()
     })
     .map_err(stdout_error)?;
-    Ok(if problems.is_empty() {
-        0
+    if problems.is_empty() {
+        Ok(())
     } else {
-        EXIT_PROBLEMS_FOUND
-    })
+        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
+    }
 }
 
 fn reconnect(mesh: &LocalMesh, storage: &Path) -> Result<(), String> {

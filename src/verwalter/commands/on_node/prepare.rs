@@ -11,6 +11,7 @@ use common::cli::output::print_line;
 use common::cli::output::print_stderr;
 use common::cli::{CliOption, CliProgramSpec, ManPageContent};
 use sys::time::MonotonicTime;
+use verwalter_model::failure::{run_command, CommandFailure};
 use verwalter_node::backups::settings::BackupSettings;
 use verwalter_node::host::files::{read_optional, write_file};
 use verwalter_node::host::programs::{
@@ -78,7 +79,7 @@ pub const TOOL: CliProgramSpec<NodePreparationOption> = CliProgramSpec {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let mut node = NodePreparation::new(parsed.has(NodePreparationOption::DryRun))?;
         let has_backups = parsed.has(NodePreparationOption::Backups) || BackupSettings::are_installed();
         // All reasons to refuse are checked before the first change.
@@ -100,11 +101,11 @@ pub fn main() -> i32 {
         if !node.has_changes {
             print_line("nothing to change");
         }
-        Ok::<_, String>(if node.is_dry_run && node.has_changes {
-            EXIT_WOULD_CHANGE
+        if node.is_dry_run && node.has_changes {
+            Err(CommandFailure::reported(EXIT_WOULD_CHANGE))
         } else {
-            0
-        })
+            Ok(())
+        }
     })
 }
 

@@ -9,6 +9,7 @@ use cluster::ClusterSecretKey;
 use common::cli::output::{print, print_stderr, stdout_error};
 use serde_json::{json, Map, Value};
 use sys::time::UnixTime;
+use verwalter_model::failure::{run_command, CommandFailure};
 use verwalter_model::remote;
 use verwalter_model::schedule::diff::{
     diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
@@ -24,7 +25,7 @@ use self::flags::{VerwalterPlanFlag, EXIT_CHANGES, TOOL};
 
 /// Runs `verwalter_plan` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let config = parsed.last(VerwalterPlanFlag::Config).unwrap_or("/etc/verwalter");
         let source = parsed
             .positionals
@@ -37,7 +38,7 @@ pub fn main() -> i32 {
             .run(&state.to_string())?;
         print_stderr(&report.log);
         if let Some(error) = report.error {
-            return Err(error);
+            return Err(error.into());
         }
         let new_schedule = report.schedule.unwrap_or_default();
         if let Some(reason) = roles::structure_warning(&new_schedule) {
@@ -62,7 +63,11 @@ pub fn main() -> i32 {
             format_changes(&role_changes) + &summary(&role_changes)
         };
         print(&output).map_err(stdout_error)?;
-        Ok(if role_changes.is_empty() { 0 } else { EXIT_CHANGES })
+        if role_changes.is_empty() {
+            Ok(())
+        } else {
+            Err(CommandFailure::reported(EXIT_CHANGES))
+        }
     })
 }
 

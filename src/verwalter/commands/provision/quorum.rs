@@ -6,6 +6,7 @@ use common::cli::output::print_line;
 use common::cli::output::print_stderr;
 use common::cli::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 use sys::time::UnixTime;
+use verwalter_model::failure::{run_command, CommandFailure};
 
 use super::server::SetupServer;
 use super::wait::{wait_for_leader, wait_until};
@@ -42,10 +43,12 @@ pub const TOOL: CliProgramSpec<NodeExclusionOption> = CliProgramSpec {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let lost = &parsed.positionals;
         if lost.is_empty() {
-            return Ok(TOOL.usage_error("expected the names of the nodes that are powered off"));
+            return Err(CommandFailure::usage(
+                "expected the names of the nodes that are powered off",
+            ));
         }
         let survivors = find_survivors(
             &OwnedCluster::select(parsed.last(NodeExclusionOption::Cluster))?,
@@ -62,7 +65,7 @@ pub fn main() -> i32 {
         print_line(&format!(
             "{leader} is the leader; {names} will rejoin after booting"
         ));
-        Ok::<_, String>(0)
+        Ok(())
     })
 }
 

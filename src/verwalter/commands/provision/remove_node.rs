@@ -11,6 +11,7 @@ use common::cli::{
     ShellCompletionKind,
 };
 use common::secrets::Ed25519PrivateKey;
+use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_node::mesh::{MemberList, MeshStage};
 
 use super::server::SetupServer;
@@ -88,7 +89,7 @@ pub const TOOL: CliProgramSpec<NodeRemovalOption> = CliProgramSpec {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed))
+    run_command(&TOOL, |parsed| run(&parsed))
 }
 
 struct NodeRemoval {
@@ -103,7 +104,7 @@ struct NodeRemoval {
     others: Vec<SetupServer>,
 }
 
-fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> Result<i32, String> {
+fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
     let name = &parsed.positionals.concat();
     let mut removal = NodeRemoval::connect(name, parsed)?;
     let is_revoked = removal
@@ -114,9 +115,8 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> Result<i32, String> {
     let data_nodes = removal.others[0].mesh_state()?.data_nodes;
     if needs_checks {
         if let Some((application, _)) = data_nodes.iter().find(|(_, node)| node.as_ref() == Some(name)) {
-            return Err(format!(
-                "{name} is the data node of {application}; run `verwalter drain {name} --move-data` first, or `verwalter recover {application}` if the node is lost. To discard the data, pass --force"
-            ));
+            return Err(CommandFailure::new(format!("{name} is the data node of {application}")).with_next_step(format!("run `verwalter drain {name} --move-data` first, or `verwalter recover {application}` if \
+                the node is lost. To discard the data, pass --force")));
         }
         removal.check_majority()?;
     }
@@ -154,7 +154,7 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> Result<i32, String> {
             "{name} still has a valid cluster key, because {absent} cannot get a new one; repeat this command when all \
              remaining nodes are up and in nodes.yaml\n"
         ));
-        return Ok(EXIT_UNFINISHED);
+        return Err(CommandFailure::reported(EXIT_UNFINISHED));
     }
     removal.finish()?;
     print_line(&format!("removed {name}"));
@@ -167,7 +167,7 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> Result<i32, String> {
     if backup_nodes::read(&removal.others).settings.off_site.is_some() {
         print_line("Its disk has the credentials of the off-site storage. To replace them, run `verwalter setup --backup-to URL`");
     }
-    Ok(0)
+    Ok(())
 }
 
 impl NodeRemoval {

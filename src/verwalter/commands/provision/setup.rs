@@ -18,6 +18,7 @@ use common::cli::{
     ShellCompletionKind,
 };
 use common::secrets::openssh;
+use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
 use verwalter_node::host::files::write_file;
@@ -94,7 +95,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed))
+    run_command(&TOOL, |parsed| run(&parsed))
 }
 
 /// One run of `setup`.
@@ -113,7 +114,7 @@ struct ClusterSetup {
     failed: Vec<String>,
 }
 
-fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
+fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     let selected = parsed.last(ClusterSetupOption::Directory);
     // Servers on the command line must not join the default cluster by accident.
     let existing = parsed
@@ -131,25 +132,22 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         .chain(&parsed.positionals)
     {
         if !is_destination(destination) {
-            return Ok(TOOL.usage_error(&format!(
-                "{destination:?} is not an SSH destination; expected USER@HOST"
-            )));
+            return Err(
+                CommandFailure::usage(format!("{destination:?} is not an SSH destination"))
+                    .with_next_step("expected USER@HOST"),
+            );
         } else if !destinations.contains(&destination) {
             destinations.push(destination);
         }
     }
     if destinations.is_empty() || parsed.has(ClusterSetupOption::RestoreFrom) && parsed.positionals.is_empty()
     {
-        return Ok(TOOL.usage_error("name at least one server, as in: verwalter setup root@alpha"));
+        return Err(CommandFailure::usage(
+            "name at least one server, as in: verwalter setup root@alpha",
+        ));
     }
-    let options = match TransportOptions::parse(parsed) {
-        Ok(options) => options,
-        Err(reason) => return Ok(TOOL.usage_error(&reason)),
-    };
-    let backups = match BackupChange::parse(parsed) {
-        Ok(backups) => backups,
-        Err(reason) => return Ok(TOOL.usage_error(&reason)),
-    };
+    let options = TransportOptions::parse(parsed).map_err(CommandFailure::usage)?;
+    let backups = BackupChange::parse(parsed).map_err(CommandFailure::usage)?;
     let mut setup = ClusterSetup {
         backups,
         options,
@@ -170,19 +168,16 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
             .owner_key_path()
             .is_ok_and(|key| key.starts_with(dir))
     }) {
-        return Ok(TOOL.usage_error(
-            "the owner key must be outside the cluster directory, which belongs in git; \
-             pass --key with a path outside that directory",
-        ));
+        return Err(CommandFailure::usage(
+            "the owner key must be outside the cluster directory, which belongs in git",
+        )
+        .with_next_step("pass --key with a path outside that directory"));
     }
-    let domain = match parsed
+    let domain = parsed
         .last(ClusterSetupOption::ConsoleDomain)
         .map(console_domain::parse)
         .transpose()
-    {
-        Ok(domain) => domain,
-        Err(reason) => return Ok(TOOL.usage_error(&reason)),
-    };
+        .map_err(CommandFailure::usage)?;
     let webhook_url = parsed
         .has(ClusterSetupOption::Webhook)
         .then(webhook::prompt_for_url)
@@ -259,13 +254,13 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> Result<i32, String> {
         }
     }
     if setup.failed.is_empty() {
-        return Ok(0);
+        return Ok(());
     }
     let mut error = setup.failure_message();
     if recorded.nodes.iter().any(|node| setup.failed.contains(&node.ssh)) {
         error += ". If a node is gone for good, remove it with `verwalter nodes remove NODE`";
     }
-    Err(error)
+    Err(error.into())
 }
 
 impl ClusterSetup {

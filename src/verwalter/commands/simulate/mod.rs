@@ -16,6 +16,7 @@ use std::path::Path;
 
 use common::cli::output::{print, print_stderr, replace_line, stdout_error};
 use serde_json::{json, Map, Value};
+use verwalter_model::failure::{check_exit_code, run_command};
 use verwalter_model::schedule::diff::{diff_schedules, format_changes};
 use verwalter_model::schedule::roles;
 use verwalter_node::scheduler::standalone::StandaloneScheduler;
@@ -47,23 +48,37 @@ struct SimulationFailure {
 
 /// Runs `verwalter_simulate` and returns its exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| -> Result<i32, String> {
-        let config = Path::new(parsed.last(VerwalterSimulateFlag::Config).unwrap_or("/etc/verwalter"));
+    run_command(&TOOL, |parsed| {
+        let config = Path::new(
+            parsed
+                .last(VerwalterSimulateFlag::Config)
+                .unwrap_or("/etc/verwalter"),
+        );
         let file = parsed.positionals.first().map_or("", String::as_str);
         let script = std::fs::read_to_string(file).map_err(|e| format!("cannot read {file}: {e}"))?;
         let mut steps = script::parse(&script).map_err(|e| format!("{file}:{e}"))?;
         if let Some(seed) = parsed.last(VerwalterSimulateFlag::Seed) {
-            let seed = seed.parse().map_err(|_| format!("--seed: expected a number, found {seed:?}"))?;
+            let seed = seed
+                .parse()
+                .map_err(|_| format!("--seed: expected a number, found {seed:?}"))?;
             set_default_seed(&mut steps, seed);
         }
-        let output = match (parsed.has(VerwalterSimulateFlag::Json), parsed.has(VerwalterSimulateFlag::Quiet)) {
+        let output = match (
+            parsed.has(VerwalterSimulateFlag::Json),
+            parsed.has(VerwalterSimulateFlag::Quiet),
+        ) {
             (true, _) => SimulatorOutputFormat::Json,
             (false, true) => SimulatorOutputFormat::Quiet,
             (false, false) => SimulatorOutputFormat::Text,
         };
         let mut simulation = SimulationScriptRunner::new(config, output);
         let result = steps.iter().try_for_each(|(line, step)| {
-            simulation.execute(*line, step).map_err(|failure| SimulationFailure { line: *line, ..failure })
+            simulation
+                .execute(*line, step)
+                .map_err(|failure| SimulationFailure {
+                    line: *line,
+                    ..failure
+                })
         });
         let failure = result.err();
         if output == SimulatorOutputFormat::Json {
@@ -72,7 +87,7 @@ pub fn main() -> i32 {
         } else if let Some(failure) = &failure {
             print_stderr(&format!("{file}:{}", failure.text()));
         }
-        Ok(failure.map_or(0, |_| EXIT_FAILED))
+        check_exit_code(failure.map_or(0, |_| EXIT_FAILED))
     })
 }
 

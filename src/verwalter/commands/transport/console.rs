@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use common::cli::output::{print, stdout_error};
+use verwalter_model::failure::CommandResult;
 use verwalter_model::ssh::relay::{RelayRequest, RelayService};
 
 use super::openssh::{failure_reason, spawn_error};
@@ -12,7 +13,7 @@ use super::streams::forward_port;
 use super::ClusterConnection;
 
 /// Prints a link to the console domain. Without a domain, or with a `port`, serves the web UI on loopback instead.
-pub fn run(connection: &ClusterConnection, port: Option<u16>, opens_browser: bool) -> Result<i32, String> {
+pub fn run(connection: &ClusterConnection, port: Option<u16>, opens_browser: bool) -> CommandResult {
     let ssh = connection
         .ssh()
         .ok_or("the console needs an SSH destination; write the nodes as ssh://HOST")?;
@@ -21,7 +22,7 @@ pub fn run(connection: &ClusterConnection, port: Option<u16>, opens_browser: boo
         .output()
         .map_err(spawn_error)?;
     if !login.status.success() {
-        return Err(failure_reason(&login.stderr));
+        return Err(failure_reason(&login.stderr).into());
     }
     let greeting = &ssh.greeting;
     let show = |origin: String| {
@@ -36,7 +37,7 @@ pub fn run(connection: &ClusterConnection, port: Option<u16>, opens_browser: boo
         .map_err(stdout_error)
     };
     if let (Some(domain), None) = (&greeting.console_domain, port) {
-        return show(format!("https://{domain}")).map(|()| 0);
+        return Ok(show(format!("https://{domain}"))?);
     }
     let port = port.unwrap_or(0);
     let failure = |e| format!("cannot listen on 127.0.0.1:{port}: {e}; choose another port with --port");

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use common::cli::output::{print, stdout_error};
 use sys::poll;
+use verwalter_model::failure::CommandResult;
 
 use super::destination::SshDestination;
 use super::entry::{EntryConnection, EntrySelector};
@@ -26,7 +27,7 @@ pub(super) fn socket_path(destinations: &[String]) -> Option<&str> {
 }
 
 /// Prints a value for `--to`, and serves its users until standard input has data or is closed.
-pub fn serve(destinations: &[String], credentials: SshCredentials) -> Result<i32, String> {
+pub fn serve(destinations: &[String], credentials: SshCredentials) -> CommandResult {
     let mut selector = EntrySelector::new(SshDestination::parse_all(destinations)?, credentials)?;
     let path = selector.directory.path().join("shared");
     let failure = |e: io::Error| format!("cannot listen on {}: {e}", path.display());
@@ -37,7 +38,7 @@ pub fn serve(destinations: &[String], credentials: SshCredentials) -> Result<i32
         // The client may have been interrupted during the login.
         let _ = client.write_all(&serde_json::to_vec(&selector.connection()).unwrap_or_default());
     }
-    Ok(0)
+    Ok(())
 }
 
 pub(super) fn request_connection(socket: &Path) -> Result<EntryConnection, String> {

@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
 
 use sys::{poll, process};
+use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::openssh::{failure_reason, spawn_error};
 
@@ -101,14 +102,14 @@ fn spawn_on_socket(command: &mut Command, socket: OwnedFd) -> io::Result<Child> 
 pub fn forward_port(
     listener: &TcpListener,
     mut session: impl FnMut() -> Result<Command, String>,
-) -> Result<i32, String> {
+) -> CommandResult {
     let failure = |e: io::Error| format!("cannot accept a local connection: {e}");
     let signals = poll::SignalReceiver::with_hangup(&[libc::SIGINT, libc::SIGTERM]).map_err(failure)?;
     let mut children = Vec::<Child>::new();
     loop {
         poll::wait(&[listener.as_fd(), signals.fd()], None).map_err(failure)?;
         if let Some(signal) = signals.drain().map_err(failure)?.first() {
-            return Ok(128 + signal);
+            return Err(CommandFailure::reported(128 + signal));
         }
         let (client, _) = listener.accept().map_err(failure)?;
         let _ = client.set_nodelay(true);

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use common::cli::CliOption;
 use common::daemon::executable;
+use verwalter_model::failure::{run_command, CommandFailure};
 
 use super::flags::{required, rest, WorkstationOption, WorkstationProgram, CLUSTER, YES};
 use super::select_cluster;
@@ -34,7 +35,7 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let cluster = select_cluster(&parsed)?;
         cluster.require_nodes()?;
         let mut setup = Command::new(executable::current_path()?);
@@ -43,9 +44,9 @@ pub fn main() -> i32 {
         for archive in parsed.values(WorkstationOption::Archive) {
             setup.arg("--archive").arg(archive);
         }
-        Err(format!(
+        Err(CommandFailure::new(format!(
             "cannot run verwalter setup: {}",
             setup.arg("--").args(&parsed.positionals).exec()
-        ))
+        )))
     })
 }

@@ -1,5 +1,7 @@
 //! `verwalter apply`, which deploys the cluster directory.
 
+use verwalter_model::failure::{run_command, CommandResult};
+
 use super::flags::{
     configuring_program, WorkstationArgs, WorkstationOption, WorkstationProgram, CLUSTER, DRY_RUN, FORCE,
 };
@@ -16,7 +18,7 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let change = ConfigurationChange {
             allows_deleted_files: true,
             ..ConfigurationChange::default()
@@ -29,7 +31,7 @@ pub(super) fn apply_files(
     parsed: &WorkstationArgs,
     cluster: &OwnedCluster,
     files: Vec<PendingClusterFile>,
-) -> Result<i32, String> {
+) -> CommandResult {
     apply_change(
         parsed,
         cluster,
@@ -44,11 +46,11 @@ pub(super) fn apply_change(
     parsed: &WorkstationArgs,
     cluster: &OwnedCluster,
     mut change: ConfigurationChange,
-) -> Result<i32, String> {
+) -> CommandResult {
     change.is_forced = parsed.has(WorkstationOption::Force);
     let active = change.plan(cluster, false)?;
     if parsed.has(WorkstationOption::DryRun) {
-        return Ok(0);
+        return Ok(());
     }
     if change.removed_application.is_some() && !parsed.has(WorkstationOption::Yes) {
         confirm()?;

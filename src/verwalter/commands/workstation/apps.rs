@@ -3,6 +3,7 @@
 use common::cli::CliSubcommandSpec;
 use serde_json::json;
 use verwalter_model::application::sites::whole_domains;
+use verwalter_model::failure::{run_command, CommandResult};
 
 use super::apply::apply_change;
 use super::flags::{
@@ -29,7 +30,7 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let cluster = select_cluster(&parsed)?;
         match parsed.positional(0) {
             "remove" => remove(&parsed, &cluster, parsed.positional(1)),
@@ -38,7 +39,7 @@ pub fn main() -> i32 {
     })
 }
 
-fn list(parsed: &WorkstationArgs, cluster: &OwnedCluster) -> Result<i32, String> {
+fn list(parsed: &WorkstationArgs, cluster: &OwnedCluster) -> CommandResult {
     let rows = active_applications(cluster)?.into_iter().map(|(name, settings)| {
         let domains = Vec::from_iter(whole_domains(&settings.domains));
         json!({"name": name, "data": settings.data, "maintenance": settings.maintenance.is_some(), "domains": domains})
@@ -46,7 +47,7 @@ fn list(parsed: &WorkstationArgs, cluster: &OwnedCluster) -> Result<i32, String>
     print_list(parsed, ["name", "data", "maintenance", "domains"], rows.collect())
 }
 
-fn remove(parsed: &WorkstationArgs, cluster: &OwnedCluster, application: &str) -> Result<i32, String> {
+fn remove(parsed: &WorkstationArgs, cluster: &OwnedCluster, application: &str) -> CommandResult {
     // After an interrupted removal, only the nodes have the application.
     if !cluster.fetch()?.application_data.contains_key(application) {
         cluster.sandbox(application)?;

@@ -5,6 +5,7 @@ use std::path::Path;
 use common::cli::output::print_line;
 use common::cli::{CliSubcommandSpec, PositionalArg};
 use serde_json::json;
+use verwalter_model::failure::{run_command, CommandResult};
 
 use super::flags::{list_command, required, WorkstationArgs, WorkstationProgram, JSON};
 use super::print_list;
@@ -45,7 +46,7 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let name = parsed.positional(1);
         match parsed.positional(0) {
             "use" => make_default(name)?,
@@ -57,7 +58,7 @@ pub fn main() -> i32 {
     })
 }
 
-fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
+fn list(parsed: &WorkstationArgs) -> CommandResult {
     let default = clusters::default_name();
     let rows = known_clusters().into_iter().map(|(name, directory)| {
         let nodes = ClusterInventory::read(&directory).into_iter().flat_map(|inventory| inventory.nodes);

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use common::cli::CliOption;
+use verwalter_model::failure::{run_command, CommandFailure};
 
 use super::flags::{WorkstationOption, WorkstationProgram, CLUSTER};
 use super::session;
@@ -40,9 +41,9 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let Ok(port) = parsed.last(WorkstationOption::Port).map(str::parse).transpose() else {
-            return Ok(TOOL.usage_error("--port: expected a number up to 65535"));
+            return Err(CommandFailure::usage("--port: expected a number up to 65535"));
         };
         let (selected, nodes) = (
             parsed.last(WorkstationOption::Cluster),
@@ -54,7 +55,11 @@ pub fn main() -> i32 {
             Some(key) if !nodes.is_empty() && selected.is_none() => {
                 ClusterConnection::open(&nodes, Path::new(key), known_hosts)?
             }
-            _ => return Ok(TOOL.usage_error("pass --to and --key together, and without --cluster")),
+            _ => {
+                return Err(CommandFailure::usage(
+                    "pass --to and --key together, and without --cluster",
+                ))
+            }
         };
         console::run(&connection, port, !parsed.has(WorkstationOption::NoBrowser))
     })

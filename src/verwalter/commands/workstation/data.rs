@@ -2,12 +2,13 @@
 
 use common::cli::output::print_line;
 use common::cli::{CliOption, CliProgramSpec, ManPageContent, PositionalArg, PositionalArgArity};
+use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{DataCommand, RestoreRequest};
 use verwalter_node::data_operations::EXIT_NOT_READY;
 
 use super::flags::{required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER, YES};
 use super::{active_applications, select_cluster};
-use crate::app::data::{describe, require_answer, DataClient};
+use crate::app::data::{describe, may_have_restored, require_answer, DataClient};
 use crate::app::target::ApplicationTarget;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::provision::quorum;
@@ -74,7 +75,7 @@ pub const RECOVER: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn move_main() -> i32 {
-    MOVE.run(|parsed| {
+    run_command(&MOVE, |parsed| {
         move_data(
             &connect(&select_cluster(&parsed)?, parsed.positional(0))?,
             Some(parsed.positional(1)),
@@ -83,11 +84,11 @@ pub fn move_main() -> i32 {
 }
 
 pub fn recover_main() -> i32 {
-    RECOVER.run(|parsed| recover(&parsed))
+    run_command(&RECOVER, |parsed| recover(&parsed))
 }
 
 /// Moves the data of every application off `node`. Returns the exit code of the first move that fails.
-pub fn evacuate(selected: Option<&str>, node: &str, is_dry_run: bool) -> Result<i32, String> {
+pub fn evacuate(selected: Option<&str>, node: &str, is_dry_run: bool) -> CommandResult {
     let cluster = OwnedCluster::select(selected)?;
     let applications = active_applications(&cluster)?.into_iter();
     for (name, _) in applications.filter(|(_, settings)| settings.data.as_deref() == Some(node)) {
@@ -95,16 +96,11 @@ pub fn evacuate(selected: Option<&str>, node: &str, is_dry_run: bool) -> Result<
             "{} the data of {name}",
             if is_dry_run { "would move" } else { "moving" }
         ));
-        let code = if is_dry_run {
-            0
-        } else {
-            move_data(&connect(&cluster, &name)?, None)?
-        };
-        if code != 0 {
-            return Ok(code);
+        if !is_dry_run {
+            move_data(&connect(&cluster, &name)?, None)?;
         }
     }
-    Ok(0)
+    Ok(())
 }
 
 fn connect(cluster: &OwnedCluster, application: &str) -> Result<DataClient, String> {
@@ -139,7 +135,7 @@ fn no_node_error() -> String {
     "no other node can take the data; add one with `verwalter nodes add`".into()
 }
 
-fn move_data(client: &DataClient, requested: Option<&str>) -> Result<i32, String> {
+fn move_data(client: &DataClient, requested: Option<&str>) -> CommandResult {
     let source = client.data_node()?;
     if requested == Some(source) {
         if client
@@ -150,16 +146,17 @@ fn move_data(client: &DataClient, requested: Option<&str>) -> Result<i32, String
             .as_ref()
             .is_some_and(|outcome| !outcome.is_serving)
         {
-            common::report!(
-                "the data is on {source}, but the services are not ready yet; see `verwalter status`"
-            );
-            return Ok(EXIT_NOT_READY);
+            return Err(CommandFailure::outcome(
+                EXIT_NOT_READY,
+                format!("the data is on {source}, but the services are not ready yet"),
+            )
+            .with_next_step("see `verwalter status`"));
         }
         print_line(&format!(
             "the data of {} is already on {source}",
             client.target.application
         ));
-        return Ok(0);
+        return Ok(());
     }
     let target = candidates(client, requested)?
         .into_iter()
@@ -173,20 +170,27 @@ fn move_data(client: &DataClient, requested: Option<&str>) -> Result<i32, String
     )
 }
 
-fn recover(parsed: &WorkstationArgs) -> Result<i32, String> {
+fn recover(parsed: &WorkstationArgs) -> CommandResult {
     let (cluster, application) = (select_cluster(parsed)?, parsed.positional(0));
     let client = connect(&cluster, application)?;
     let overview = &client.view.overview;
     if let (Ok(node), Some(_)) = (client.data_node(), &overview.status.data) {
-        return Err(format!(
-            "the data node {node} is up, so there is nothing to recover; use `vagga --on {application} _restore` for an earlier state, or `verwalter move` for another node"
-        ));
+        return Err(CommandFailure::new(format!(
+            "the data node {node} is up, so there is nothing to recover"
+        ))
+        .with_next_step(format!(
+            "use `vagga --on {application} _restore` for an earlier state, or `verwalter move` for \
+                another node"
+        )));
     }
     let nodes = candidates(&client, parsed.positionals.get(1).map(String::as_str))?;
     let catalog = client.catalog()?;
     if catalog.backups.is_empty() && catalog.errors.is_empty() {
-        common::report!("{application} has no backup; to start with empty volumes, run `verwalter new {application} --data NODE`");
-        return Ok(EXIT_NO_BACKUP);
+        return Err(
+            CommandFailure::outcome(EXIT_NO_BACKUP, format!("{application} has no backup")).with_next_step(
+                format!("to start with empty volumes, run `verwalter new {application} --data NODE`"),
+            ),
+        );
     }
     let backup = catalog.find(application, parsed.last(WorkstationOption::Backup))?;
     let target = nodes
@@ -213,14 +217,14 @@ fn recover(parsed: &WorkstationArgs) -> Result<i32, String> {
         is_recovery: true,
         allows_empty_volumes: parsed.has(WorkstationOption::AllowEmptyVolumes),
     };
-    let code = client.run(target, DataCommand::Restore(request))?;
-    if let Some(note) = client.release_note(backup).filter(|_| code != 1) {
+    let result = client.run(target, DataCommand::Restore(request));
+    if let Some(note) = client.release_note(backup).filter(|_| may_have_restored(&result)) {
         print_line(note.trim_end());
     }
-    if let Some(node) = unreachable.filter(|_| code == 0) {
+    if let Some(node) = unreachable.filter(|_| result.is_ok()) {
         print_line(&format!(
             "If {node} will not return, run: verwalter nodes remove {node}"
         ));
     }
-    Ok(code)
+    result
 }

@@ -4,6 +4,7 @@ use common::cli::{CliOption, CliSubcommandSpec};
 use serde_json::json;
 use verwalter_model::application::own_certificate;
 use verwalter_model::application::sites::split_route;
+use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use zeroize::Zeroizing;
 
 use super::apply::apply_files;
@@ -67,14 +68,14 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| match parsed.positional(0) {
+    run_command(&TOOL, |parsed| match parsed.positional(0) {
         "add" => add(&parsed),
         "remove" => remove(&parsed),
         _ => list(&parsed),
     })
 }
 
-fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
+fn list(parsed: &WorkstationArgs) -> CommandResult {
     let mut rows = Vec::new();
     for (application, settings) in active_applications(&select_cluster(parsed)?)? {
         for (domain, service) in &settings.domains {
@@ -91,11 +92,8 @@ fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
     print_list(parsed, ["domain", "application", "service", "certificate"], rows)
 }
 
-fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
-    let domains = match parse_domains(parsed.positionals_from(2)) {
-        Ok(domains) => domains,
-        Err(reason) => return Ok(TOOL.usage_error(&reason)),
-    };
+fn add(parsed: &WorkstationArgs) -> CommandResult {
+    let domains = parse_domains(parsed.positionals_from(2)).map_err(CommandFailure::usage)?;
     let is_automatic = parsed.has(WorkstationOption::AutomaticCertificate);
     let own_files = match (
         parsed.last(WorkstationOption::Certificate),
@@ -104,8 +102,9 @@ fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
         (None, None) => None,
         (Some(chain), Some(key)) if !is_automatic => Some((chain, key)),
         _ => {
-            return Ok(TOOL
-                .usage_error("pass either both --certificate and --private-key, or --automatic-certificate"))
+            return Err(CommandFailure::usage(
+                "pass either both --certificate and --private-key, or --automatic-certificate",
+            ))
         }
     };
     let (cluster, application) = (select_cluster(parsed)?, parsed.positional(1));
@@ -152,17 +151,18 @@ fn encrypt_key(
     own_certificate::encrypt_key(&fetch_secrets_key(&target)?, domain, chain, &key)
 }
 
-fn remove(parsed: &WorkstationArgs) -> Result<i32, String> {
+fn remove(parsed: &WorkstationArgs) -> CommandResult {
     let (host, path) = split_route(parsed.positional(1));
     let (cluster, domain) = (select_cluster(parsed)?, host.to_ascii_lowercase() + path);
     let mut applications = cluster.local_applications()?.into_iter();
     let Some((application, settings)) =
         applications.find(|(_, settings)| settings.domains.contains_key(&domain))
     else {
-        return Err(format!(
-            "no application in \"{}\" has the domain {domain:?}; if `verwalter domains` lists it, run `git pull` or `verwalter apply`",
+        return Err(CommandFailure::new(format!(
+            "no application in \"{}\" has the domain {domain:?}",
             cluster.directory.display()
-        ));
+        ))
+        .with_next_step("if `verwalter domains` lists it, run `git pull` or `verwalter apply`"));
     };
     let mut sandbox = cluster.sandbox(&application)?;
     for route in settings

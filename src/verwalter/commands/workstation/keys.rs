@@ -11,6 +11,7 @@ use sys::time::UnixTime;
 use verwalter_model::distribution::listing;
 use verwalter_model::distribution::messages::require_version;
 use verwalter_model::distribution::revisions::{part_digests, ConfigChange, ConfigListings};
+use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 
 use super::apply::apply_files;
 use super::flags::{
@@ -70,7 +71,7 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| match parsed.positional(0) {
+    run_command(&TOOL, |parsed| match parsed.positional(0) {
         "add" => add(&parsed),
         "remove" => remove(&parsed, parsed.positional(1)),
         _ => list(&parsed),
@@ -83,7 +84,7 @@ fn has_passed(until: &str) -> Option<bool> {
     Some(time.to_seconds() <= UnixTime::now().as_secs() as i64)
 }
 
-fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
+fn list(parsed: &WorkstationArgs) -> CommandResult {
     let cluster = select_cluster(parsed)?;
     let keys = key_files::read_all(&cluster.directory)?;
     let listing = listing::from_directory(&cluster.directory.join(KEYS_DIR))?;
@@ -123,17 +124,19 @@ fn list(parsed: &WorkstationArgs) -> Result<i32, String> {
     )
 }
 
-fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
+fn add(parsed: &WorkstationArgs) -> CommandResult {
     let (applications, until) = (parsed.positionals_from(2), parsed.last(WorkstationOption::Until));
     let console = parsed.last(WorkstationOption::Console);
     if !matches!(console, None | Some("none" | "read" | "operate")) {
-        return Ok(TOOL.usage_error("--console: expected none, read or operate"));
+        return Err(CommandFailure::usage("--console: expected none, read or operate"));
     }
     if applications.is_empty() && console.is_none() {
-        return Ok(TOOL.usage_error("name the applications that the key may deploy, or pass --console"));
+        return Err(CommandFailure::usage(
+            "name the applications that the key may deploy, or pass --console",
+        ));
     }
     if let Some(text) = until.filter(|text| has_passed(text) != Some(false)) {
-        return Ok(TOOL.usage_error(&format!(
+        return Err(CommandFailure::usage(format!(
             "--until {text}: expected a future date such as 2031-04-05"
         )));
     }
@@ -168,7 +171,7 @@ fn add(parsed: &WorkstationArgs) -> Result<i32, String> {
     apply_files(parsed, &cluster, vec![file])
 }
 
-fn remove(parsed: &WorkstationArgs, name: &str) -> Result<i32, String> {
+fn remove(parsed: &WorkstationArgs, name: &str) -> CommandResult {
     let cluster = select_cluster(parsed)?;
     let keys = key_files::read_all(&cluster.directory)?;
     let mut names = BTreeSet::from([name]);
@@ -184,15 +187,19 @@ fn remove(parsed: &WorkstationArgs, name: &str) -> Result<i32, String> {
                 .map(|(name, _)| name.as_str()),
         );
     } else if !part_digests(&cluster.fetch()?.directories).contains_key(&format!("{KEYS_DIR}/{name}.yaml")) {
-        return Err(format!("unknown key {name:?}; `verwalter keys` lists the keys, and `verwalter apply` confirms an earlier revocation"));
+        return Err(
+            CommandFailure::new(format!("unknown key {name:?}")).with_next_step(
+                "`verwalter keys` lists the keys, and `verwalter apply` confirms an earlier revocation",
+            ),
+        );
     }
     // Without the directory, the deployment would leave the nodes' keys unchanged.
     let dir = cluster.directory.join(KEYS_DIR);
     if !dir.is_dir() {
-        return Err(format!(
-            "the directory \"{}\" is missing; restore it with git, or create it",
-            dir.display()
-        ));
+        return Err(
+            CommandFailure::new(format!("the directory \"{}\" is missing", dir.display()))
+                .with_next_step("restore it with git, or create it"),
+        );
     }
     let files = names
         .iter()

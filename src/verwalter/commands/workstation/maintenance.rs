@@ -1,6 +1,7 @@
 //! `verwalter maintenance`, which switches an application's maintenance page on and off.
 
 use common::cli::CliOption;
+use verwalter_model::failure::{run_command, CommandFailure};
 
 use super::apply::apply_files;
 use super::flags::{
@@ -25,14 +26,14 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let page = match (parsed.positional(1), parsed.last(WorkstationOption::Message)) {
             ("on", message) => Some(message.unwrap_or_default()),
             ("off", None) => None,
             _ => {
-                return Ok(
-                    TOOL.usage_error("expected `on`, `on --message TEXT` or `off` after the application")
-                )
+                return Err(CommandFailure::usage(
+                    "expected `on`, `on --message TEXT` or `off` after the application",
+                ))
             }
         };
         let cluster = select_cluster(&parsed)?;

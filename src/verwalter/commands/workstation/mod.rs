@@ -20,10 +20,10 @@ mod rotate_key;
 mod session;
 
 use common::cli::columns;
-use common::cli::output::{print, stdout_error};
 use serde_json::Value;
 use verwalter_model::distribution::messages::require_upgrade;
 use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
+use verwalter_model::failure::{print_text, CommandResult};
 
 use self::flags::{WorkstationArgs, WorkstationOption};
 use crate::cluster_directory::apply::OwnedCluster;
@@ -48,7 +48,7 @@ fn print_list<const N: usize>(
     parsed: &WorkstationArgs,
     fields: [&str; N],
     rows: Vec<Value>,
-) -> Result<i32, String> {
+) -> CommandResult {
     let text = if parsed.has(WorkstationOption::Json) {
         format!("{:#}\n", Value::from(rows))
     } else {
@@ -56,7 +56,7 @@ fn print_list<const N: usize>(
         table.extend(rows.iter().map(|row| fields.map(|field| cell(&row[field]))));
         columns::table(&table)
     };
-    print(&text).map(|()| 0).map_err(stdout_error)
+    print_text(&text)
 }
 
 fn cell(value: &Value) -> String {

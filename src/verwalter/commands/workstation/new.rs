@@ -19,6 +19,7 @@ use verwalter_model::application::sites::{split_route, validate_route};
 use verwalter_model::application::variables::NETWORK_ROLE;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::sandbox_rules::{parse_directory, validate_directory, SANDBOXES_DIR};
+use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_node::host::files::read_optional;
 
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
@@ -81,26 +82,25 @@ pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| run(&parsed))
+    run_command(&TOOL, |parsed| run(&parsed))
 }
 
-fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
+fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
     let name = parsed.positional(0);
     let domains =
         match check_name(name).and_then(|()| parse_domains(&parsed.values(NewApplicationOption::Domain))) {
             Ok(domains) => domains,
-            Err(reason) => return Ok(TOOL.usage_error(&reason)),
+            Err(reason) => return Err(CommandFailure::usage(reason)),
         };
     if let Some(domain) = domains.keys().find(|domain| domain.starts_with('*')) {
-        return Ok(TOOL.usage_error(&format!(
-            "invalid domain {domain:?}; add a wildcard afterwards, with `verwalter domains add --certificate`"
-        )));
+        return Err(CommandFailure::usage(format!("invalid domain {domain:?}"))
+            .with_next_step("add a wildcard afterwards, with `verwalter domains add --certificate`"));
     }
     let applies = !parsed.has(NewApplicationOption::NoApply);
     if !applies && (parsed.has(NewApplicationOption::DryRun) || parsed.has(NewApplicationOption::Json)) {
-        return Ok(
-            TOOL.usage_error("--no-apply makes no plan, so it cannot be used with --dry-run or --json")
-        );
+        return Err(CommandFailure::usage(
+            "--no-apply makes no plan, so it cannot be used with --dry-run or --json",
+        ));
     }
     let mut cluster = OwnedCluster::select(parsed.last(NewApplicationOption::Directory))?;
     if let Some(path) = parsed.last(NewApplicationOption::Key) {
@@ -129,10 +129,11 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
             .iter()
             .any(|other| other.path == file.path && other.text != file.text)
         {
-            return Err(format!(
-                "two deploy keys would be written to {}; rename one .pub file",
+            return Err(CommandFailure::new(format!(
+                "two deploy keys would be written to {}",
                 file.path.display()
-            ));
+            ))
+            .with_next_step("rename one .pub file"));
         }
         files.push(file);
     }
@@ -146,7 +147,7 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
         .then(|| change.plan(&cluster, parsed.has(NewApplicationOption::Json)))
         .transpose()?;
     if parsed.has(NewApplicationOption::DryRun) {
-        return Ok(0);
+        return Ok(());
     }
     if host_ids.applications.len() > reserved_count {
         host_ids.write(directory)?;
@@ -157,13 +158,10 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
         .for_each(|domain| warn_about_dns(domain, inventory));
     if !applies {
         print_line(&format!("To apply the configuration, run: verwalter new {name}"));
-        return Ok(0);
+        return Ok(());
     }
     let deployment = change.deployment(&cluster)?;
-    let code = deployment.run()?;
-    if code != 0 {
-        return Ok(code);
-    }
+    deployment.run()?;
     if cluster
         .fetch()?
         .configuration
@@ -177,17 +175,17 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> Result<i32, String> {
     print_line(&format!(
         "Next, deploy it from its project directory: vagga --on {name} _deploy"
     ));
-    Ok(0)
+    Ok(())
 }
 
 /// Makes the application's containers use its changed sandbox, which lithos reads only at their start.
-fn restart_services(name: &str, deployment: DeployOptions) -> Result<i32, String> {
+fn restart_services(name: &str, deployment: DeployOptions) -> CommandResult {
     let options = DeployOptions {
         application: name.into(),
         ..deployment
     };
     let result = redeploy::run(&options, RedeployAction::Restart(None));
-    if result == Ok(0) {
+    if result.is_ok() {
         print_line(&format!("applied: {name} runs with the changed sandbox"));
     } else {
         print_stderr(&format!(

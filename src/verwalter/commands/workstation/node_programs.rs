@@ -1,6 +1,7 @@
 //! `verwalter alerts` and `read-token`, which run cantal's own commands on a node.
 
 use common::cli::{CliOption, CliSubcommandSpec, ManPageContent};
+use verwalter_model::failure::{check_exit_code, run_command, CommandResult};
 use verwalter_node::host::programs::exit_code;
 use verwalter_node::ssh_access::owner_commands;
 
@@ -70,7 +71,7 @@ pub const READ_TOKEN: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn alerts() -> i32 {
-    ALERTS.run(|parsed| {
+    run_command(&ALERTS, |parsed| {
         let mut command = match parsed.positional(0) {
             "list" => vec!["cantal", "alerts", "--cluster"],
             "test" => vec!["cantal", "test-alert"],
@@ -87,14 +88,14 @@ pub fn alerts() -> i32 {
 }
 
 pub fn read_token() -> i32 {
-    READ_TOKEN.run(|parsed| run(parsed.last(WorkstationOption::Cluster), &["cantal", "read-token"]))
+    run_command(&READ_TOKEN, |parsed| {
+        run(parsed.last(WorkstationOption::Cluster), &["cantal", "read-token"])
+    })
 }
 
-pub(super) fn run(selected: Option<&str>, command: &[&str]) -> Result<i32, String> {
+pub(super) fn run(selected: Option<&str>, command: &[&str]) -> CommandResult {
     let connection = session::connect(selected)?;
     let mut ssh = session::transport(&connection)?.entry_command(&owner_commands::encode(command), false)?;
-    ssh.stdin(std::process::Stdio::null())
-        .status()
-        .map(exit_code)
-        .map_err(spawn_error)
+    let status = ssh.stdin(std::process::Stdio::null()).status();
+    check_exit_code(exit_code(status.map_err(spawn_error)?))
 }

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, TcpListener};
 
 use common::cli::output::print_line;
+use verwalter_model::failure::{run_command, CommandFailure};
 use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest};
 
 use super::flags::{required, WorkstationOption, WorkstationProgram, APP, CLUSTER};
@@ -27,13 +28,12 @@ pub const TOOL: WorkstationProgram = WorkstationProgram {
 };
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         let [application, service, ports] = [0, 1, 2].map(|index| parsed.positional(index));
         let (local, remote) = ports.split_once(':').unwrap_or((ports, ports));
         let (Ok(local), Ok(port @ 1..)) = (local.parse::<u16>(), remote.parse::<u16>()) else {
-            return Ok(TOOL.usage_error(&format!(
-                "invalid port {ports:?}; write 5432, or 15432:5432 for another local port"
-            )));
+            return Err(CommandFailure::usage(format!("invalid port {ports:?}"))
+                .with_next_step("write 5432, or 15432:5432 for another local port"));
         };
         let failure =
             |e| format!("cannot listen on 127.0.0.1:{local}: {e}; pass 0:{port} to use a free port");
@@ -53,7 +53,7 @@ pub fn main() -> i32 {
         };
         let check = command(true)?.output().map_err(spawn_error)?;
         if !check.status.success() {
-            return Err(failure_reason(&check.stderr));
+            return Err(failure_reason(&check.stderr).into());
         }
         let address = listener.local_addr().map_err(failure)?;
         print_line(&format!(

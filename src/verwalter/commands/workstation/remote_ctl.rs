@@ -5,6 +5,7 @@ use std::path::Path;
 
 use cluster::KEY_FILE;
 use common::cli::ParsedArgs;
+use verwalter_model::failure::{run_command, CommandFailure};
 use verwalter_model::remote;
 
 use super::{data, node_programs, rotate_key, session};
@@ -12,25 +13,24 @@ use crate::ctl;
 use crate::ctl::flags::{VerwalterCtlOption, TOOL};
 
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         if parsed.has(VerwalterCtlOption::MoveData) {
             if parsed.has(VerwalterCtlOption::Undo) || !uses_ssh(&parsed) {
-                return Ok(TOOL
-                    .usage_error("--move-data works only on the owner's workstation, and not with --undo"));
+                return Err(CommandFailure::usage(
+                    "--move-data works only on the owner's workstation, and not with --undo",
+                ));
             }
             let (cluster, is_dry_run) = (
                 parsed.last(VerwalterCtlOption::Cluster),
                 parsed.has(VerwalterCtlOption::DryRun),
             );
-            if let code @ 1.. = data::evacuate(cluster, parsed.positional(1), is_dry_run)? {
-                return Ok(code);
-            }
+            data::evacuate(cluster, parsed.positional(1), is_dry_run)?;
         }
         if !uses_ssh(&parsed) {
             return ctl::run(&parsed);
         }
         if parsed.has(VerwalterCtlOption::ClusterKey) {
-            return Ok(TOOL.usage_error(
+            return Err(CommandFailure::usage(
                 "--cluster logs in with your own key, so it cannot be used with --cluster-key",
             ));
         }

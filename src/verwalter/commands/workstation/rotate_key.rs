@@ -1,16 +1,17 @@
 //! `verwalter rotate-key` on a workstation. Like `setup`, it logs in to every node as root.
 
 use common::cli::output::print_line;
+use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::provision::rotate_key;
 use crate::provision::server::SetupServer;
 
-pub fn run(selected: Option<&str>, lost: &[String]) -> Result<i32, String> {
+pub fn run(selected: Option<&str>, lost: &[String]) -> CommandResult {
     if let Some(name) = lost.first() {
-        return Err(format!(
+        return Err(CommandFailure::new(format!(
             "to exclude {name}, run `verwalter nodes remove {name}`, which also rotates the key"
-        ));
+        )));
     }
     let cluster = OwnedCluster::select(selected)?;
     cluster.require_nodes()?;
@@ -28,7 +29,7 @@ pub fn run(selected: Option<&str>, lost: &[String]) -> Result<i32, String> {
     rotate_key::rotate(&Vec::from_iter(servers.iter().map(|server| &server.ssh)))?;
     check_members(&servers).map_err(|reason| format!("the key was replaced, but {reason}"))?;
     print_line("the cluster key is replaced, and all logins have ended; Prometheus needs the new `verwalter read-token`");
-    Ok(0)
+    Ok(())
 }
 
 /// Checks that `servers` are exactly the cluster's nodes. An outdated `nodes.yaml` would lock out a new node, or give

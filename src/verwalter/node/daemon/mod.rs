@@ -30,12 +30,12 @@ use std::time::Duration;
 use cluster::graphql::GraphqlSubscriptions;
 use cluster::http::{HttpClient, HttpLimits, HttpRequestId, HttpServer};
 use cluster::{AuthChallengeIssuer, ClockReading, WallAndMonotonicClock};
-use common::cli::output::print_stderr;
 use common::daemon::signals::SignalPipe;
 use common::daemon::usage::CpuMemoryIoMonitor;
 use sys::monotonic;
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::time::{MonotonicTime, UnixTime};
+use verwalter_model::failure::{check_exit_code, run_command, CommandFailure};
 
 use self::api::graphql;
 use self::deployment::active_schedule::ActiveScheduleManager;
@@ -123,19 +123,16 @@ pub fn distribution_main() -> i32 {
 
 /// Entry point of the `verwalter` daemon. Returns the exit code.
 pub fn main() -> i32 {
-    TOOL.run(|parsed| {
+    run_command(&TOOL, |parsed| {
         stderr_log::init();
         if let Some(file) = parsed.values(VerwalterDaemonFlag::TryScheduler).last() {
-            return Ok(standalone::main(&flags::config(&parsed), file.as_ref()));
+            return check_exit_code(standalone::main(&flags::config(&parsed), file.as_ref()));
         }
         let started = VerwalterDaemonOptions::new(&parsed).and_then(VerwalterDaemon::start);
         match started {
-            Ok(mut daemon) => daemon.run().map(|()| 0),
-            Err((code, e)) if code == TOOL.usage_exit => Ok(TOOL.usage_error(&e)),
-            Err((code, e)) => {
-                print_stderr(&format!("verwalter: {e}\n"));
-                Ok(code)
-            }
+            Ok(mut daemon) => Ok(daemon.run()?),
+            Err((code, e)) if code == TOOL.usage_exit => Err(CommandFailure::usage(e)),
+            Err((code, e)) => Err(CommandFailure::outcome(code, format!("verwalter: {e}"))),
         }
     })
 }

@@ -21,13 +21,14 @@ use common::cli::output::print_line;
 
 use self::session::DataSession;
 pub use self::switch::EXIT_NOT_READY;
+use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::DataCommand;
 
 use crate::backups::lock::BackupLock;
 use crate::backups::run::BackupRun;
 
 /// `unreachable` lists the nodes whose backups are not worth waiting for.
-pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String]) -> Result<i32, String> {
+pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String]) -> CommandResult {
     match command {
         DataCommand::Backup { with_check } => back_up(session, *with_check),
         DataCommand::List => restore::list(session, unreachable),
@@ -41,14 +42,13 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
     }
 }
 
-fn back_up(session: &DataSession, with_check: bool) -> Result<i32, String> {
+fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
     let application = &session.directory.application;
     let lock = BackupLock::acquire(application)?;
     let status = session.own_data()?;
     if status.node.is_empty() {
-        return Err(format!(
-            "{application} has no volumes; deploy a release that has one"
-        ));
+        return Err(CommandFailure::new(format!("{application} has no volumes"))
+            .with_next_step("deploy a release that has one"));
     }
     let mut run = BackupRun::open(session.directory.clone(), status, session.reserve, lock)?;
     common::report!("taking a snapshot on {}", session.node);
@@ -61,5 +61,5 @@ fn back_up(session: &DataSession, with_check: bool) -> Result<i32, String> {
             copies.join(", ")
         ));
     }
-    result.map(|()| 0)
+    Ok(result?)
 }

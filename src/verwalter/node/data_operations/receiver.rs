@@ -6,6 +6,7 @@ use std::process::Command;
 
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::staging::{flush, ignore_symlinks, StagingDirectory};
 use crate::backups::worker::lock_versions;
@@ -15,7 +16,7 @@ use crate::host::data_directory::DataDirectory;
 pub const NODE_LOGIN: &str = "node";
 
 /// Serves `APPLICATION TOKEN REQUEST`.
-pub fn serve(command: &str, reserve: DiskSpaceReserve) -> Result<i32, String> {
+pub fn serve(command: &str, reserve: DiskSpaceReserve) -> CommandResult {
     let refusal =
         || format!("a node key cannot run {command:?}; use the same verwalter version on all nodes");
     let words = Vec::from_iter(command.split_whitespace());
@@ -23,7 +24,7 @@ pub fn serve(command: &str, reserve: DiskSpaceReserve) -> Result<i32, String> {
         [application, token, request @ ..] if is_application_name(application) => {
             (application, token, request)
         }
-        _ => return Err(refusal()),
+        _ => return Err(refusal().into()),
     };
     let directory = DataDirectory::of(application)?;
     let staging = StagingDirectory::new(&directory, token)?;
@@ -38,14 +39,15 @@ pub fn serve(command: &str, reserve: DiskSpaceReserve) -> Result<i32, String> {
                 .args(&request[1..])
                 .current_dir(&staging.partial)
                 .exec();
-            return Err(format!("cannot run rsync: {error}; run `verwalter setup`"));
+            return Err(CommandFailure::new(format!("cannot run rsync: {error}"))
+                .with_next_step("run `verwalter setup`"));
         }
         ["flush"] => flush(&staging.partial)?,
         ["seal"] => staging.seal()?,
         ["discard"] => staging.discard(),
-        _ => return Err(refusal()),
+        _ => return Err(refusal().into()),
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Accepts the options that `transfer` uses. The letters after `e.` are the client's protocol features.

@@ -13,6 +13,7 @@ use sys::fs::{walk, DirWalkEvent, FileKind};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 use verwalter_model::application::data::{DataOperationKind, DataStatus};
+use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::RestoreRequest;
 
 use super::session::{progress, DataSession};
@@ -54,15 +55,15 @@ fn copies<'a>(
         .filter_map(|repository| Some((repository, backup.copies.get(&repository.destination)?)))
 }
 
-pub fn list(session: &DataSession, unreachable: &[String]) -> Result<i32, String> {
+pub fn list(session: &DataSession, unreachable: &[String]) -> CommandResult {
     let (mut catalog, _) = read_catalog(session, &session.directory.application, unreachable)?;
     BackupState::load(&session.directory).mark_verified(&mut catalog);
     print_line(&serde_json::json!(catalog).to_string());
-    Ok(0)
+    Ok(())
 }
 
 /// Writes a tar archive to standard output.
-pub fn dump(session: &DataSession, id: &str, unreachable: &[String]) -> Result<i32, String> {
+pub fn dump(session: &DataSession, id: &str, unreachable: &[String]) -> CommandResult {
     let application = &session.directory.application;
     let (catalog, repositories) = read_catalog(session, application, unreachable)?;
     let state = BackupState::load(&session.directory);
@@ -79,19 +80,15 @@ pub fn dump(session: &DataSession, id: &str, unreachable: &[String]) -> Result<i
         .command(&["--no-lock", "--quiet", "dump", snapshot, "/"])
         .status()
     {
-        Ok(status) if status.success() => Ok(0),
-        _ => Err(format!(
-            "cannot read backup {id} from {}; run `vagga --on {application} _backup --check`",
-            repository.destination
-        )),
+        Ok(status) if status.success() => Ok(()),
+        _ => Err(
+            CommandFailure::new(format!("cannot read backup {id} from {}", repository.destination))
+                .with_next_step(format!("run `vagga --on {application} _backup --check`")),
+        ),
     }
 }
 
-pub fn restore(
-    session: &DataSession,
-    request: &RestoreRequest,
-    unreachable: &[String],
-) -> Result<i32, String> {
+pub fn restore(session: &DataSession, request: &RestoreRequest, unreachable: &[String]) -> CommandResult {
     let application = &session.directory.application;
     let _versions = lock_versions(application)?;
     let (kind, current) = if request.is_recovery {
@@ -105,7 +102,11 @@ pub fn restore(
     let (catalog, repositories) = read_catalog(session, &request.source, unreachable)?;
     let backup = catalog.find(&request.source, Some(&request.id))?;
     if backup.architecture != std::env::consts::ARCH {
-        return Err(format!("backup {} was taken on {}, and database files depend on the architecture; restore it on such a server", backup.id, backup.architecture));
+        return Err(CommandFailure::new(format!(
+            "backup {} was taken on {}, and database files depend on the architecture",
+            backup.id, backup.architecture
+        ))
+        .with_next_step("restore it on such a server"));
     }
     require_volumes(&current, &backup.volumes, request.allows_empty_volumes)?;
     if request.is_recovery && unreachable.contains(&current.node) {
@@ -162,11 +163,7 @@ fn remove_locks(
 }
 
 /// Exchanges the data directory with the one that the last restore, or that of `generation`, has replaced.
-pub fn undo(
-    session: &DataSession,
-    generation: Option<u64>,
-    allows_empty_volumes: bool,
-) -> Result<i32, String> {
+pub fn undo(session: &DataSession, generation: Option<u64>, allows_empty_volumes: bool) -> CommandResult {
     let (directory, current) = (&session.directory, session.own_data()?);
     let _versions = lock_versions(&directory.application)?;
     // An expired directory may be partly deleted.

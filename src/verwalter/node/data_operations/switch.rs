@@ -9,6 +9,7 @@ use verwalter_model::application::data::{
     OPERATION_LEASE,
 };
 use verwalter_model::application::status::ApplicationStatus;
+use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::session::{progress, DataSession};
 use crate::backups::child::ProgressCheck;
@@ -136,7 +137,7 @@ impl<'a> DataSwitch<'a> {
     }
 
     /// Returns the exit code of the whole command.
-    pub fn wait_until_serving(&self) -> Result<i32, String> {
+    pub fn wait_until_serving(&self) -> CommandResult {
         let (application, target) = (&self.session.directory.application, &self.operation.target);
         if self.operation.kind == DataOperationKind::Restore {
             let generation = self.operation.generation;
@@ -154,10 +155,11 @@ impl<'a> DataSwitch<'a> {
             },
         )?;
         if !is_serving {
-            common::report!(
-                "the data is on {target}, but the services are not ready; see `vagga --on {application} _ps`"
-            );
-            return Ok(EXIT_NOT_READY);
+            return Err(CommandFailure::outcome(
+                EXIT_NOT_READY,
+                format!("the data is on {target}, but the services are not ready"),
+            )
+            .with_next_step(format!("see `vagga --on {application} _ps`")));
         }
         match self.session.status()?.data {
             Some(data) if !data.release.is_empty() => {
@@ -165,7 +167,7 @@ impl<'a> DataSwitch<'a> {
             }
             _ => print_line(&format!("the data of {application} is on {target}")),
         }
-        Ok(0)
+        Ok(())
     }
 
     fn send(&self, request: &DataRequest) -> Result<(), String> {

@@ -13,6 +13,7 @@ use common::cli::units;
 use sys::fs::replace;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataOperationKind;
+use verwalter_model::failure::CommandResult;
 
 use super::session::{progress, DataSession};
 use super::staging::{flush, ignore_symlinks, new_token, require_no_mounts, sealed_name};
@@ -51,7 +52,7 @@ struct VolumeTransfer<'a> {
     copied: Option<FileListing>,
 }
 
-pub fn move_to(session: &DataSession, target: &str) -> Result<i32, String> {
+pub fn move_to(session: &DataSession, target: &str) -> CommandResult {
     let directory = &session.directory;
     let _versions = lock_versions(&directory.application)?;
     let (current, settings) = (session.own_data()?, BackupSettings::load()?);
@@ -90,7 +91,8 @@ pub fn move_to(session: &DataSession, target: &str) -> Result<i32, String> {
         // The next move removes the copy if this fails.
         let _ = transfer.request("discard", &mut time_limit(QUERY_TIMEOUT));
     }
-    result.and_then(|()| switch.wait_until_serving())
+    result?;
+    switch.wait_until_serving()
 }
 
 /// Ends this node's backup work. If the node were switched off with a restic lock, that lock would block the backups

@@ -8,7 +8,6 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use common::cli::output::print_text;
 use common::config::document::read_limited;
 use common::config::YamlDocument;
 use common::daemon::executable;
@@ -21,6 +20,7 @@ use sys::{poll, process, tty};
 use verwalter_model::application::output_log;
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 use verwalter_model::events::ClusterEventLog;
+use verwalter_model::failure::{check_exit_code, print_text, CommandResult};
 use verwalter_model::ssh::relay::REQUEST_PREFIX as RELAY_PREFIX;
 use verwalter_model::ssh::requests::{
     ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest, DataCommand,
@@ -54,7 +54,7 @@ pub fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, S
 }
 
 /// Prints the valid keys in the format of `authorized_keys`.
-pub fn print_authorized_keys() -> Result<i32, String> {
+pub fn print_authorized_keys() -> CommandResult {
     let (rules, program) = (
         read_rules(&VerwalterDaemonDirs::of_this_node()?)?,
         executable::current_path()?,
@@ -147,7 +147,7 @@ fn authorize(
 }
 
 /// Serves the request in `SSH_ORIGINAL_COMMAND` for the key with `fingerprint`.
-pub fn serve(fingerprint: &str) -> Result<i32, String> {
+pub fn serve(fingerprint: &str) -> CommandResult {
     let command = std::env::var("SSH_ORIGINAL_COMMAND").unwrap_or_default();
     if fingerprint == NODE_LOGIN {
         return receiver::serve(
@@ -204,7 +204,7 @@ pub fn serve(fingerprint: &str) -> Result<i32, String> {
         } => {
             let stream = service_port::connect(&sandboxes, application, service, *port)?;
             if *is_check {
-                return Ok(0);
+                return Ok(());
             }
             pipe(stream, || check().map(drop))
         }
@@ -238,7 +238,7 @@ fn send_log(
     application: &str,
     query: &ApplicationLogQuery,
     check_key: impl Fn() -> Result<String, String>,
-) -> Result<i32, String> {
+) -> CommandResult {
     let path = output_log::path_for_process(application, query.process.as_deref());
     let mut reader = ApplicationLogReader::new(path.clone(), application, query.clone());
     let mut heartbeat_at = MonotonicTime::ZERO;
@@ -262,7 +262,7 @@ fn send_log(
                 .map(|message| format!("{}\n", serde_json::json!(message))),
         ))?;
         if reader.is_caught_up() && !query.follow || poll::has_hung_up(io::stdout().as_fd()) {
-            return Ok(0);
+            return Ok(());
         }
         if !has_more {
             std::thread::sleep(POLL_INTERVAL);
@@ -270,21 +270,21 @@ fn send_log(
     }
 }
 
-fn run_lithos(subcommand: &[&str], arguments: &[String]) -> Result<i32, String> {
+fn run_lithos(subcommand: &[&str], arguments: &[String]) -> CommandResult {
     let program = executable::sibling("lithos")?;
     let failure = |e: io::Error| format!("cannot run {}: {e}", program.display());
     let mut lithos = Command::new(&program);
     lithos.args(subcommand).args(arguments);
     // When the connection is lost, the terminal sends SIGHUP, and `lithos cmd` stops the container.
     if tty::is_terminal(io::stdin().as_fd()) {
-        return Err(failure(lithos.exec()));
+        return Err(failure(lithos.exec()).into());
     }
     // Without a terminal, sshd sends no signal and only closes its pipes. It also closes stdout when the
     // client's reader exits, as with `| head`, so only stderr shows that the connection is gone.
     let mut child = lithos.spawn().map_err(failure)?;
     loop {
         if let Some(status) = child.try_wait().map_err(failure)? {
-            return Ok(exit_code(status));
+            return check_exit_code(exit_code(status));
         }
         if poll::has_hung_up(io::stderr().as_fd()) {
             // The signal is repeated, because `lithos cmd` ignores it until the container has started.

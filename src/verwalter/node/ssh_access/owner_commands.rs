@@ -6,6 +6,7 @@ use std::process::Command;
 use common::daemon::executable;
 use common::secrets::base64;
 use sys::time::UnixTime;
+use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::enter::read_rules;
 use super::relay;
@@ -43,7 +44,7 @@ fn decode(request: &str) -> Option<Vec<String>> {
     is_valid.then_some(words)
 }
 
-pub fn serve(fingerprint: &str, request: &str) -> Result<i32, String> {
+pub fn serve(fingerprint: &str, request: &str) -> CommandResult {
     let words = decode(request)
         .ok_or("this node does not offer that command; use the same verwalter version as the nodes")?;
     let dirs = VerwalterDaemonDirs::of_this_node()?;
@@ -65,7 +66,7 @@ pub fn serve(fingerprint: &str, request: &str) -> Result<i32, String> {
     let error = Command::new(executable::sibling(&words[0])?)
         .args(&words[1..])
         .exec();
-    Err(format!("cannot run {}: {error}", words[0]))
+    Err(CommandFailure::new(format!("cannot run {}: {error}", words[0])))
 }
 
 #[cfg(test)]

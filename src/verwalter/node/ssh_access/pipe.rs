@@ -13,6 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use sys::poll;
+use verwalter_model::failure::CommandResult;
 
 /// Interval at which a node checks that the key of an open session is still authorized.
 pub const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -21,7 +22,7 @@ const COPY_BUFFER_BYTES: usize = 64 << 10;
 
 /// On a node, connects standard input and output to `service`, until either side closes or `check_key` fails.
 /// The process must exit afterwards.
-pub fn pipe(service: TcpStream, check_key: impl Fn() -> Result<(), String>) -> Result<i32, String> {
+pub fn pipe(service: TcpStream, check_key: impl Fn() -> Result<(), String>) -> CommandResult {
     let (finished, has_finished) = mpsc::channel();
     // Each direction has a thread, so that a slow reader blocks neither the other direction nor the key check.
     let start = || {
@@ -39,12 +40,12 @@ pub fn pipe(service: TcpStream, check_key: impl Fn() -> Result<(), String>) -> R
         })
     };
     start().map_err(|e| format!("cannot relay the connection: {e}"))?;
-    while has_finished.recv_timeout(KEY_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout)
+    while has_finished.recv_timeout(KEY_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout.into())
         && !poll::has_hung_up(io::stdout().as_fd())
     {
         check_key()?;
     }
-    Ok(0)
+    Ok(())
 }
 
 /// Unlike `io::copy`, this avoids splice(2), which locks sshd's pipe while it waits for the socket.

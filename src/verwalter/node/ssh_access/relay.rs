@@ -12,12 +12,12 @@ use cluster::api_client::DaemonApiClient;
 use cluster::auth::SESSION_LIFETIME;
 use cluster::http::RELAY_SOURCE_ADDRESS;
 use cluster::ClusterSecretKey;
-use common::cli::output::print_text;
 use serde_json::Value;
 use sys::time::UnixTime;
 use sys::{connect, interfaces, poll};
 use verwalter_model::audit::AuditRecord;
 use verwalter_model::distribution::accept::AuthorizedSigner;
+use verwalter_model::failure::{print_text, CommandResult};
 use verwalter_model::remote::{parse_address, DEFAULT_DEPLOY_PORT, DEFAULT_PORT};
 use verwalter_model::ssh::login::NamedLogin;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
@@ -35,7 +35,7 @@ const DEGRADED_GREETING_DELAY: Duration = Duration::from_secs(3);
 const DEFAULT_SSH_PORT: u16 = 22;
 
 /// Serves the relay request `text` for the key with `fingerprint`.
-pub fn serve(fingerprint: &str, text: &str) -> Result<i32, String> {
+pub fn serve(fingerprint: &str, text: &str) -> CommandResult {
     let request = RelayRequest::parse(text)
         .ok_or("invalid relay request; use the same verwalter version as the nodes")?;
     let dirs = VerwalterDaemonDirs::of_this_node()?;
@@ -63,7 +63,7 @@ pub fn serve(fingerprint: &str, text: &str) -> Result<i32, String> {
                 "log in to the console",
                 access.as_ref().err(),
             );
-            access.map(|()| 0)
+            Ok(access?)
         }
         RelayRequest::Connect { node, service } => {
             let check_key = || match service {
@@ -76,7 +76,7 @@ pub fn serve(fingerprint: &str, text: &str) -> Result<i32, String> {
     }
 }
 
-fn greet(dirs: &VerwalterDaemonDirs, fingerprint: &str, signer: AuthorizedSigner) -> Result<i32, String> {
+fn greet(dirs: &VerwalterDaemonDirs, fingerprint: &str, signer: AuthorizedSigner) -> CommandResult {
     // Without its daemon, this node cannot serve the client, which then tries the next one.
     let status = ask_daemon("/v1/status")?;
     let key = ClusterSecretKey::read(&dirs.cluster_key)?;

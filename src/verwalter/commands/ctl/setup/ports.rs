@@ -9,6 +9,7 @@ use cluster::ClusterSecretKey;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Value};
 use verwalter_model::distribution::DISTRIBUTION_PORT_OFFSET;
+use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::remote::{source_address, DEFAULT_PORT};
 use verwalter_node::mesh::daemon_options::CANTAL_PORT;
 use verwalter_node::mesh::{daemon_options, links, LocalMesh, DEFAULT_STORAGE_DIR};
@@ -212,7 +213,7 @@ fn check_tunnels(mesh: &LocalMesh) -> Result<PortCheckResult, String> {
 }
 
 /// Runs the command `check-ports`, and returns its exit code.
-pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> Result<i32, String> {
+pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> CommandResult {
     let (result, names) = match encrypted_mesh()?.filter(|_| daemon_options::are_ports_closed()) {
         Some(mesh) => (
             check_tunnels(&mesh)?,
@@ -234,7 +235,11 @@ pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> Result<i32,
         (_, _, true) => "no other nodes are known".into(),
         (_, _, false) => format!("all ports are open to and from {names}"),
     })?;
-    Ok(if text.is_empty() { 0 } else { EXIT_PROBLEMS_FOUND })
+    if text.is_empty() {
+        Ok(())
+    } else {
+        Err(CommandFailure::reported(EXIT_PROBLEMS_FOUND))
+    }
 }
 
 /// Checks the ports between this host and all nodes of the cluster of `contact`, and prints the missing rules.

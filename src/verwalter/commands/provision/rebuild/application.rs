@@ -97,10 +97,11 @@ impl ClusterRebuild<'_> {
             wait: ROLLOUT_TIMEOUT,
             ..DeployOptions::default()
         };
-        match redeploy::send(&options, &key, sign_manifest(manifest, &key, &options.key)?)? {
-            0 => Ok(()),
+        match redeploy::send(&options, &key, sign_manifest(manifest, &key, &options.key)?) {
+            Ok(()) => Ok(()),
+            Err(failure) if !failure.is_reported() => Err(failure.to_string()),
             // The deployment has consumed a signal, such as Ctrl-C, which must also stop the later applications.
-            code @ 128.. => std::process::exit(code),
+            Err(failure) if failure.exit_code() >= 128 => std::process::exit(failure.exit_code()),
             _ => Err(format!("its release is not running; see `vagga --on {name} _ps`")),
         }
     }
