@@ -23,9 +23,7 @@ use crate::inventory::ClusterInventory;
 use crate::prompt::confirm;
 
 const EXIT_UNFINISHED: i32 = 11;
-/// cantal announces its departure through the tunnel, so the tunnel goes last.
-const STOP_NODE: &str = "systemctl disable --now verwalter caddy lithos cantal verwalter-network
-    ip link delete wg-apps 2> /dev/null || :";
+const STOP_NODE: &str = include_str!("scripts/stop-node.sh");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeRemovalOption {

@@ -8,7 +8,7 @@ use rustc_serialize::hex::ToHex;
 use sys::random;
 use zeroize::Zeroizing;
 
-use super::ssh::SshConnection;
+use super::ssh::{with_arguments, SshConnection};
 
 /// The daemons check the key files at least every 10 seconds.
 const RELOAD_DELAY: Duration = Duration::from_secs(13);
@@ -17,16 +17,14 @@ const RELOAD_DELAY: Duration = Duration::from_secs(13);
 pub fn rotate(nodes: &[&SshConnection]) -> Result<(), String> {
     // Some nodes may already sign with the key of an interrupted rotation, so that rotation has to finish. Its
     // key cannot stay, because a node that is now excluded may have received it.
-    let switched = run_on_all(nodes, "[ ! -e $key.old ] || echo yes", "")?;
+    let switched = run_on_all(nodes, "interrupted", "")?;
     if switched.iter().any(|output| !output.is_empty()) {
         print_line("finishing an interrupted rotation of the cluster key");
         switch_to_new_key(nodes)?;
     }
     let secret = random::bytes::<32>().map_err(|e| format!("cannot generate a key: {e}"))?;
     print_line("sending a new cluster key to all nodes");
-    // `read` fails without the final newline, which detects input that a lost connection has cut short.
-    let install = r#"read -r secret; cp -p $key $key.next; echo "$secret" > $key.next; sync $key.next; mv $key.next $key.new; sync /etc"#;
-    run_on_all(nodes, install, &Zeroizing::new(secret.to_hex() + "\n"))?;
+    run_on_all(nodes, "install", &Zeroizing::new(secret.to_hex() + "\n"))?;
     std::thread::sleep(RELOAD_DELAY);
     switch_to_new_key(nodes)?;
     std::thread::sleep(RELOAD_DELAY);
@@ -34,23 +32,27 @@ pub fn rotate(nodes: &[&SshConnection]) -> Result<(), String> {
 }
 
 fn switch_to_new_key(nodes: &[&SshConnection]) -> Result<(), String> {
-    let digests = run_on_all(nodes, "[ ! -e $key.new ] || key=$key.new; sha256sum < $key", "")?;
+    let digests = run_on_all(nodes, "digest", "")?;
     if digests.windows(2).any(|pair| pair[0] != pair[1]) {
         return Err(format!(
             "the nodes have different new keys, because another rotation has interfered; compare {KEY_FILE}* on the nodes"
         ));
     }
     print_line("switching to the new key");
-    run_on_all(nodes, "if [ -e $key.new ]; then [ $key -ef $key.old ] || ln -f $key $key.old; mv $key.new $key; sync /etc; fi", "")?;
+    run_on_all(nodes, "switch", "")?;
     std::thread::sleep(RELOAD_DELAY);
     print_line("revoking the old key");
-    run_on_all(nodes, "rm -f $key.old; sync /etc", "").map(drop)
+    run_on_all(nodes, "revoke", "").map(drop)
 }
 
-fn run_on_all(nodes: &[&SshConnection], script: &str, input: &str) -> Result<Vec<String>, String> {
+fn run_on_all(nodes: &[&SshConnection], step: &str, input: &str) -> Result<Vec<String>, String> {
+    let script = with_arguments(include_str!("scripts/rotate-key.sh"), &[KEY_FILE, step]);
     let run = |node: &&SshConnection| {
-        node.run_with_input(&format!("key={KEY_FILE}; {script}"), input).map_err(|reason| {
-            format!("{}: {reason}\nThe old cluster key is still valid; run `verwalter rotate-key` to replace it", node.destination)
+        node.run_with_input(&script, input).map_err(|reason| {
+            format!(
+                "{}: {reason}\nThe old cluster key is still valid; run `verwalter rotate-key` to replace it",
+                node.destination
+            )
         })
     };
     nodes.iter().map(run).collect()

@@ -12,7 +12,7 @@ use verwalter_node::port_check::{NodePort, NODE_PORTS};
 
 use super::node_programs::{LocalNodeProgram, NodePrograms, VERSION};
 use super::operating_system::{is_supported, SUPPORTED_SYSTEMS};
-use super::ssh::{quote, SshConnection};
+use super::ssh::{quote, with_arguments, SshConnection};
 use crate::ctl::setup::network::is_host_only;
 use crate::ctl::setup::ports::PortCheckResult;
 use crate::inventory::InventoryNode;
@@ -21,8 +21,6 @@ use crate::on_node::prepare::REQUIRED_PROGRAMS;
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
 /// restarted, so it also marks an interrupted upgrade.
 const STAGING_DIR: &str = ".verwalter-setup";
-const CANNOT_RUN_HINT: &str = "the program does not run on this server, so no program was replaced; \
-    build statically linked programs with `make` instead of `cargo install`";
 const RESTART: &str = include_str!("../../../../packaging/restart-daemons");
 
 fn check_version(version: &str) -> Result<(), String> {
@@ -62,7 +60,7 @@ impl SetupServer {
 
     pub fn refresh(&mut self) -> Result<(), String> {
         let programs = REQUIRED_PROGRAMS.map(|program| program.name).join(" ");
-        let script = format!("programs='{programs}'\n{}", include_str!("probe.sh"));
+        let script = format!("programs='{programs}'\n{}", include_str!("scripts/probe.sh"));
         self.state = self.ssh.run(&script)?;
         self.name = self.value("name").unwrap_or_default().into();
         Ok(())
@@ -317,17 +315,16 @@ impl SetupServer {
         if !self.needs_programs(programs) {
             return self.prepare("");
         }
-        let enter = format!("mkdir -p {0}/{STAGING_DIR}; cd {0}/{STAGING_DIR}", self.bin());
-        let mut activate = String::new();
+        let staging = format!("{}/{STAGING_DIR}", self.value("bin").unwrap_or_default());
+        let mut activation_arguments = vec![staging.as_str()];
         for program in programs.iter().filter(|program| !self.has_program(program)) {
             let LocalNodeProgram {
                 name, path, digest, ..
             } = program;
             // Every copy must run before any is activated, because the server may lack the workstation's libraries.
-            let script = format!(
-                "{enter}; rm -f {name}; cat > {name}; echo '{digest}  {name}' | sha256sum -c > /dev/null; \
-                 chmod 755 {name}; sync {name}; ./{name} --version || {{ echo {} >&2; exit 1; }}",
-                quote(CANNOT_RUN_HINT)
+            let script = with_arguments(
+                include_str!("scripts/upload-program.sh"),
+                &[&staging, name, digest],
             );
             let uploaded = self.ssh.run_with_file(&script, path);
             if let Err(reason) = uploaded.and_then(|version| check_version(version.trim())) {
@@ -337,15 +334,10 @@ impl SetupServer {
                 }
                 return Err(format!("cannot install {name}: {reason}"));
             }
-            activate += &format!("mv -f {name} ../{name}; ");
+            activation_arguments.push(name);
         }
-        self.ssh.run(&format!(
-            r#"{enter}; {activate}
-            link() {{ [ "../$1" -ef "../$2" ] || {{ ln -f "../$1" "$2"; mv -f "$2" "../$2"; }}; }}
-            link cantal-agent cantal
-            for name in ctl render plan simulate; do link verwalter verwalter_$name; done
-            ../lithos --link"#
-        ))?;
+        let activate = include_str!("scripts/activate-programs.sh");
+        self.ssh.run(&with_arguments(activate, &activation_arguments))?;
         // The daemons restart even if `prepare` fails, because verwalter needs a renderer of its own version.
         let prepared = self.prepare("");
         let restarted = self
@@ -363,11 +355,9 @@ impl SetupServer {
     /// Creates a file with `text`, unless the file exists.
     pub fn create_file(&self, path: &str, text: &str, mode: u32) -> Result<(), String> {
         let digest = Sha256::digest(text).to_hex();
-        // The digest detects input that a lost connection has cut short.
-        let script = format!(
-            r#"file={path}; mkdir -p "${{file%/*}}"; read -r digest; umask 077; cat > $file.new
-            echo "$digest  $file.new" | sha256sum -c > /dev/null; chmod {mode:o} $file.new; sync $file.new
-            [ -e $file ] || ln $file.new $file; rm $file.new"#
+        let script = with_arguments(
+            include_str!("scripts/create-file.sh"),
+            &[path, &format!("{mode:o}")],
         );
         self.ssh
             .run_with_input(&script, &format!("{digest}\n{text}"))

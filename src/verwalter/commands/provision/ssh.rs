@@ -24,6 +24,12 @@ pub fn quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', "'\\''"))
 }
 
+/// Returns a script that runs `script` with `arguments` as its positional parameters.
+pub fn with_arguments(script: &str, arguments: &[&str]) -> String {
+    let arguments = Vec::from_iter(arguments.iter().map(|argument| quote(argument)));
+    format!("set -- {}\n{script}", arguments.join(" "))
+}
+
 /// Returns whether `ssh` would treat `text` as a plain destination.
 pub fn is_destination(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-@:[]/".contains(c);

@@ -9,12 +9,7 @@ use common::cli::output::print_line;
 
 use super::server::SetupServer;
 
-/// The agent sends its requests with curl. Without apt-get, the test alert reports that curl is missing.
-const INSTALL_CURL: &str = "if ! command -v curl && command -v apt-get; then
-    export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-    apt-get update || :
-    apt-get install -y --no-install-recommends -oDPkg::Lock::Timeout=300 curl ca-certificates
-fi";
+const INSTALL_CURL: &str = include_str!("scripts/install-curl.sh");
 
 fn webhook_path() -> String {
     format!("/etc/cantal/{WEBHOOK_FILE_NAME}")
@@ -52,7 +47,7 @@ pub fn replace_and_test(server: &SetupServer, url: &str) -> Result<(), String> {
     let path = webhook_path();
     let staged = format!("{path}.next");
     // `create_file` keeps an existing file, so the URL is written under another name first.
-    server.ssh.run(&format!("{INSTALL_CURL}; rm -f {staged}"))?;
+    server.ssh.run(&format!("{INSTALL_CURL}\nrm -f {staged}"))?;
     server.create_file(&staged, &format!("{url}\n"), 0o600)?;
     server
         .ssh
