@@ -160,9 +160,10 @@ fn is_identifier(text: &str, allow_single_word: bool) -> bool {
     let is_system_path = ["/proc", "/sys", "/dev", "CARGO_"]
         .iter()
         .any(|prefix| text.starts_with(prefix));
-    let is_asset = [".js", ".css", ".lua", ".graphql"]
-        .iter()
-        .any(|suffix| text.ends_with(suffix));
+    let is_asset = text.starts_with("../")
+        || [".js", ".css", ".lua", ".graphql", ".sh"]
+            .iter()
+            .any(|suffix| text.ends_with(suffix));
     let is_format_string = text.contains('{') && !text.starts_with("/v1/");
     if is_system_path || is_asset || is_format_string || !text.contains(char::is_alphabetic) {
         return false;
