@@ -168,7 +168,7 @@ fn request_costs_three_syscalls_on_each_side() {
         .arg(std::env::current_exe().unwrap())
         .args([
             "--exact",
-            "integration::http_crowd::hundred_requests_workload",
+            "http_crowd::hundred_requests_workload",
             "--ignored",
             "--test-threads=1",
         ])

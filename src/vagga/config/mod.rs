@@ -99,8 +99,7 @@ impl ProjectConfig {
     }
 }
 
-/// Loads a project without variables from the command line.
-#[cfg(test)]
+/// Loads a project without variables from the command line, for tests.
 pub fn load_project(
     cwd: &std::path::Path,
     env: &dyn Fn(&str) -> Option<String>,

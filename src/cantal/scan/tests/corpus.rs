@@ -3,7 +3,7 @@
 //! The corpus is not in the repository. It is expected in `$SHARED_DIR/corpus/proc`, by default
 //! `../shared/corpus/proc`, together with a table of the expected values. Without it, the tests are skipped.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use common::metrics::values::MetricValue;
 use sys::proc::{find_field as line, parse_numbers, size_field_bytes, ProcPidStatFields};

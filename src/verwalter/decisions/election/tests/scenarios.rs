@@ -116,7 +116,7 @@ fn replay(text: &str) -> String {
 
 #[test]
 fn scenarios_match_recorded_output() {
-    let dir = sys::testing::repository_root().join("src/verwalter/election/scenarios");
+    let dir = sys::testing::repository_root().join("src/verwalter/decisions/election/scenarios");
     let update = std::env::var_os("UPDATE_SCENARIOS").is_some();
     let mut count = 0;
     for entry in std::fs::read_dir(dir).unwrap() {
