@@ -15,6 +15,7 @@ use super::flags::VerwalterAppOption;
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{run, ssh};
+use crate::transport::openssh::SSH_FAILURE;
 
 /// An application, with the state of its nodes at the start of a command.
 pub struct DataClient {
@@ -83,7 +84,7 @@ impl DataClient {
     /// Runs `command` on `node`, which prints the progress and the result.
     pub fn run(&self, node: &String, command: DataCommand) -> CommandResult {
         match run::wait_for_ssh(self.ssh(node, command)?.stdin(Stdio::null())) {
-            Err(failure) if failure.exit_code() == ssh::SSH_FAILURE => Err(CommandFailure::new(format!(
+            Err(failure) if failure.exit_code() == SSH_FAILURE => Err(CommandFailure::new(format!(
                 "the connection to {node} failed or was lost"
             ))
             .with_next_step(format!(

@@ -16,6 +16,7 @@ use verwalter_model::ssh::requests::{ApplicationLogCursor, ApplicationLogMessage
 
 use super::ssh;
 use super::target::ApplicationTarget;
+use crate::transport::openssh::SSH_FAILURE;
 use crate::transport::openssh::{failure_reason, is_key_refusal};
 
 /// Time for which new lines are collected from all nodes before they are sorted and printed.
@@ -274,8 +275,7 @@ impl NodeLogStream {
         }
         let reason = failure_reason(&stderr);
         if self.failures == 0 {
-            let hint =
-                (code == Some(ssh::SSH_FAILURE)).then(|| format!("; {}", ssh::failure_hint(&self.host)));
+            let hint = (code == Some(SSH_FAILURE)).then(|| format!("; {}", ssh::failure_hint(&self.host)));
             common::report!(
                 "cannot read the log of {}: {reason}{}",
                 self.node,

@@ -12,6 +12,7 @@ use verwalter_node::host::programs::exit_code;
 
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{ssh, tables};
+use crate::transport::openssh::SSH_FAILURE;
 
 /// Runs `command` with this process's standard streams, and returns its exit code.
 pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> CommandResult {
@@ -97,7 +98,7 @@ fn run_on_node(
     // A terminal would corrupt binary data, and could not pass on the end of the input.
     let has_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     match wait_for_ssh(&mut ssh::command(target, node, host, action, has_terminal)?) {
-        Err(failure) if failure.exit_code() == ssh::SSH_FAILURE => {
+        Err(failure) if failure.exit_code() == SSH_FAILURE => {
             let code = failure.exit_code();
             let cause = format!(
                 "ssh exited with code {code}. Unless the program itself exited with that code, the \

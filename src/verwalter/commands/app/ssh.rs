@@ -7,9 +7,6 @@ use verwalter_model::ssh::requests::{ApplicationSshAction, ApplicationSshRequest
 use super::target::ApplicationTarget;
 use crate::transport::openssh::{terminal_flag, SshCredentials};
 
-/// The exit code of `ssh` for its own errors.
-pub const SSH_FAILURE: i32 = 255;
-
 /// `host` is the address of `node`, which is used only without an SSH destination.
 pub fn command(
     target: &ApplicationTarget,

@@ -21,6 +21,7 @@ use verwalter_node::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
 
 use self::backup_storage::BACKUP_PROGRAMS;
 use super::host_firewall;
+use serde_derive::{Deserialize, Serialize};
 
 pub const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
 const EXIT_WOULD_CHANGE: i32 = 10;
@@ -51,12 +52,21 @@ const UNITS: [(&str, &str); 4] = [
 pub enum NodePreparationOption {
     DryRun,
     Backups,
+    Json,
+}
+
+/// The output of `verwalter prepare --json`, which `verwalter setup` reads.
+#[derive(Default, Serialize, Deserialize)]
+pub struct PreparationReport {
+    pub changes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 pub const TOOL: CliProgramSpec<NodePreparationOption> = CliProgramSpec {
     flags: &[
         CliOption::new(NodePreparationOption::DryRun, &["--dry-run"], "Print what would change without changing anything"),
         CliOption::new(NodePreparationOption::Backups, &["--backups"], "Also install the packages and the SFTP user for backups (the default once backups are enabled)"),
+        CliOption::new(NodePreparationOption::Json, &["--json"], "Print a JSON object with the lists `changes` and `warnings`"),
     ],
     manual: ManPageContent {
         section: 8,
@@ -80,28 +90,26 @@ pub const TOOL: CliProgramSpec<NodePreparationOption> = CliProgramSpec {
 
 pub fn main() -> i32 {
     run_command(&TOOL, |parsed| {
-        let mut node = NodePreparation::new(parsed.has(NodePreparationOption::DryRun))?;
+        let mut node = NodePreparation::new(
+            parsed.has(NodePreparationOption::DryRun),
+            parsed.has(NodePreparationOption::Json),
+        )?;
         let has_backups = parsed.has(NodePreparationOption::Backups) || BackupSettings::are_installed();
-        // All reasons to refuse are checked before the first change.
-        let has_user = has_app_user()?;
-        node.install_packages(has_backups)?;
-        node.install_units()?;
-        if !has_user {
-            // sshd rejects the default password field `!` as a locked account. `*` also matches no password.
-            let options = "--system --no-create-home --home-dir / --shell /bin/sh --password * app";
-            node.change("create the user app", || run("useradd", options.split(' ')))?;
+        let result = node.run_steps(has_backups);
+        // A repeated run skips the finished steps, so their warnings must also appear after a failure.
+        if !node.is_json || result.is_err() {
+            for warning in &node.report.warnings {
+                print_stderr(&format!("Warning: {warning}\n"));
+            }
         }
-        node.configure_sudo()?;
-        node.configure_sshd()?;
-        if has_backups {
-            node.prepare_backup_storage()?;
-        }
-        node.configure_firewall()?;
-        node.enable_services()?;
-        if !node.has_changes {
+        result?;
+        let has_changes = !node.report.changes.is_empty();
+        if node.is_json {
+            print_line(&serde_json::json!(node.report).to_string());
+        } else if !has_changes {
             print_line("nothing to change");
         }
-        if node.is_dry_run && node.has_changes {
+        if node.is_dry_run && has_changes {
             Err(CommandFailure::reported(EXIT_WOULD_CHANGE))
         } else {
             Ok(())
@@ -171,11 +179,12 @@ struct NodePreparation {
     /// The directory of the running executable.
     bin: String,
     is_dry_run: bool,
-    has_changes: bool,
+    is_json: bool,
+    report: PreparationReport,
 }
 
 impl NodePreparation {
-    fn new(is_dry_run: bool) -> Result<NodePreparation, String> {
+    fn new(is_dry_run: bool, is_json: bool) -> Result<NodePreparation, String> {
         if !nix::unistd::geteuid().is_root() {
             return Err("only root can prepare a node; run this command with sudo".into());
         }
@@ -193,8 +202,28 @@ impl NodePreparation {
         Ok(NodePreparation {
             bin,
             is_dry_run,
-            has_changes: false,
+            is_json,
+            report: PreparationReport::default(),
         })
+    }
+
+    fn run_steps(&mut self, has_backups: bool) -> Result<(), String> {
+        // All reasons to refuse are checked before the first change.
+        let has_user = has_app_user()?;
+        self.install_packages(has_backups)?;
+        self.install_units()?;
+        if !has_user {
+            // sshd rejects the default password field `!` as a locked account. `*` also matches no password.
+            let options = "--system --no-create-home --home-dir / --shell /bin/sh --password * app";
+            self.change("create the user app", || run("useradd", options.split(' ')))?;
+        }
+        self.configure_sudo()?;
+        self.configure_sshd()?;
+        if has_backups {
+            self.prepare_backup_storage()?;
+        }
+        self.configure_firewall()?;
+        self.enable_services()
     }
 
     fn change<T>(
@@ -202,13 +231,14 @@ impl NodePreparation {
         description: &str,
         apply: impl FnOnce() -> Result<T, String>,
     ) -> Result<(), String> {
-        self.has_changes = true;
-        if self.is_dry_run {
-            print_line(&format!("would {description}"));
-            return Ok(());
+        if !self.is_dry_run {
+            apply().map_err(|reason| format!("cannot {description}: {reason}"))?;
         }
-        apply().map_err(|reason| format!("cannot {description}: {reason}"))?;
-        print_line(&format!("done: {description}"));
+        if !self.is_json {
+            let prefix = if self.is_dry_run { "would" } else { "done:" };
+            print_line(&format!("{prefix} {description}"));
+        }
+        self.report.changes.push(description.into());
         Ok(())
     }
 
@@ -355,9 +385,10 @@ impl NodePreparation {
         if !lists.is_empty() {
             description += &format!(", which exempts the user {user} from {}", lists.join(" and "));
         }
+        let mut warnings = Vec::new();
         self.change(&description, || {
             write_file(path, &text, 0o644)?;
-            activate_sshd_rule(user, settings[0], consequence).map_err(|reason| {
+            warnings = activate_sshd_rule(user, settings[0], consequence).map_err(|reason| {
                 let restored = match &previous {
                     Some(text) => write_file(path, text, 0o644),
                     None => fs::remove_file(path).map_err(|e| {
@@ -370,8 +401,11 @@ impl NodePreparation {
                         .err()
                         .unwrap_or("the previous sshd configuration was restored".into())
                 )
-            })
-        })
+            })?;
+            Ok(())
+        })?;
+        self.report.warnings.append(&mut warnings);
+        Ok(())
     }
 
     fn configure_firewall(&mut self) -> Result<(), String> {
@@ -426,7 +460,8 @@ fn sshd_lists_without(user: &str) -> Vec<&'static str> {
 }
 
 /// Checks that sshd accepts its configuration and applies `setting` to `user`, and then reloads sshd.
-fn activate_sshd_rule(user: &str, setting: &str, consequence: &str) -> Result<(), String> {
+/// Returns a warning for each list that denies the user.
+fn activate_sshd_rule(user: &str, setting: &str, consequence: &str) -> Result<Vec<String>, String> {
     run("sshd", ["-t"])?;
     let settings = run(
         "sshd",
@@ -439,15 +474,16 @@ fn activate_sshd_rule(user: &str, setting: &str, consequence: &str) -> Result<()
                 .into(),
         );
     }
+    let mut warnings = Vec::new();
     for list in ["DenyUsers", "DenyGroups"] {
         if settings.contains(&format!("\n{} {user}\n", list.to_lowercase())) {
-            print_stderr(&format!(
-                "Warning: sshd's {list} lists {user}; remove that entry, or {consequence}\n"
+            warnings.push(format!(
+                "sshd's {list} lists {user}; remove that entry, or {consequence}"
             ));
         }
     }
     // The unit is called ssh on Debian and sshd on most other distributions.
     systemctl("try-reload-or-restart ssh")
-        .or_else(|reason| systemctl("try-reload-or-restart sshd").map_err(|_| reason))
-        .map(drop)
+        .or_else(|reason| systemctl("try-reload-or-restart sshd").map_err(|_| reason))?;
+    Ok(warnings)
 }

@@ -16,12 +16,18 @@ use super::ssh::{quote, with_arguments, SshConnection};
 use crate::ctl::setup::network::is_host_only;
 use crate::ctl::setup::ports::PortCheckResult;
 use crate::inventory::InventoryNode;
-use crate::on_node::prepare::REQUIRED_PROGRAMS;
+use crate::on_node::prepare::{PreparationReport, REQUIRED_PROGRAMS};
 
 /// The directory next to the installed programs that receives uploads. It is removed only after the daemons have
 /// restarted, so it also marks an interrupted upgrade.
 const STAGING_DIR: &str = ".verwalter-setup";
 const RESTART: &str = include_str!("../../../../packaging/restart-daemons");
+
+fn parse_preparation(output: &str) -> Result<PreparationReport, String> {
+    // A login script may print other lines first.
+    serde_json::from_str(output.lines().last().unwrap_or_default())
+        .map_err(|e| format!("invalid output of `verwalter prepare`: {e}; run that command on the server"))
+}
 
 fn check_version(version: &str) -> Result<(), String> {
     if version == VERSION {
@@ -274,10 +280,8 @@ impl SetupServer {
     pub fn planned_changes(&self, programs: &NodePrograms) -> Result<Vec<String>, String> {
         let programs = programs.for_server(self)?;
         if !self.needs_programs(programs) {
-            let script = format!("{}/verwalter prepare --dry-run || [ $? = 10 ]", self.bin());
-            let output = self.ssh.run(&script)?;
-            let changes = output.lines().filter_map(|line| line.strip_prefix("would "));
-            return Ok(changes.map(String::from).collect());
+            let script = format!("{}/verwalter prepare --json --dry-run || [ $? = 10 ]", self.bin());
+            return Ok(parse_preparation(&self.ssh.run(&script)?)?.changes);
         }
         let (version, bin) = (env!("CARGO_PKG_VERSION"), self.value("bin").unwrap_or_default());
         let mut changes = vec![match self.value("version") {
@@ -302,8 +306,8 @@ impl SetupServer {
     }
 
     pub fn prepare(&self, options: &str) -> Result<(), String> {
-        let output = self.verwalter(&format!("prepare {options}"), "")?;
-        for warning in output.lines().filter_map(|line| line.strip_prefix("Warning: ")) {
+        let output = self.verwalter(&format!("prepare --json {options}"), "")?;
+        for warning in parse_preparation(&output)?.warnings {
             print_stderr(&format!("Warning: {}: {warning}\n", self.name));
         }
         Ok(())

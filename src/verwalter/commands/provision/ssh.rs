@@ -7,11 +7,11 @@ use std::process::{Child, Command, Stdio};
 
 use sys::fs::LockedTempDir;
 
+use crate::transport::openssh::SSH_FAILURE;
+
 /// Runs the script `$1` as root, with the connection's addresses as its argument. The lock makes a repeated
 /// `setup` wait for a step that an interrupted one has left running.
 const AS_ROOT: &str = r#"as_root=; [ "$(id -u)" = 0 ] || as_root="sudo -n"; exec $as_root flock -o /run sh -ec "$1" sh "$SSH_CONNECTION""#;
-/// The exit code with which `ssh` reports its own failures.
-const SSH_FAILED: i32 = 255;
 
 /// A server's SSH connection, which all scripts share, so that the user authenticates only once.
 pub struct SshConnection {
@@ -124,7 +124,7 @@ impl SshConnection {
         let stderr = String::from_utf8_lossy(&output.stderr).replace("Fatal error: ", "");
         let reason = stderr.trim().lines().collect::<Vec<_>>().join("\n  ");
         Err(match output.status.code() {
-            Some(SSH_FAILED) => format!(
+            Some(SSH_FAILURE) => format!(
                 "the server is unreachable ({reason}); check that `ssh {}` works",
                 self.destination
             ),

@@ -15,7 +15,7 @@ use sys::poll;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayRequest};
 
 use super::destination::SshDestination;
-use super::openssh::{is_key_refusal, SshCredentials};
+use super::openssh::{LoginFailure, SshCredentials};
 use super::streams::SshProcess;
 
 /// Time after which the next destination is tried in addition to the earlier ones.
@@ -124,7 +124,7 @@ impl EntrySelector {
             match master.read_greeting() {
                 Ok(Some(greeting)) => return Ok((master, greeting)),
                 Ok(None) => attempts.push(master),
-                Err(reason) => errors.push(self.explain_failure(&master.destination, &reason)?),
+                Err(reason) => errors.push(self.explain_failure(&mut master, &reason)?),
             }
         }
         errors.extend(attempts.iter().map(|master| {
@@ -160,41 +160,43 @@ impl EntrySelector {
     }
 
     /// Adds the next step to `reason`. Returns `Err` for a wrong host key, which another node must not hide.
-    /// ssh has one exit code for all failures, so only its messages distinguish them.
-    fn explain_failure(&self, destination: &SshDestination, reason: &str) -> Result<String, String> {
-        if reason.contains("Host key verification failed") {
-            let hint = match &self.credentials.known_hosts {
-                Some(path) => format!("run `verwalter setup` for it and update {}", path.display()),
-                None => "remove its old key with `ssh-keygen -R`".into(),
-            };
-            let details = reason
-                .find("Offending")
-                .and_then(|at| reason.get(at..))
-                .unwrap_or(reason);
-            return Err(format!(
+    fn explain_failure(&self, master: &mut SshMaster, reason: &str) -> Result<String, String> {
+        let destination = &master.destination;
+        let hint = match LoginFailure::classify(master.process.exit_code(), reason) {
+            LoginFailure::UnknownHostKey => {
+                let hint = match &self.credentials.known_hosts {
+                    Some(path) => format!("run `verwalter setup` for it and update {}", path.display()),
+                    None => "remove its old key with `ssh-keygen -R`".into(),
+                };
+                let details = reason
+                    .find("Offending")
+                    .and_then(|at| reason.get(at..))
+                    .unwrap_or(reason);
+                return Err(format!(
                 "{destination}: the host key of the node or its jump host is unknown or has changed, so the \
                  connection may be intercepted. If the server is new or was reinstalled, {hint}. If somebody has done that \
                  already, update your checkout\n  ssh: {details}"
             ));
-        }
-        if reason.contains("this account has no shell") {
-            return Ok(format!("{destination}: SSH destinations need verwalter 0.13; upgrade the node with `verwalter setup`"));
-        }
-        // The errors of the relay already have a hint.
-        if reason.contains("; ") {
-            return Ok(format!("{destination}: {reason}"));
-        }
-        let hint = if is_key_refusal(reason) {
-            format!(
+            }
+            LoginFailure::NoRelay => {
+                return Ok(format!(
+                    "{destination}: SSH destinations need verwalter 0.13; upgrade the node with \
+                     `verwalter setup`"
+                ))
+            }
+            // The errors of the relay already have a hint.
+            LoginFailure::RelayFailed => return Ok(format!("{destination}: {reason}")),
+            LoginFailure::KeyRefused => {
+                format!(
                 "the key {} is unknown there or has expired, or the node's accept.yaml is invalid; an owner can \
                  add a key with `verwalter keys add`",
                 self.credentials.key_file.display()
             )
-        } else {
-            format!(
+            }
+            LoginFailure::Unreachable => format!(
                 "check that the node is up and that ssh reaches {}",
                 destination.host
-            )
+            ),
         };
         Ok(format!("{destination}: {reason}; {hint}"))
     }

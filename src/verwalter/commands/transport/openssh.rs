@@ -10,6 +10,9 @@ use serde_derive::{Deserialize, Serialize};
 /// depend on the aliases and ports through which a client reaches them.
 const HOST_KEY_ALIAS: &str = "verwalter-node";
 
+/// The exit code with which `ssh` reports its own failures.
+pub const SSH_FAILURE: i32 = 255;
+
 /// The settings that override the user's ssh configuration. Ports, jump hosts and known hosts still apply.
 const SSH_OPTIONS: &[&str] = &[
     "User=app",
@@ -110,6 +113,33 @@ pub fn spawn_error(error: io::Error) -> String {
     format!("cannot run ssh: {error}; install the package openssh-client")
 }
 
+/// The reason why a login has ended without the relay's greeting.
+#[derive(Debug, PartialEq, Eq)]
+pub enum LoginFailure {
+    UnknownHostKey,
+    KeyRefused,
+    Unreachable,
+    /// The node is older than 0.13.
+    NoRelay,
+    /// The login has succeeded, and the node has printed an error.
+    RelayFailed,
+}
+
+impl LoginFailure {
+    /// `exit_code` is that of ssh, if it has exited. ssh has one exit code for all its own failures, so only
+    /// its messages distinguish them.
+    pub fn classify(exit_code: Option<i32>, stderr: &str) -> LoginFailure {
+        match exit_code {
+            _ if stderr.contains("Host key verification failed") => LoginFailure::UnknownHostKey,
+            _ if is_key_refusal(stderr) => LoginFailure::KeyRefused,
+            None | Some(SSH_FAILURE) => LoginFailure::Unreachable,
+            // Those released versions send nothing else that identifies them, and their text cannot change.
+            Some(_) if stderr.contains("this account has no shell") => LoginFailure::NoRelay,
+            Some(_) => LoginFailure::RelayFailed,
+        }
+    }
+}
+
 /// Returns whether `reason` shows that a node, and not a jump host, has refused the client's key.
 pub fn is_key_refusal(reason: &str) -> bool {
     reason.contains("app@") && reason.contains("Permission denied")
@@ -124,5 +154,32 @@ pub fn failure_reason(stderr: &[u8]) -> String {
     match Vec::from_iter(lines).join(" ").trim_end_matches('.') {
         "" => "the connection was lost".into(),
         reason => reason.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_exit_code_separates_errors_of_ssh_from_those_of_the_node() {
+        for (exit_code, stderr, expected) in [
+            (
+                Some(255),
+                "Host key verification failed",
+                LoginFailure::UnknownHostKey,
+            ),
+            (None, "Host key verification failed", LoginFailure::UnknownHostKey),
+            (
+                Some(255),
+                "app@alpha: Permission denied",
+                LoginFailure::KeyRefused,
+            ),
+            (Some(255), "proxy is closed; goodbye", LoginFailure::Unreachable),
+            (Some(1), "this account has no shell", LoginFailure::NoRelay),
+            (Some(1), "cannot read accept.yaml", LoginFailure::RelayFailed),
+        ] {
+            assert_eq!(LoginFailure::classify(exit_code, stderr), expected, "{stderr}");
+        }
     }
 }

@@ -6,11 +6,15 @@ use std::net::TcpListener;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command};
+use std::time::{Duration, Instant};
 
 use sys::{poll, process};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
 use super::openssh::{failure_reason, spawn_error};
+
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An `ssh` process as a non-blocking stream, whose errors have the message that ssh or the relay printed.
 #[derive(Debug)]
@@ -38,6 +42,15 @@ impl SshProcess {
 
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
+    }
+
+    /// Returns the exit code. ssh closes its output shortly before it exits, so this waits briefly.
+    pub fn exit_code(&mut self) -> Option<i32> {
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while self.is_running() && Instant::now() < deadline {
+            std::thread::sleep(EXIT_POLL_INTERVAL);
+        }
+        self.child.try_wait().ok()??.code()
     }
 
     fn with_reason(&mut self, result: io::Result<usize>) -> io::Result<usize> {

@@ -40,7 +40,7 @@ pub fn pipe(service: TcpStream, check_key: impl Fn() -> Result<(), String>) -> C
         })
     };
     start().map_err(|e| format!("cannot relay the connection: {e}"))?;
-    while has_finished.recv_timeout(KEY_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout.into())
+    while has_finished.recv_timeout(KEY_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout)
         && !poll::has_hung_up(io::stdout().as_fd())
     {
         check_key()?;
