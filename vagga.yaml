@@ -8,19 +8,19 @@ containers:
   rust:
     setup:
     - !Debian trixie
-    - !Install [cargo, rustc, rust-clippy, rustfmt, gcc, libc6-dev, pkg-config, make, git]
+    # The package rustc is older than the minimum version in Cargo.toml.
+    - !Install [cargo-web, rustc-web, rust-web-clippy, rustfmt-web, gcc, libc6-dev, pkg-config, make, git]
     - !Env { CARGO_HOME: /usr/local/cargo }
     - !EnsureDir /usr/local/cargo
-    - !EnsureDir /tmp/crates/src
-    - !Text { /tmp/crates/src/lib.rs: "" }
-    - !Copy { source: /work/Cargo.lock, path: /tmp/crates/Cargo.lock }
-    - !Copy { source: /work/Cargo.toml, path: /tmp/crates/Cargo.toml }
+    # Only the manifests are copied, so that an edit of the source does not rebuild the container.
+    - !Copy { source: /work, path: /tmp/crates, rules: [/Cargo.lock, /Cargo.toml, "/src/**/Cargo.toml"] }
     - !Sh |
         cd /tmp/crates
         mkdir -p src/bin
-        for bin in $(sed -n '/^\[\[bin\]\]/,/^$/s/^name = "\(.*\)"/\1/p; s/^default-run = "\(.*\)"/\1/p' Cargo.toml); do
+        for bin in $(sed -n '/^\[\[bin\]\]/,/^$/s/^name = "\(.*\)"/\1/p' Cargo.toml); do
           : > "src/bin/$bin.rs"
         done
+        : > src/lib.rs
         cargo fetch --locked
     environ:
       CARGO_HOME: /usr/local/cargo
@@ -45,6 +45,6 @@ commands:
     run: exec cargo test --locked "$@"
 
   doc: !Command
-    description: Make the documentation of the library
+    description: Make the documentation of the crates
     container: rust
     run: make doc
