@@ -14,13 +14,12 @@ BEGIN {
 
 function has(tag) { return index(tags, "," tag ",") > 0 }
 
-function is_selected(name,    tier, is_system) {
+function is_selected(name,    tier) {
     if (ENVIRON["only"] != "" && !index(name, ENVIRON["only"])) return 0
     tier = ENVIRON["tier"]
     if (tier == "long") return has("long") || has("seeded")
     if (has("long") && !ENVIRON["long"]) return 0
-    is_system = has("system") || has("network")
-    return tier == "" || (tier == "system") == is_system
+    return tier == "" || (tier == "quick") == has("quick")
 }
 
 # Returns the reason why the test cannot run in the mode, or "" if it can.

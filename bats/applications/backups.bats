@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Backups, restores, moves and recoveries on three servers, with real restic, rsync, sshd and cgroups.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 load data
 

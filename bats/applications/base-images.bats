@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # A release reuses the base images of its containers.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 
 setup_file() { shop_create alpha; }

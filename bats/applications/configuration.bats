@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Changes of the cluster directory: plans, outdated checkouts and edited sandboxes.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 
 setup_file() { shop_create alpha; }

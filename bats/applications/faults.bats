@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # Injects faults into three servers under load, and checks one rule: either requests succeed again within 10 seconds, or the status
 # names the cause within 30 seconds and an alert follows. After each fault, the cluster must recover without an operator.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 load console
 load data

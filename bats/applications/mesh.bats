@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The WireGuard mesh of a new cluster. Each test has its own servers.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load mesh
 load faults
 

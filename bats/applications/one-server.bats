@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The main path on a single server: setup, new, _deploy and the daily commands.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 
 setup_file() { CA=pebble shop_create alpha; }
@@ -8,6 +8,7 @@ teardown_file() { cluster_destroy; }
 setup() { shop_reset; }
 teardown() { shop_report; }
 
+# bats test_tags=quick
 @test "setup, new and _deploy give HTTPS with an ACME certificate on one server, without WireGuard" {
     serves one
     [ "$(rows migrations)" = one ]
@@ -35,6 +36,7 @@ teardown() { shop_report; }
     [ "$(shop _releases --json)" = "$releases" ]
 }
 
+# bats test_tags=quick
 @test "a command reaches the database and returns its exit code, and _logs shows the services" {
     run -0 --separate-stderr shop query migrations
     [ "${lines[0]}" = one ]
@@ -69,6 +71,7 @@ PY
     setup_changes_nothing
 }
 
+# bats test_tags=quick
 @test "a failed migration stops its release, the next release works, and _rollback restores the first" {
     database=$(instances db)
     echo 'echo "no such column"; exit 3' >>migrate.sh

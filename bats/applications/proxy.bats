@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The proxy on one server: the settings of a domain, retries, health checks and certificates.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 
 setup_file() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The commands that take service names, and the checks that protect the running release.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 
 setup_file() {

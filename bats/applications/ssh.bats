@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # SSH destinations, named logins and the audit history. The workstation reaches only a jump host, and that host reaches only the SSH
 # port of alpha and beta.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 
 setup_file() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The main path and the promises of the README on three servers. Tests that measure time need an idle host, and have the tag `long`.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load shop
 load console
 

@@ -6,7 +6,7 @@ setup() { setup_cantal; }
 teardown() { end_cantal; }
 
 # Root sees more of others.
-# bats test_tags=refused
+# bats test_tags=refused,quick
 @test "the machine and its processes are shown as JSON" {
     agent 1 --interval 200
     eventually holds 1 /status.json 'a["series"] > 100 and a["processes"] > 1 and a["boot_time"] > 10**9'
@@ -35,6 +35,7 @@ assert port["listeners"][0]["state"] == "LISTEN" and port["clients"], port
 PY
 }
 
+# bats test_tags=quick
 @test "the page is there, and the table of the API" {
     agent 1
     get 1 / -D head | grep -q '<script type="module" src="./machine.js">'
@@ -43,6 +44,7 @@ PY
     get 1 /api | grep -q 'POST&nbsp;/add_host'
 }
 
+# bats test_tags=quick
 @test "Prometheus gets the numbers under the names that it knows" {
     agent 1 --interval 200
     eventually holds 1 /status.json 'a["series"] > 100'
@@ -70,6 +72,7 @@ PY
     [[ $stderr == *"$(at 1): Address already in use"*'--host and --port'* ]]
 }
 
+# bats test_tags=quick
 @test "it ends with 0 when it is asked to" {
     agent 1
     kill -TERM "${AGENTS[0]}"

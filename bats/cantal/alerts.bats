@@ -11,6 +11,7 @@ teardown() {
 # alerts EXIT: what a checker gets.
 alerts() { run "-$1" cantal alerts --agent "$(at 1)"; }
 
+# bats test_tags=quick
 @test "an alert begins and ends, is told to checkers, and runs a command" {
     mkdir config
     cat > config/alerts.yaml <<'Y'
@@ -113,6 +114,7 @@ shows() { cantal alerts --agent "$(at "$1")" "${@:3}" | grep -F "$2"; }
     run -1 grep s3cret 1.log
 }
 
+# bats test_tags=quick
 @test "a test alert succeeds only if the webhook accepts it, and the URL stays secret" {
     mkdir config bin
     echo 'built-in: false' > config/alerts.yaml

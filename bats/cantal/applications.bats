@@ -32,7 +32,7 @@ PY
 mine() { holds 1 /all_metrics.json "[m['value'] for m in a['metrics'] if m['key'].get('pid') == '$1' and m['key'].get('group') == 'web'$2]"; }
 
 # Root sees more of others.
-# bats test_tags=refused
+# bats test_tags=refused,quick
 @test "the metric files of a program are read" {
     files "$PWD/app"
     program "$PWD/app"
@@ -185,7 +185,7 @@ PY
     [ "$(log_lines 1)" = 1 ]
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "programs in containers have their files there" {
     mkdir inside here
     files "$PWD/good"

@@ -51,7 +51,6 @@ while values and values[-1] is None: values.pop()
 sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
 }
 
-# bats test_tags=system
 @test "a carbon server gets the machine, its groups and programs, and later what it missed" {
     HOST=$(uname -n | tr . _)
     mkdir config
@@ -69,7 +68,6 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     within 30 stored machine.cpu.user 8
 }
 
-# bats test_tags=system
 @test "a carbon server gets pickles, also one that is configured while the agent runs" {
     HOST=$(uname -n | tr . _)
     mkdir config
@@ -88,7 +86,7 @@ sys.exit(None in values or len(values) < int(sys.argv[1]))' "$2"
     within 30 stored machine.memory.MemTotal 6
 }
 
-# bats test_tags=root,system
+# bats test_tags=root
 @test "every address of a name is tried, and only the chosen names are sent" {
     HOST=$(uname -n | tr . _)
     mkdir config

@@ -270,17 +270,14 @@ PY
     counted
 }
 
-# bats test_tags=system
 @test "workers of gunicorn count for themselves" {
     served gunicorn --bind "$NET.1:8000" --workers 3 app
 }
 
-# bats test_tags=system
 @test "workers of gunicorn that are forked with the application count for themselves" {
     served gunicorn --bind "$NET.1:8000" --workers 3 --preload app
 }
 
-# bats test_tags=system
 @test "after a reload of gunicorn the new workers count, and the old ones no longer" {
     served gunicorn --bind "$NET.1:8000" --workers 3 app
     # An old worker that has served no request yet could otherwise serve one after the reload.
@@ -293,7 +290,6 @@ PY
     counted
 }
 
-# bats test_tags=system
 @test "a new instance of gunicorn counts beside the old one" {
     served gunicorn --bind "$NET.1:8000" --workers 2 app
     start_server gunicorn --bind "$NET.2:8000" --workers 2 app
@@ -303,7 +299,6 @@ PY
     counted
 }
 
-# bats test_tags=system
 @test "workers of Celery count for themselves" {
     command -v celery > /dev/null || skip "no celery here"
     mkdir queue
@@ -329,7 +324,6 @@ PY
     counted
 }
 
-# bats test_tags=system
 @test "a program that writes a title with a = over its environment is found" {
     /usr/bin/python3 -c 'import setproctitle' || skip "no setproctitle here"
     cat > app.py <<'PY'
@@ -351,7 +345,6 @@ PY
     counted
 }
 
-# bats test_tags=system
 @test "workers of uWSGI count for themselves" {
     served uwsgi_python3 --http-socket "$NET.1:8000" --master --die-on-term --processes 3 --wsgi-file app.py
 }

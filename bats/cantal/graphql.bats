@@ -1,5 +1,5 @@
 # GraphQL: what clients of cantal 0.6 ask, and what explorers and generators of code do.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load cantal.bash
 
 setup() {

@@ -1,5 +1,5 @@
 # The pages in a real browser, as somebody sees them who looks what the machine does.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 load cantal.bash
 
 setup() {

@@ -8,6 +8,7 @@ teardown() { end_cantal; }
 join() { get "$1" /add_host.json -d "{\"addr\": \"$(at "$2")\"}"; }
 sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['is_alive']) == '$2'.split()"; }
 
+# bats test_tags=quick
 @test "three agents know each other after each was told of one" {
     for n in 1 2 3; do agent "$n" --cluster-name shop; done
     join 2 1
@@ -48,6 +49,7 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     [ "$(log_lines 1)" = 3 ]
 }
 
+# bats test_tags=quick
 @test "with a cluster key only those that have it are heard" {
     (umask 077; echo 'correct horse battery' > key; echo 'another horse battery' > other)
     agent 1 --cluster-name shop --cluster-key key
@@ -71,6 +73,7 @@ sees() { holds "$1" /all_peers.json "sorted(p['name'] for p in a['peers'] if p['
     holds 1 /all_peers.json 'a["pending"] == []'
 }
 
+# bats test_tags=quick
 @test "any machine answers for all" {
     for n in 1 2 3; do agent "$n" --cluster-name shop --join "$(at 1)" --interval 200; done
     eventually sees 3 'n1 n2'

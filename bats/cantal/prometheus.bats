@@ -1,5 +1,5 @@
 # What a real Prometheus sees of a machine: the same as with its own node_exporter.
-# bats file_tags=root,system
+# bats file_tags=root
 
 compare() {
     for program in prometheus prometheus-node-exporter; do command -v $program > /dev/null || skip "$program is not installed"; done

@@ -1,5 +1,5 @@
 # The program `cantal`.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load cantal.bash
 
 setup() { setup_cantal; }

@@ -35,6 +35,7 @@ runs() {
 }
 others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
 
+# bats test_tags=quick
 @test "machines that boot elect one leader, which starts the site everywhere" {
     boot
     took 30 leader alpha beta gamma
@@ -43,6 +44,7 @@ others() { printf '%s\n' alpha beta gamma | grep -vx "$1"; }
     took 10 agree alpha beta gamma
 }
 
+# bats test_tags=quick
 @test "others take over what a dead machine did, and it follows them when it is back" {
     boot
     dead=$(proxy alpha beta gamma)

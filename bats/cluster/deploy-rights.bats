@@ -217,7 +217,6 @@ alike() {
     run ! says alpha 'Role shop'
 }
 
-# bats test_tags=system
 @test "a configuration that changes only a sandbox repairs a failed role at once" {
     empty alpha
     carriers_start alpha
@@ -234,7 +233,6 @@ alike() {
     [ -e "$CLUSTER/alpha/srv/repaired" ]
 }
 
-# bats test_tags=system
 @test "an edit of accept.yaml applies to the next release that arrives from another node" {
     empty alpha beta
     carriers_start alpha beta
@@ -253,7 +251,6 @@ alike() {
     took 20 alike beta
 }
 
-# bats test_tags=system
 @test "join copies an edit of accept.yaml that the daemon has not noticed yet" {
     servers_empty "$VAGGA_SOURCE" alpha beta
     servers_boot alpha beta
@@ -271,7 +268,6 @@ alike() {
     cmp "$CLUSTER"/{alpha,beta}/etc/verwalter/accept.yaml
 }
 
-# bats test_tags=system
 @test "a deploy key may pass --set version, and an image for an emulated CPU is accepted" {
     empty alpha
     # Ordinary files stand in for binfmt_misc, because a real registration would affect the host.

@@ -1,5 +1,5 @@
 # A machine is emptied while clients ask for the site. Three machines with lithos, cantal and verwalter.
-# bats file_tags=root,young
+# bats file_tags=root,young,quick
 bats_require_minimum_version 1.5.0
 load machines.bash
 load servers.bash

@@ -1,5 +1,5 @@
 # Runs the guides to a cluster with a custom scheduler, in order, on nodes made of namespaces.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 bats_require_minimum_version 1.5.0
 load ../alpine.bash
 load machines.bash

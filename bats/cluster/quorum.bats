@@ -1,5 +1,5 @@
 # An action is acknowledged once a majority has saved it, and a slow disk causes no election.
-# bats file_tags=root,young,system
+# bats file_tags=root,young
 bats_require_minimum_version 1.5.0
 load machines.bash
 load deploy.bash

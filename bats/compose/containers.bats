@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Compares what a service sees in its container, in the same way as differential.bats.
-# bats file_tags=only:root,system
+# bats file_tags=only:root
 bats_require_minimum_version 1.5.0
 load compare
 

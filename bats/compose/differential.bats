@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # Runs the same projects and steps under Docker Compose, under `vagga up` and through `_deploy`. Only Docker's daemon, the server and
 # the test network need root.
-# bats file_tags=only:root,system
+# bats file_tags=only:root
 load compare
 
 @test "a web application with databases behaves as under Docker Compose" {

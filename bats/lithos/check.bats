@@ -46,6 +46,7 @@ alone() {
     [ "$status" -eq 1 ] && [[ "$stderr" == *"$1"* ]] || { echo "$2: $status: $stderr"; false; }
 }
 
+# bats test_tags=quick
 @test "a sound configuration says nothing" {
     passes
     [ "$(bin/lithos_check --version)" ]
@@ -69,6 +70,7 @@ alone() {
     fails lithos_knot
 }
 
+# bats test_tags=quick
 @test "container files alone" {
     echo 'executable: /bin/x' > c.yaml
     passes --check-container c.yaml
@@ -278,6 +280,7 @@ alone() {
 # has LINE…: the output has these whole lines.
 has() { for line; do grep -qxF -- "$line" <<<"$output" || { echo "missing: $line"; echo "$output"; return 1; }; done; }
 
+# bats test_tags=quick
 @test "--explain prints what a container would be, and starts nothing" {
     sandbox 'max-memory: 64Mi
 seccomp: off'

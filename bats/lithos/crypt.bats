@@ -26,6 +26,7 @@ refused() {
     [ "$(wc -c < out)" -eq 10 ]
 }
 
+# bats test_tags=quick
 @test "what is encrypted comes back; only the payload differs" {
     one=$(lithos_crypt encrypt -k key.pub -n web.1 -d 'a: b')
     two=$(lithos_crypt encrypt --key-file key.pub --namespace=web.1 --data 'a: b')

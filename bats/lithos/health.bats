@@ -81,6 +81,7 @@ PY
     [ -e "$L/host/data/ended" ]
 }
 
+# bats test_tags=quick
 @test "after a failed liveness check, a server behind a wrapper script exits before the next one starts" {
     echo 'trap "sleep 0.3; echo saved; exit" TERM; echo started; while :; do sleep 0.1; done' > "$IMAGE/config/server.sh"
     shell web 'sh /config/server.sh; true' 'kill-timeout: 20' 'restart-process-only: true' \
@@ -93,6 +94,7 @@ PY
 
 is_ready() { grep -q "\"ready\":$2" "$L/run/knots/app/$1.0.exit"; }
 
+# bats test_tags=quick
 @test "HTTP checks follow the response status, and a program outside the container cannot pass them" {
     shell web 'exec httpd -f -p 127.0.0.1:17311 -h /data' 'volumes: {/data: !Persistent /data}' 'restart-timeout: 60' \
         'ready: {http: "17311/up"}' 'health: {http: ":17311/up", interval: 1, failures: 1}'

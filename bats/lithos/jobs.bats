@@ -1,5 +1,5 @@
 # Jobs (`kind: Job`) and the `revision` key of the processes file.
-# bats file_tags=root,young
+# bats file_tags=root,young,quick
 load lithos.bash
 load world.bash
 

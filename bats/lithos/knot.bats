@@ -5,6 +5,7 @@ load lithos.bash
 
 setup() { setup_lithos; }
 
+# bats test_tags=quick
 @test "environment is what the files say and nothing of the host" {
     script env 'secret-environ: {}' <<< 'env | grep -v "^\(PWD\|SHLVL\|PATH\)="; echo "pid $$"'
     HOSTVAR=leak TERM=xterm run inside env
@@ -30,6 +31,7 @@ YAML
     [ "$output" = "2 /config/v.yaml [one @{x}]" ]
 }
 
+# bats test_tags=quick
 @test "mounts: read-only root, dev and sys, own proc, pts, volumes" {
     mkdir "$L/host/ro"
     echo text > "$L/host/ro/f"
@@ -58,6 +60,7 @@ SH
     lacks "$output" "$L"
 }
 
+# bats test_tags=quick
 @test "ids inside and outside; nothing of the starter's groups" {
     script ids 'user-id: 1' <<< 'id -u; id -g; id -G; grep ^Cap /proc/self/status; echo ready; sleep 30'
     setpriv --groups 4,27 -- "$(command -v lithos_knot)" --name app/cmd.ids.1 --master "$L/master.yaml" \
@@ -72,6 +75,7 @@ SH
     [ "$(grep -c 0000000000000000 "$L/out")" -eq 5 ]
 }
 
+# bats test_tags=quick
 @test "persistent volumes: made once with mapped owner and mode" {
     mkdir "$L/host/db"
     sandbox <<< "writable-paths: {/db: $L/host/db}"

@@ -251,7 +251,7 @@ tree() { inside cat /run/lithos/master.pid; }
     if command -v mandoc >/dev/null; then mandoc -T lint -W error root/usr/share/man/man[18]/lithos*; fi
 }
 
-# bats test_tags=root,young,system
+# bats test_tags=root,young
 @test "lintian has no errors or warnings for the package" {
     command -v lintian >/dev/null || skip 'no lintian'
     package

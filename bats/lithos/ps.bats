@@ -1,5 +1,5 @@
 # lithos_ps lists running containers. Renamed shells stand in for lithos_tree and lithos_knot.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 bats_require_minimum_version 1.5.0
 load ../wait.bash
 

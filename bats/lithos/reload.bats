@@ -25,7 +25,7 @@ setup() {
     [ "$(knots)" = "$before" ]
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "instances come and go, the first stays" {
     start_tree
     eventually running 2
@@ -39,7 +39,7 @@ setup() {
     [ "$(knot_of app/web.0)" = "$first" ]
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "another image replaces all containers without waiting; an edited container file does not" {
     sleeper web 'restart-timeout: 3600'
     start_tree
@@ -56,7 +56,7 @@ setup() {
     eventually replaced
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "whatever is broken stays as it was, only what is removed is stopped" {
     start_tree
     eventually running 2
@@ -110,7 +110,7 @@ setup() {
     eventually another
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "another copy of the binary takes over, with children and sockets" {
     echo 'allow-tcp-ports: [17101]' | sandbox
     sleeper web 'tcp-ports: {17101: {fd: 5}}'
@@ -143,7 +143,7 @@ setup() {
     [ "$(knots)" = "$before" ]
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "a rolling upgrade starts before it stops" {
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 2, max-surge: 1}' | processes
     start_tree --log-level info

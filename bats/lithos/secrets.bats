@@ -21,7 +21,7 @@ refused() {
     lacks "$output" the_secret
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "under the tree: the value is in the environment of the process and nowhere else" {
     keyed myapp
     sleeper web "secret-environ: {PASSWORD: \"$SECRET\"}" 'environ: {PASSWORD: overridden}'

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # lithos logs, lithos restart and lithos exec, and the key `after`.
-# bats file_tags=root,young
+# bats file_tags=root,young,quick
 load lithos.bash
 load world.bash
 load groups.bash

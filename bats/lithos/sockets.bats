@@ -49,7 +49,7 @@ service_of() { local k; k=$(knot_of "$1"); tr -d ' ' < "/proc/$k/task/$k/childre
     connects ::1
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "nobody is refused during reloads and an upgrade" {
     sleeper web 'tcp-ports: {17014: {fd: 5}}'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # lithos, cantal and verwalter run their programs as subcommands.
-# bats file_tags=root,young
+# bats file_tags=root,young,quick
 load lithos.bash
 load world.bash
 

@@ -1,5 +1,5 @@
 # lithos_switch: check, replace, reload.
-# bats file_tags=young
+# bats file_tags=young,quick
 bats_require_minimum_version 1.5.0
 load ../wait.bash
 

@@ -7,7 +7,7 @@ setup() {
     setup_lithos
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "instances run as children with the command line of the contract, each process has a number of its own inside" {
     sleeper web
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 2}' | processes
@@ -71,7 +71,7 @@ setup() {
     eventually grep -q '\[ERROR\] Container "app/job.0" .* killed by signal SIGKILL\[9\]' "$L/log/master.log"
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "the knot itself killed: the container is restarted" {
     sleeper web 'restart-timeout: 0'
     echo 'web: {image: img.v1, config: /config/web.yaml}' | processes
@@ -84,7 +84,7 @@ setup() {
     eventually running 1
 }
 
-# bats test_tags=root
+# bats test_tags=root,quick
 @test "TERM stops the containers, removes what they left, and exits with 0; a reload does not cancel it" {
     shell web "trap '' TERM; sleep 1000" 'kill-timeout: 60'
     echo 'web: {image: img.v1, config: /config/web.yaml, instances: 2}' | processes

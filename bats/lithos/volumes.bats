@@ -1,5 +1,5 @@
 # Volumes that belong to one container, nested mounts, and `scratch-dir`.
-# bats file_tags=root,young
+# bats file_tags=root,young,quick
 load lithos.bash
 load world.bash
 

@@ -4,6 +4,7 @@
 load project
 load application
 
+# bats test_tags=quick
 @test "--on passes day-two commands to verwalter app" {
     shop
     passes() { vagga --on shop "${@:2}" && contains "$(recorded arguments)$" "app|$1$"; }
@@ -41,6 +42,7 @@ load application
     contains "$output" 'install verwalter'
 }
 
+# bats test_tags=quick
 @test "_deploy releases a group with its prerequisites, jobs and commands" {
     shop
     cat >> shop.deploy.yaml <<'YAML'
@@ -268,6 +270,7 @@ SCRIPT
     done
 }
 
+# bats test_tags=quick
 @test "an imported Compose project keeps its image's user, variables and mounted files" {
     write_project < /dev/null
     rm vagga.yaml

@@ -3,6 +3,7 @@
 # bats file_tags=ranges
 load project
 
+# bats test_tags=quick
 @test "a container of one file" {
     write_project <<'YAML'
 containers:
@@ -27,6 +28,7 @@ YAML
     grep -q Finish ".vagga/.roots/hello.$short/timings.log"
 }
 
+# bats test_tags=quick
 @test "a second build prints nothing, --force builds again" {
     write_project <<'YAML'
 containers:
@@ -44,6 +46,7 @@ YAML
     [ -z "$(ls -d .vagga/.roots/.tmp.hello*.old 2>/dev/null)" ]
 }
 
+# bats test_tags=quick
 @test "a failing step is named, with its command, its exit code and where the partial root is" {
     write_project <<'YAML'
 containers:
@@ -183,6 +186,7 @@ YAML
     lacks "$stderr" 'directory "/m" is inside'
 }
 
+# bats test_tags=quick
 @test "cache directories are kept between builds and empty in the image" {
     write_project <<'YAML'
 containers:
@@ -325,6 +329,7 @@ YAML
     grep -qx 1 <<<"$output"
 }
 
+# bats test_tags=quick
 @test "going back to an older configuration builds nothing" {
     write_project <<'YAML'
 containers:
@@ -340,6 +345,7 @@ YAML
     [ "$(cat .vagga/hello/etc/hello)" = one ]
 }
 
+# bats test_tags=quick
 @test "auto-clean keeps only the newest version" {
     write_project <<'YAML'
 containers:
@@ -427,7 +433,7 @@ YAML
 }
 
 # With one id owners are only claimed.
-# bats test_tags=single,refused
+# bats test_tags=single,refused,quick
 @test "containers from containers" {
     write_project <<'YAML'
 containers:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The Compose file, .env and the allowed shell variables are read at each run.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 setup() {

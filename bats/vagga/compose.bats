@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # For those who come from Docker: images that keep how they start, Dockerfiles, compose files and Procfiles.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 # An image with a user and a program of its own, as images of registries are: in ./img, with the tag `one`.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Project look-up and the configuration language: what is found, what is accepted, what an error says.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 # Runs bare vagga and expects exit status 126 with PART on stderr.

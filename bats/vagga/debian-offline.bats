@@ -46,7 +46,7 @@ teardown() {
 }
 
 # With one id owners are only claimed.
-# bats test_tags=single,refused
+# bats test_tags=single,refused,quick
 @test "a signed repository becomes a configured system" {
     debian_project </dev/null
     repository fix
@@ -255,7 +255,7 @@ teardown() {
 }
 
 # apt wants to be another user.
-# bats test_tags=single
+# bats test_tags=single,quick
 @test "packages, build dependencies and sources by apt" {
     debian_project <<'YAML'
     - !BuildDeps [bc=1.0, tool]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The semantics of Dockerfile instructions, build secrets and image metadata.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 teardown() {

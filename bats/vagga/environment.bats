@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The environment of commands: layers, propagation, environ-file.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 editor_project() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # HTTP readiness checks and liveness checks of services.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 @test "ready: http waits for a successful status, not only for the port" {

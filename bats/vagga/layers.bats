@@ -31,7 +31,7 @@ build() {
 kept() { ls -d .vagga/.layers/*/ 2>/dev/null | wc -l; }
 
 # Older kernels: mounts are made in other ways.
-# bats test_tags=single,refused
+# bats test_tags=single,refused,quick
 @test "only the last step runs again when it is changed" {
     steps
     build
@@ -145,6 +145,7 @@ YAML
     lacks "$(cat build.log)" '[8/9]'
 }
 
+# bats test_tags=quick
 @test "a derived container begins on the layers of its base" {
     write_project <<'YAML'
 containers:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # What vagga lists and explains.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 @test "bare vagga lists on stderr and exits with 127" {

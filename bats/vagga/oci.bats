@@ -100,6 +100,7 @@ PY
     [ -z "$(find .vagga/.cache -name 'tmp.*')" ]
 }
 
+# bats test_tags=quick
 @test "a registry: tags, digests, platforms, blobs are kept" {
     write_project <<'YAML'
 containers: { x: { setup: [] } }
@@ -411,7 +412,7 @@ YAML
     [ -z "$(ls -d .tmp.* 2>/dev/null)" ]
 }
 
-# bats test_tags=root,system
+# bats test_tags=root
 @test "skopeo and podman read what we write; we read what they write; a real registry" {
     exported_project
     for program in skopeo podman docker-registry; do command -v $program >/dev/null || skip "$program is not installed"; done

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # `options` (docopt), several commands at once, prerequisites.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 @test "values, defaults, repeated flags, positionals" {

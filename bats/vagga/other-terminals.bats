@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # What is typed in a second terminal while a group runs in the first: _ps, _logs, _exec, _restart, _stop.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 # A group of three: a server in a network of its own, a program that counts its starts, one that ends.

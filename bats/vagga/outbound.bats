@@ -1,7 +1,7 @@
 #!/usr/bin/env bats
 # Outbound connections of services through slirp4netns and pasta. Root creates a network namespace that stands for the host, with
 # a web server and a name server. An ordinary user runs vagga in it.
-# bats file_tags=root,system
+# bats file_tags=root
 load project
 
 setup() {

@@ -4,7 +4,7 @@
 load project
 
 # Older kernels: the ends of processes are seen in other ways.
-# bats test_tags=refused
+# bats test_tags=refused,quick
 @test "a child starts when those it names are ready: tcp, file, command" {
     setup_project shop busybox
     run --separate-stderr timeout 20 vagga shop
@@ -16,6 +16,7 @@ load project
     ! pgrep -f 'sleep 424[2]' || false
 }
 
+# bats test_tags=quick
 @test "a job is done when it has ended: who waits for it starts then, and the group goes on" {
     setup_project shop busybox
     run --separate-stderr timeout 20 vagga ci
@@ -226,6 +227,7 @@ YAML
     contains "$output" 'finished'
 }
 
+# bats test_tags=quick
 @test "services as a prerequisite run behind the command and are stopped after it" {
     commands <<'YAML'
 services: !Supervise

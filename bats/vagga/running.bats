@@ -2,6 +2,7 @@
 # Running one command: arguments, exit codes, mounts, working directory, users.
 load project
 
+# bats test_tags=quick
 @test "arguments of list and string commands" {
     commands <<'YAML'
 list: !Command { container: bb, run: [echo, -n] }
@@ -22,6 +23,7 @@ YAML
     [ "$output" = "--help -x -- y" ]
 }
 
+# bats test_tags=quick
 @test "exit codes and signals of the program are passed through" {
     commands <<'YAML'
 code: !Command { container: bb, run: "exit 77" }
@@ -41,6 +43,7 @@ YAML
     [ "$status" -eq 7 ]
 }
 
+# bats test_tags=quick
 @test "working directory" {
     commands <<'YAML'
 here: !Command { container: bb, run: [pwd] }
@@ -60,6 +63,7 @@ YAML
     [ "$output" = /work/sub/dir ]
 }
 
+# bats test_tags=quick
 @test "the image is read-only, /tmp and /work are not" {
     commands <<'YAML'
 image: !Command { container: bb, run: "echo x > /x" }
@@ -104,7 +108,7 @@ YAML
     [ "$(cat out)" = a ]
 }
 
-# bats test_tags=ids
+# bats test_tags=ids,quick
 @test "users and groups" {
     commands <<'YAML'
 ids: !Command { container: bb, user-id: 1, group-id: 1, supplementary-gids: [3, 4], run: "id -u; id -g; id -G" }
@@ -203,6 +207,7 @@ YAML
     contains "$stderr" 'data'
 }
 
+# bats test_tags=quick
 @test "the second run builds nothing; build output never reaches stdout" {
     write_project <<'YAML'
 containers:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Groups of processes.
-# bats file_tags=ranges,refused
+# bats file_tags=ranges,refused,quick
 load project
 
 @test "wait-all-successful, --only, --exclude, names and tags" {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # An image directory and configurations for production.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 # The sandbox has the map of ids.

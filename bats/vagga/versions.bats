@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # The version hash: what changes it and what does not.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load project
 
 version() { vagga _version_hash --short "${1:-c}"; }

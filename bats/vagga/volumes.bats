@@ -2,6 +2,7 @@
 # Volumes of commands.
 load project
 
+# bats test_tags=quick
 @test "Tmpfs with modes, subdirectories and files" {
     write_project <<'YAML'
 containers:
@@ -20,6 +21,7 @@ YAML
     contains "$output" 'size=1048576k'
 }
 
+# bats test_tags=quick
 @test "snapshots are private to a run" {
     write_project <<'YAML'
 containers:
@@ -191,6 +193,7 @@ YAML
     contains "$stderr" 'size'
 }
 
+# bats test_tags=quick
 @test "cache directories" {
     write_project <<'YAML'
 containers:
@@ -283,6 +286,7 @@ YAML
     contains "$stderr" nosuch
 }
 
+# bats test_tags=quick
 @test "persistent volumes and their init commands" {
     write_project <<'YAML'
 containers:

@@ -1,5 +1,5 @@
 # What the daemon answers over HTTP, and what it makes of its disk.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 load verwalter.bash
 
 setup() {

@@ -1,5 +1,5 @@
 # verwalter applies a schedule on one node. The schedule is the file `schedule.json`.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 bats_require_minimum_version 1.5.0
 load ../wait.bash
 

@@ -1,5 +1,5 @@
 # The help, and the choice between two clusters on one workstation. The tests with servers are in bats/applications/workstation.bats.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 bats_require_minimum_version 1.5.0
 
 setup() {

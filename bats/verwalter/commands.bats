@@ -1,5 +1,5 @@
 # verwalter_render: commands that write and remove files, and the template languages.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 bats_require_minimum_version 1.5.0
 
 setup() {

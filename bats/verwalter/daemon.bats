@@ -33,7 +33,7 @@ says() { ask "$1" "$2.gron" | grep -qE "^json\.$3\$"; }
 post() { ask "$1" "$2" -H 'Content-Type: application/json' -d "$3"; }
 
 # Older kernels: the ends of processes are seen in other ways.
-# bats test_tags=refused
+# bats test_tags=refused,quick
 @test "one machine leads itself, and does what its scheduler says" {
     agent 1
     daemon 1
@@ -71,6 +71,7 @@ post() { ask "$1" "$2" -H 'Content-Type: application/json' -d "$3"; }
     within 30 says 1 status 'errors\.schedule = "nodes.n1 has rolls instead of roles.*'
 }
 
+# bats test_tags=quick
 @test "actions reach the scheduler, and one that breaks it is set aside" {
     agent 1
     script 'local answers = {}
@@ -231,6 +232,7 @@ versions() {
 
 lacks() { ! ask "$1" schedule.gron | grep -q "nodes\.$2\."; }
 
+# bats test_tags=quick
 @test "three machines agree, and two go on without their leader" {
     for n in 1 2 3; do agent "$n" --cluster-name test; done
     for n in 2 3; do get 1 /add_host.json -d "{\"addr\": \"$(at "$n")\"}"; done

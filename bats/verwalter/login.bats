@@ -16,7 +16,6 @@ teardown() { end_verwalter; }
     [[ $output == *'--require-login needs a cluster key'* ]]
 }
 
-# bats test_tags=system
 @test "the login page accepts a link, and the login also opens cantal's pages" {
     command -v chromium > /dev/null || skip 'there is no chromium'
     (umask 077; echo 'the first secret of all' > key)

@@ -1,5 +1,5 @@
 # The pages in a browser, on a real daemon: what an operator sees, and what a press of a button does.
-# bats file_tags=ranges,system
+# bats file_tags=ranges
 load verwalter.bash
 
 setup() {

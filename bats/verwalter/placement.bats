@@ -25,6 +25,7 @@ play() {
     bin/verwalter_simulate --quiet --config-dir conf story
 }
 
+# bats test_tags=quick
 @test "instances are spread over zones, then over machines" {
     play <<'S'
 machines a{1..4} zone=east | b1 b2 zone=west | c1 zone=north
@@ -38,6 +39,7 @@ expect shop/web@a3 = 1
 S
 }
 
+# bats test_tags=quick
 @test "instances go where there is room" {
     play <<'S'
 machines small{1..3} memory=1000 cpus=8 | large memory=4000 cpus=3

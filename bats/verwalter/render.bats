@@ -1,5 +1,5 @@
 # verwalter_render: the templates and commands of one role.
-# bats file_tags=ranges
+# bats file_tags=ranges,quick
 bats_require_minimum_version 1.5.0
 load ../wait.bash
 
