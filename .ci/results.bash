@@ -3,7 +3,8 @@
 # Results are lines in the file $TEST_RESULTS, with the tab-separated fields STATUS, SUITE, TEST and REASON. Runners nest: the
 # outermost one creates the file and prints the summary, and the others only append to the file.
 
-EXPECTED_SKIPS=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)/expected-skips
+CI_DIRECTORY=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+EXPECTED_SKIPS=$CI_DIRECTORY/expected-skips
 
 results_begin() {
     owns_results=
@@ -47,6 +48,52 @@ record_tap() {
             # Parallel jobs append to the same file, so each line must be a single write.
             fflush()
         }' >>"$TEST_RESULTS"
+}
+
+# results_enable_resume DIRECTORY: from now on, passed parts of the run are saved in DIRECTORY, and are not repeated on this commit.
+results_enable_resume() {
+    # Root runs other tests than an ordinary user.
+    if TEST_COMMIT=$(clean_commit); then
+        export TEST_COMMIT TEST_SAVED=$1/$TEST_COMMIT-$EUID
+        echo "Passed tests are not repeated on this commit. To repeat them, remove $TEST_SAVED."
+    else
+        echo "This run cannot be resumed, because the source is not a Git checkout or has uncommitted changes."
+    fi
+}
+
+# Prints the current commit. Fails if a file is modified or untracked.
+clean_commit() {
+    local changes
+    changes=$(git -C "$CI_DIRECTORY" --no-optional-locks status --porcelain --untracked-files=normal 2>/dev/null) &&
+        [ -z "$changes" ] && git -C "$CI_DIRECTORY" rev-parse HEAD
+}
+
+# A run takes hours, and the source can change during that time.
+can_resume() { [ -n "${TEST_SAVED:-}" ] && [ "$(clean_commit)" = "$TEST_COMMIT" ]; }
+
+# reuse_results NAME: adds the saved results to this run. Fails if there are none.
+reuse_results() {
+    local file=${TEST_SAVED:-}/${1//[\/ ]/.}
+    can_resume && [ -s "$file" ] && cat "$file" >>"$TEST_RESULTS" && echo "$1: passed in an earlier run"
+}
+
+# save_results NAME: saves the results on standard input, unless one of them is a failure or an undeclared skip.
+save_results() {
+    local file=${TEST_SAVED:-}/${1//[\/ ]/.}
+    can_resume || return 0
+    mkdir -p "$TEST_SAVED"
+    if awk -F '\t' 'NR == FNR { expected[$0] = 1; next }
+        $1 != "passed" && !($1 == "skipped" && ($2 ": " $4) in expected) { exit 1 }
+        { print }' "$EXPECTED_SKIPS" - >"$file.new"; then mv "$file.new" "$file"; else rm -f "$file.new"; fi
+}
+
+# resumable NAME COMMAND…: runs a command that records results, unless they are saved. No other stage may run at the same time.
+resumable() {
+    local earlier_results
+    can_resume || { "${@:2}"; return; }
+    reuse_results "$1" && return
+    earlier_results=$(wc -l <"$TEST_RESULTS")
+    "${@:2}" && save_results "$1" < <(tail -n "+$((earlier_results + 1))" "$TEST_RESULTS")
 }
 
 # Prints the skips grouped by suite and reason, then the failures, then the totals. Under CI, an undeclared skip is a failure.

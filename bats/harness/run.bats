@@ -1,0 +1,97 @@
+#!/usr/bin/env bats
+# Tests the runner itself, in a small repository whose tests append their names to $LOG.
+# bats file_tags=ranges,not:root,not:refused
+bats_require_minimum_version 1.5.0
+load ../wait
+
+setup() {
+    STATE=$BATS_TEST_TMPDIR LOG=$BATS_TEST_TMPDIR/log PROGRAMS=target/$(uname -m)-unknown-linux-gnu
+    unset VAGGA_BIN
+    mkdir -p "$STATE"/source/{.ci,bats/{fixtures,sample},"$PROGRAMS"/{debug,release}}
+    cd "$STATE/source" || return
+    cp "$VAGGA_SOURCE"/.ci/{results.bash,expected-skips} .ci/
+    cp "$VAGGA_BATS"/{run,lane,as,plan.awk} bats/
+    cp "$VAGGA_BATS/fixtures/scaled-timeout" bats/fixtures/
+    ln -s /bin/true bats/fixtures/busybox-root
+    touch "$PROGRAMS/release/vagga" "$STATE"/{a1,a2,b}
+    sample_tests a1 a2 >bats/sample/a.bats
+    sample_tests b >bats/sample/b.bats
+    cat >long <<SH
+. .ci/results.bash
+results_begin
+results_enable_resume "\$PWD/target/saved"
+stage() { echo stage >>"$LOG"; record "\${STAGE_STATUS:-passed}" sample stage; }
+resumable stage stage
+bats/run --offline --tier long "\$@" || exit
+results_end
+SH
+    echo /target >.gitignore
+    git init -q
+    commit
+}
+
+# sample_tests NAME…: each test runs the code in $STATE/NAME.
+sample_tests() {
+    local name
+    echo '# bats file_tags=ranges,long'
+    for name; do printf '@test "%s" {\n%s\n}\n' "$name" "echo $name >>$LOG; . $STATE/$name"; done
+}
+
+commit() { git add -A && git -c user.name=Ada -c user.email=ada@example.com commit -qm Change; }
+
+# runs NAMES [OPTION…]: a run executes exactly these tests.
+runs() {
+    : >"$LOG"
+    run bash long "${@:2}" 3>&-
+    diff <(echo "$1") <(sort "$LOG" | xargs)
+}
+
+@test "a resumed run repeats failures and undeclared skips, and counts the earlier results" {
+    echo false >"$STATE/a2"
+    STAGE_STATUS=failed runs 'a1 a2 b stage'
+    [ "${lines[-1]}" = '2 passed, 2 failed, 0 skipped' ]
+    echo 'skip "needs a program"' >"$STATE/a2"
+    runs 'a1 a2 stage'
+    : >"$STATE/a2"
+    runs 'a1 a2'
+    runs ''
+    [ "$status" -eq 0 ]
+    [ "${lines[-1]}" = '4 passed, 0 failed, 0 skipped' ]
+}
+
+@test "a resumed run repeats filtered and interrupted files" {
+    runs 'a1 stage' --only a1
+    echo 'sleep 600' >"$STATE/b"
+    setsid bash long 3>&- &
+    session=$!
+    within 60 pgrep -s "$session" -fx 'sleep 600'
+    kill -- "-$session"
+    within 60 not pgrep -s "$session" --runstates R,S,D
+    grep -x a2 "$LOG"
+    : >"$STATE/b"
+    runs b
+}
+
+@test "results belong to one commit, without uncommitted changes" {
+    touch untracked
+    runs 'a1 a2 b stage'
+    rm untracked
+    echo "touch $PWD/untracked" >"$STATE/b"
+    runs 'a1 a2 b stage'
+    rm untracked
+    : >"$STATE/b"
+    runs b
+    echo '# edited' >>long
+    runs 'a1 a2 b stage'
+    commit
+    runs 'a1 a2 b stage'
+}
+
+@test "the default programs are the newest ones" {
+    touch -d yesterday "$PROGRAMS/debug/lithos"
+    run -0 bats/run --list
+    [[ ${lines[0]} == *"$PROGRAMS/release" ]]
+    touch -d tomorrow "$PROGRAMS/debug/lithos"
+    run -0 bats/run --list
+    [[ ${lines[0]} == *"$PROGRAMS/debug" ]]
+}
