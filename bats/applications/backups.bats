@@ -70,7 +70,6 @@ set_backup() {
     has_one_database
 }
 
-# bats test_tags=long
 @test "a move under load loses no write, and keeps links, owners and writes that hide their time" {
     (cd "$volume" && echo old >hidden && touch -d @1000 hidden && echo x >'odd name' && ln 'odd name' linked && ln -s /etc/shadow link)
     # The target's rsync waits here, so that the file changes between the passes.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Off-site storage, and rebuilding a cluster from it. The server `storage` has only sshd, and rclone serves S3 on the workstation.
-# bats file_tags=root,young,long
+# bats file_tags=root,young
 load shop
 
 setup() {
@@ -58,6 +58,7 @@ newest_version() { find "$CLUSTER/alpha/lib/verwalter/carry/versions/$1" -type f
 
 listing() { find "$1" -printf '%p %T@\n' | sort; }
 
+# bats test_tags=long
 @test "S3: wrong credentials are refused or raise an alert, and the owner key alone rebuilds the cluster" {
     url=s3:http://$CLUSTER_NET.1:9000/bucket/production
     s3_start old-secret
@@ -135,8 +136,14 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     cp "$CLUSTER/storage-key.pub" "$CLUSTER/storage/root/.ssh/authorized_keys"
     url=sftp:root@$(machine_address storage):backups
     CREDENTIALS=$(<"$OWNER")
+    # On a busy host, restic 0.14 often exits before it has relayed the error of ssh. This ssh writes to restic's stderr directly.
+    install /dev/stdin "$CLUSTER/alpha/local/bin/ssh" <<'SH'
+#!/bin/sh
+exec /usr/bin/ssh "$@" 2>>"/proc/$PPID/fd/2"
+SH
     run -1 set_up --backup-to "$url"
     contains "$output" 'Permission denied'
+    rm "$CLUSTER/alpha/local/bin/ssh"
     CREDENTIALS=$(<"$CLUSTER/storage-key")
     mv "$CLUSTER"/home/.ssh/known_hosts{,.kept}
     run -1 set_up --backup-to "$url"

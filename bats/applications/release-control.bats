@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Plans, cancellations, time limits and the data stores in a rollback, on one server.
-# bats file_tags=root,young,long
+# bats file_tags=root,young
 load shop
 
 setup_file() { shop_create alpha; }
@@ -25,6 +25,7 @@ plan() {
         python3 -c 'import json, sys; print(", ".join("{action} {name}".format(**c) for c in json.load(sys.stdin)["changes"]))'
 }
 
+# bats test_tags=long
 @test "a deployment without changes returns at once, and --dry-run changes nothing" {
     release planned
     releases=$(shop _releases) start=${EPOCHREALTIME/./}
@@ -64,6 +65,7 @@ plan() {
     contains "$output" 'no release is in progress'
 }
 
+# bats test_tags=long
 @test "a time limit fails the release, and a hotfix skips the job only once" {
     echo 'timeout: {migrate: 3s}' >>shop.deploy.yaml
     start_hanging_release limited
@@ -79,6 +81,7 @@ plan() {
     has_rows 1 hotfix migrations
 }
 
+# bats test_tags=long
 @test "_rollback keeps the newer database until the user asks for the older one" {
     release old-database
     echo 2 >store/format
@@ -95,6 +98,7 @@ plan() {
     not prints 'stays on the image' shop _ps
 }
 
+# bats test_tags=long
 @test "a schedule accepts cron syntax and a time zone, and invalid settings name their line" {
     for setting in 'time-zone: Asia/Nowhere' 'timeout: {web: 1m}' 'timeout: {migrate: soon}' 'schedule: {report: "0 0 31 2 *"}'; do
         echo "$setting" >>shop.deploy.yaml
@@ -107,6 +111,7 @@ plan() {
     prints '^report .*-07-01.10:00' shop _ps
 }
 
+# bats test_tags=long
 @test "a release starts the web service once" {
     sed -i 's|run: \[httpd, -f, -v.*|run: [sh, -c, "echo booting $(cat www/version); exec httpd -f -p 8000 -h www"]|' vagga.yaml
     for version in first second; do
@@ -116,6 +121,7 @@ plan() {
     done
 }
 
+# bats test_tags=long
 @test "an automatic rollback sends a notification, and the history keeps its reason" {
     local receiver=$BATS_TEST_TMPDIR
     outside env -C "$receiver" sh -c 'echo $$ > pid; exec timeout 300 python3 "$@"' sh \

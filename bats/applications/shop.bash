@@ -30,6 +30,15 @@ cluster_set_up() {
     for node in "${nodes[@]}"; do server_use_whole_disk "$node"; done
 }
 
+# Installs the current programs on the workstation, which then upgrades the servers.
+cluster_upgrade() {
+    local program
+    for program in "$CLUSTER"/bin/*; do
+        cp --remove-destination "$(command -v "${program##*/}" || command -v verwalter)" "$program"
+    done
+    (cd "$PROJECT" && cluster_set_up)
+}
+
 # Repeats `verwalter setup`, and checks that it rewrites no file and restarts no daemon or container.
 setup_changes_nothing() {
     local before

@@ -22,14 +22,6 @@ teardown() {
     cluster_destroy
 }
 
-upgrade() {
-    local program
-    for program in "$CLUSTER"/bin/*; do
-        cp --remove-destination "$(command -v "${program##*/}" || command -v verwalter)" "$program"
-    done
-    (cd "$PROJECT" && cluster_set_up)
-}
-
 # entry_value SERVICE KEY: reads the processes file of lithos.
 entry_value() {
     tr -d '",' <"$CLUSTER/alpha/etc/lithos/processes/shop.yaml" |
@@ -69,7 +61,7 @@ has_state() { diff <(echo "$1") <(state); }
         contains "$before" "$line"
     done
 
-    upgrade
+    cluster_upgrade
     not prints '^0\.11\.0' on alpha verwalter --version
     within 60 leader
     holds_for 10 has_state "$before"
@@ -106,7 +98,7 @@ has_state() { diff <(echo "$1") <(state); }
     shop _deploy
     within 60 serves one
     before=$(https alpha 'https://shop.example.com/cgi-bin/state?first') processes=$(instances '[a-z]+')
-    upgrade
+    cluster_upgrade
     within 90 prints '^last backup: .* ago' shop _ps
     [ "$(instances '[a-z]+')" = "$processes" ]
     [ "$(https alpha 'https://shop.example.com/cgi-bin/state?second')" != "$before" ]

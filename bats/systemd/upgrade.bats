@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# The package of the previous release is upgraded under real systemd. Building that release takes too long for the tier `system`.
+# The package of release 0.10.0 is upgraded under real systemd. Building that release takes too long for the tier `system`.
 # bats file_tags=root,young,long
 load servers
 
