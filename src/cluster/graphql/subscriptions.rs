@@ -91,7 +91,7 @@ impl GraphqlSubscriptions {
     }
 
     /// Upgrades the connection to a WebSocket and registers the client. The caller must first check the
-    /// request with [`crate::http::protect`].
+    /// request with [`crate::http::protect()`].
     pub fn accept_client(&mut self, server: &mut HttpServer, id: HttpConnectionId, request: &HttpRequest) {
         let offered = request
             .headers

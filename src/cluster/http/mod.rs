@@ -26,7 +26,7 @@
 //! The program can add its own descriptors to the same poller, with tokens below 2⁵⁶. It must wait no longer
 //! than until the earliest deadline of any component. An `HttpClient` is driven in the same way as the
 //! server, with `send`, `process_events` and `next_result`. An `HttpRouteTable` defines the API of a tool and
-//! generates the page that documents it. [`protect`] rejects cross-site requests.
+//! generates the page that documents it. [`protect()`] rejects cross-site requests.
 //!
 //! | Modules | Contents |
 //! |---|---|

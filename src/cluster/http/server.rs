@@ -236,7 +236,7 @@ impl HttpServer {
     }
 
     /// Upgrades the connection to a WebSocket with the subprotocol `protocol`, such as `graphql-ws`. The
-    /// caller must first check the request with [`super::protect`].
+    /// caller must first check the request with [`super::protect()`].
     ///
     /// Returns `false` if the client has disconnected or the handshake is invalid. An invalid handshake gets
     /// a 400 response.

@@ -60,7 +60,7 @@ pub struct ImageFileExtraAttributes {
 }
 
 /// Builds the description of an image: its index (file list with checksums) and its attribute list (file
-/// metadata). Entries must be added in the order of [`sys::fs::walk`].
+/// metadata). Entries must be added in the order of [`sys::fs::walk()`].
 #[derive(Debug)]
 pub struct ImageMetadataWriter {
     index: ImageIndexWriter,

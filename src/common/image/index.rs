@@ -259,7 +259,7 @@ fn escape(name: &OsStr) -> String {
     out
 }
 
-/// Builds the text of an image index. Entries must be added in the order of [`sys::fs::walk`].
+/// Builds the text of an image index. Entries must be added in the order of [`sys::fs::walk()`].
 #[derive(Debug)]
 pub struct ImageIndexWriter {
     hash: IndexHashAlgorithm,

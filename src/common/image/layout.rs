@@ -379,7 +379,7 @@ pub fn block_digest(block: &[u8]) -> [u8; DIGEST_BYTES] {
     IndexHashAlgorithm::Blake2b.digest(block)
 }
 
-/// Compares the entry `last` with `path` in the order of [`sys::fs::walk`]. Within each directory,
+/// Compares the entry `last` with `path` in the order of [`sys::fs::walk()`]. Within each directory,
 /// non-directories come before subdirectories.
 fn compare_walk_order(last: &ImageLayoutFileNode, path: &Path, is_dir: bool) -> Ordering {
     let was_dir = last.kind == ImageFileKind::Dir;

@@ -226,7 +226,7 @@ impl InUseImageFinder<'_> {
         image_dir.auto_clean.insert(sandbox.auto_clean);
         image_dir.all_levels.insert(sandbox.image_dir_levels);
         image_dir.image_files |= sandbox.image_files;
-        let processes = self.master.processes_file(&file.name, &sandbox, self.path);
+        let processes = self.master.processes_file(&file.name, sandbox, self.path);
         match processes.try_exists() {
             Ok(false) => image_dir.missing.push(format!("{processes:?} does not exist")),
             _ => {

@@ -105,7 +105,7 @@ impl SelectedService {
     fn read_processes(&self, sandbox: &SandboxConfig) -> Result<ProcessesFileConfig, String> {
         let file = self
             .master
-            .processes_file(&self.sandbox, &sandbox, &self.master_path);
+            .processes_file(&self.sandbox, sandbox, &self.master_path);
         config::read(&file).map_err(|e| e.to_string())
     }
 }

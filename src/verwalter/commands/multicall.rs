@@ -7,8 +7,7 @@ use common::cli::subcommand::{requests_documentation, run_as, MulticallSubcomman
 use common::cli::{CliOption, CliProgramSpec, OptionValueKind};
 use verwalter_node::{daemon, render, scheduler};
 
-use crate::app;
-use crate::{ctl, help, plan, provision, simulate, workstation};
+use crate::{app, ctl, help, on_node, plan, provision, simulate, workstation};
 
 const NAME: &str = "verwalter";
 /// `verwalter domains` means `verwalter domains list`.
@@ -26,8 +25,8 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "new",
         about: "Create an application",
-        tool: || crate::workstation::new::TOOL.untyped(),
-        main: crate::workstation::new::main,
+        tool: || workstation::new::TOOL.untyped(),
+        main: workstation::new::main,
     },
     MulticallSubcommand {
         name: "alerts",
@@ -116,8 +115,8 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "prepare",
         about: "Prepare this node for applications, as setup does over SSH",
-        tool: || crate::on_node::prepare::TOOL.untyped(),
-        main: crate::on_node::prepare::main,
+        tool: || on_node::prepare::TOOL.untyped(),
+        main: on_node::prepare::main,
     },
     MulticallSubcommand {
         name: "nodes remove",
@@ -134,14 +133,14 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
     MulticallSubcommand {
         name: "mesh",
         about: "Test the WireGuard tunnels of this node",
-        tool: || crate::on_node::mesh_command::TOOL.untyped(),
-        main: crate::on_node::mesh_command::main,
+        tool: || on_node::mesh_command::TOOL.untyped(),
+        main: on_node::mesh_command::main,
     },
     MulticallSubcommand {
         name: "cluster-backup",
         about: "Save the configuration, keys and releases off-site now",
-        tool: || crate::on_node::cluster_backup::TOOL.untyped(),
-        main: crate::on_node::cluster_backup::main,
+        tool: || on_node::cluster_backup::TOOL.untyped(),
+        main: on_node::cluster_backup::main,
     },
     MulticallSubcommand {
         name: "plan",

@@ -1,38 +1,26 @@
 //! The `verwalter_render` command, which applies one role from its template directory or a built-in template.
 
 use std::collections::BTreeMap;
-use std::env;
 use std::fs::File;
-use std::io;
 use std::path::Path;
-use std::thread;
-use std::time::Duration;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use std::{env, io, thread};
 
 use common::cli::output::print_stderr;
 use common::cli::ParsedArgs;
-use sys::fs::try_lock_file;
-use sys::fs::FileLock;
-use sys::fs::LockedTempDir;
+use sys::fs::{try_lock_file, FileLock, LockedTempDir};
 use verwalter_model::failure::{run_command, CommandFailure};
 use verwalter_node::builtin_templates;
 use verwalter_node::builtin_templates::BuiltinTemplate;
 use verwalter_node::deployment_logs::external::ExternalLogDirs;
 use verwalter_node::deployment_logs::marker::DeploymentLogMarker;
-use verwalter_node::deployment_logs::DeploymentLogStream;
-use verwalter_node::deployment_logs::DeploymentLogWriter;
+use verwalter_node::deployment_logs::{DeploymentLogStream, DeploymentLogWriter};
 use verwalter_node::render::builtin_steps::BuiltinRenderSteps;
-use verwalter_node::render::exit;
-use verwalter_node::render::flags::VerwalterRenderFlag;
-use verwalter_node::render::flags::TOOL;
+use verwalter_node::render::flags::{VerwalterRenderFlag, TOOL};
 use verwalter_node::render::input::RoleRenderParams;
-use verwalter_node::render::prepare;
 use verwalter_node::render::process::RenderCommandRunner;
-use verwalter_node::render::render_error;
-use verwalter_node::render::report;
-use verwalter_node::render::run;
 use verwalter_node::render::run::RoleRenderSession;
-use verwalter_node::render::RoleRenderError;
+use verwalter_node::render::{exit, prepare, render_error, report, run, RoleRenderError};
 
 /// The maximum time to wait for another process to finish rendering the same role.
 const ROLE_LOCK_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,20 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use common::application::process::PROCESSES_VARIABLE;
-use common::secrets::openssh;
-use common::secrets::samples::OTHER_PRIVATE_KEY;
-use common::secrets::samples::PRIVATE_KEY;
-use common::secrets::samples::PUBLIC_KEY;
-use common::secrets::Ed25519PrivateKey;
-use serde_json::json;
-use serde_json::Value;
+use common::secrets::samples::{OTHER_PRIVATE_KEY, PRIVATE_KEY, PUBLIC_KEY};
+use common::secrets::{openssh, Ed25519PrivateKey};
+use serde_json::{json, Value};
 
-use crate::distribution::accept::DeployAcceptanceRules;
-use crate::distribution::accept::ACCEPT_FILE;
+use crate::distribution::accept::{DeployAcceptanceRules, ACCEPT_FILE};
 use crate::distribution::ipc::ImageDistributionSettings;
-use crate::distribution::manifest::image_name;
-use crate::distribution::manifest::ReleaseManifest;
-use crate::distribution::manifest::ReleaseManifestImageRef;
+use crate::distribution::manifest::{image_name, ReleaseManifest, ReleaseManifestImageRef};
 
 pub fn keys() -> Vec<Ed25519PrivateKey> {
     openssh::parse_private_keys(&[PRIVATE_KEY, OTHER_PRIVATE_KEY].concat()).unwrap()

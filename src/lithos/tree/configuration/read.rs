@@ -323,10 +323,7 @@ impl ConfigFilesReader<'_> {
             let log = output_log_name(sandbox.output_log, name, process);
             (self.master.stdio_log_dir.join(log), rule)
         };
-        let sandbox_log = (
-            self.master.sandbox_log_file(name, &sandbox),
-            LogRotationRule::NONE,
-        );
+        let sandbox_log = (self.master.sandbox_log_file(name, sandbox), LogRotationRule::NONE);
         let files = [sandbox_log]
             .into_iter()
             .chain(processes.keys().map(log))

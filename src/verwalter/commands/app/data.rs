@@ -15,7 +15,7 @@ use super::flags::VerwalterAppOption;
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{run, ssh};
-use crate::transport::openssh::SSH_FAILURE;
+use crate::transport::openssh::{spawn_error, SSH_FAILURE};
 
 /// An application, with the state of its nodes at the start of a command.
 pub struct DataClient {
@@ -113,7 +113,7 @@ impl DataClient {
             .stdin(Stdio::null())
             .stderr(Stdio::inherit())
             .output()
-            .map_err(crate::transport::openssh::spawn_error)?;
+            .map_err(spawn_error)?;
         let mut catalog: BackupCatalog =
             serde_json::from_slice(&output.stdout).map_err(|_| format!("{node} cannot list the backups"))?;
         let unreachable = self

@@ -16,8 +16,7 @@ use verwalter_model::ssh::requests::{ApplicationLogCursor, ApplicationLogMessage
 
 use super::ssh;
 use super::target::ApplicationTarget;
-use crate::transport::openssh::SSH_FAILURE;
-use crate::transport::openssh::{failure_reason, is_key_refusal};
+use crate::transport::openssh::{failure_reason, is_key_refusal, spawn_error, SSH_FAILURE};
 
 /// Time for which new lines are collected from all nodes before they are sorted and printed.
 const MERGE_INTERVAL: Duration = Duration::from_millis(250);
@@ -224,7 +223,7 @@ impl NodeLogStream {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        self.ssh = Some(command.spawn().map_err(crate::transport::openssh::spawn_error)?);
+        self.ssh = Some(command.spawn().map_err(spawn_error)?);
         self.buffer.clear();
         Ok(())
     }

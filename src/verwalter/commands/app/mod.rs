@@ -29,11 +29,12 @@ use verwalter_model::distribution::release_rules::DOWNGRADE_VARIABLE;
 use verwalter_model::failure::{print_text, run_command, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::ApplicationLogQuery;
 use verwalter_node::backups::worker;
+use verwalter_node::host::daemon_dirs::VerwalterDaemonDirs;
+use verwalter_node::ssh_access::enter;
 
 use self::target::ApplicationTarget;
 use crate::ctl::rollout_timeout;
-use crate::deploy::redeploy;
-use crate::deploy::DeployOptions;
+use crate::deploy::{redeploy, DeployOptions};
 use crate::inventory;
 use crate::transport::openssh::SshCredentials;
 use crate::transport::sharing;
@@ -43,16 +44,15 @@ const DEFAULT_TAIL_LINES: usize = 100;
 /// Runs `verwalter app` and returns its exit code.
 pub fn main() -> i32 {
     run_command(&TOOL, |parsed| match parsed.positional(0) {
-        "authorized-keys" => verwalter_node::ssh_access::enter::print_authorized_keys(),
-        "enter" => verwalter_node::ssh_access::enter::serve(parsed.positional(1)),
+        "authorized-keys" => enter::print_authorized_keys(),
+        "enter" => enter::serve(parsed.positional(1)),
         _ => run_on_workstation(&parsed),
     })
 }
 
 /// Runs the daemon's backup worker. A node with invalid rules still takes backups, with the default reserve.
 pub fn backup_worker_main() -> i32 {
-    let rules = verwalter_node::host::daemon_dirs::VerwalterDaemonDirs::of_this_node()
-        .and_then(|dirs| verwalter_node::ssh_access::enter::read_rules(&dirs));
+    let rules = VerwalterDaemonDirs::of_this_node().and_then(|dirs| enter::read_rules(&dirs));
     worker::main(rules.map_or(DiskSpaceReserve::Percent(10), |rules| rules.disk_reserve))
 }
 

@@ -12,7 +12,7 @@ use verwalter_node::host::programs::exit_code;
 
 use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{ssh, tables};
-use crate::transport::openssh::SSH_FAILURE;
+use crate::transport::openssh::{spawn_error, SSH_FAILURE};
 
 /// Runs `command` with this process's standard streams, and returns its exit code.
 pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> CommandResult {
@@ -112,7 +112,7 @@ fn run_on_node(
 
 /// Runs `ssh`, and closes its connection if this process receives a stop signal.
 pub fn wait_for_ssh(command: &mut Command) -> CommandResult {
-    let mut child = command.spawn().map_err(crate::transport::openssh::spawn_error)?;
+    let mut child = command.spawn().map_err(spawn_error)?;
     let failure = |e: io::Error| format!("cannot wait for ssh: {e}");
     let signals =
         SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM, libc::SIGHUP, libc::SIGCHLD]).map_err(failure)?;

@@ -27,7 +27,7 @@ pub fn command(
     Ok(ssh)
 }
 
-/// Returns the next step after `ssh` has exited with [`SSH_FAILURE`].
+/// Returns the next step after `ssh` itself has failed.
 pub fn failure_hint(host: &str) -> String {
     format!("check that ssh reaches {host}, and that `verwalter setup` has prepared that node")
 }

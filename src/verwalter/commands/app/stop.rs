@@ -8,8 +8,7 @@ use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
 
 use super::tables::{incoming_version, instances};
 use super::target::{ApplicationClusterView, ApplicationTarget};
-use crate::deploy::redeploy;
-use crate::deploy::{DeployOptions, EXIT_UNFINISHED};
+use crate::deploy::{redeploy, DeployOptions, EXIT_UNFINISHED};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which the command prints the reason for its wait.

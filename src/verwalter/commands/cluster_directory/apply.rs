@@ -7,8 +7,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::cli::output::print_line;
-use common::cli::output::print_stderr;
+use common::cli::output::{print_line, print_stderr};
 use common::config::YamlDocument;
 use common::lithos_config::application::SandboxApplicationConfig;
 use serde_json::Value;
@@ -21,9 +20,8 @@ use verwalter_model::distribution::sandbox_rules::{
 };
 use verwalter_node::host::files::{read_optional, write_file};
 
-use super::fetch_configuration;
 use super::plan::{ConfigurationPlan, DesiredConfiguration};
-use super::{clusters, yaml_edit};
+use super::{clusters, fetch_configuration, yaml_edit};
 use crate::deploy::checkout::{ConfigCheckout, ProtectedChanges};
 use crate::deploy::configuration::check_configuration;
 use crate::deploy::DeployOptions;

@@ -11,8 +11,7 @@ use common::cli::CliOption;
 use sys::fs::replace_symlink;
 use verwalter_model::distribution::manifest::is_application_name;
 
-use super::vagga_settings;
-use super::DEFAULT_DIRECTORY;
+use super::{vagga_settings, DEFAULT_DIRECTORY};
 use crate::inventory::{known_clusters, registry, ClusterInventory, InventoryNode};
 
 pub const fn option<K: Copy>(key: K) -> CliOption<K> {

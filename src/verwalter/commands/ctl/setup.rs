@@ -6,11 +6,10 @@ pub mod ports;
 mod services;
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use cluster::api_client::{error_message, get_request, DaemonApiClient};
 use cluster::read_access::REQUIRE_LOGIN_HEADER;
@@ -27,11 +26,9 @@ use verwalter_model::distribution::messages::ClusterJoinSettings;
 use verwalter_model::distribution::{accept, auth, DISTRIBUTION_PORT_OFFSET};
 use verwalter_model::facts::MAX_ZONE_BYTES;
 use verwalter_model::failure::{CommandFailure, CommandResult};
-use verwalter_model::remote::resolve_addresses;
-use verwalter_model::remote::{DEFAULT_PORT, REQUEST_TIMEOUT};
+use verwalter_model::remote::{resolve_addresses, DEFAULT_PORT, REQUEST_TIMEOUT};
 use verwalter_model::secrets_key;
-use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
-use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
+use verwalter_node::host::daemon_dirs::{ACCEPT_FILE, OPTIONS_FILE};
 use verwalter_node::mesh::daemon_options::{CANTAL_OPTIONS_FILE, CANTAL_PORT};
 use verwalter_node::mesh::{LocalMesh, DEFAULT_STORAGE_DIR};
 use verwalter_node::port_check::PortCheckHost;

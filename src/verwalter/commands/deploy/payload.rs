@@ -22,10 +22,9 @@ use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
 use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::listing;
-use verwalter_model::distribution::manifest::generate_version_name;
 use verwalter_model::distribution::manifest::{
-    image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
-    MANIFEST_FORMAT,
+    generate_version_name, image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest,
+    CONFIGURATION, MANIFEST_FORMAT,
 };
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::release_rules::{has_0_11_format, SKIP_BACKUP_VARIABLE};

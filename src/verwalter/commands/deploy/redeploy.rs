@@ -3,10 +3,10 @@
 
 use common::cli::output::print_line;
 use common::secrets::{openssh, Ed25519PrivateKey};
-use verwalter_decisions::releases::repeat::repeat;
-use verwalter_decisions::releases::repeat::RedeployAction;
-use verwalter_model::distribution::manifest::generate_version_name;
-use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
+use verwalter_decisions::releases::repeat::{repeat, RedeployAction};
+use verwalter_model::distribution::manifest::{
+    generate_version_name, ReleaseManifest, SignedReleaseManifest,
+};
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::failure::CommandResult;
 

@@ -1,4 +1,4 @@
-//! Finds the images that a new image replaces, and fetches their [file times](super::super::file_times).
+//! Finds the images that a new image replaces, and fetches their file times.
 
 use std::collections::BTreeMap;
 

@@ -23,6 +23,7 @@ use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_model::remote::DEFAULT_PORT;
 use verwalter_model::schedule::exclusion::EXCLUSION_FILE;
 use verwalter_node::host::daemon_dirs::ACCEPT_FILE;
+use verwalter_node::host::files::write_file;
 use verwalter_node::host::wireguard_key;
 use verwalter_node::mesh::daemon_options::CANTAL_PORT;
 use verwalter_node::mesh::links::{self, LinkState};
@@ -107,7 +108,7 @@ fn run(parsed: &ParsedArgs<MeshOption>) -> CommandResult {
         ["record-exclusion"] => {
             let time: u64 = serde_json::from_reader(std::io::stdin())
                 .map_err(|e| format!("invalid time on standard input: {e}"))?;
-            verwalter_node::host::files::write_file(&storage.join(EXCLUSION_FILE), &time.to_string(), 0o644)?;
+            write_file(&storage.join(EXCLUSION_FILE), &time.to_string(), 0o644)?;
         }
         ["close-ports"] => daemon_options::write(&mesh()?, true, storage)?,
         ["open-ports"] => daemon_options::write(&mesh()?, false, storage)?,

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use common::cli::output::print_line;
-use common::cli::output::print_stderr;
+use common::cli::output::{print_line, print_stderr};
 use common::cli::{CliOption, CliProgramSpec, ManPageContent};
+use serde_derive::{Deserialize, Serialize};
 use sys::time::MonotonicTime;
 use verwalter_model::failure::{run_command, CommandFailure};
 use verwalter_node::backups::settings::BackupSettings;
@@ -21,7 +21,6 @@ use verwalter_node::proxy::caddy::OPTIONS_DIR as CADDY_OPTIONS_DIR;
 
 use self::backup_storage::BACKUP_PROGRAMS;
 use super::host_firewall;
-use serde_derive::{Deserialize, Serialize};
 
 pub const REQUIRED_PROGRAMS: [PackagedProgram; 6] = [CADDY, IP, NFT, SSHD, SUDO, WG];
 const EXIT_WOULD_CHANGE: i32 = 10;

@@ -15,11 +15,10 @@ use verwalter_model::schedule::diff::{
     diff_schedules, format_changes, sanitize_for_terminal, ScheduledRoleChange,
 };
 use verwalter_model::schedule::roles;
-use verwalter_node::scheduler::runtime;
 use verwalter_node::scheduler::runtime::cache::RuntimeMetadataCache;
 use verwalter_node::scheduler::standalone::{self, StandaloneScheduler};
 use verwalter_node::scheduler::worker::unread::UNREAD_FIELD;
-use verwalter_node::scheduler::SchedulerResourceLimits;
+use verwalter_node::scheduler::{runtime, SchedulerResourceLimits};
 
 use self::flags::{VerwalterPlanFlag, EXIT_CHANGES, TOOL};
 

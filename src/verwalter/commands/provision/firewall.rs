@@ -8,8 +8,7 @@ use std::time::Duration;
 use cluster::subnet::is_public;
 use common::cli::output::print_stderr;
 use verwalter_model::distribution::DISTRIBUTION_PORT_OFFSET;
-use verwalter_model::remote::resolve_addresses;
-use verwalter_model::remote::DEFAULT_PORT;
+use verwalter_model::remote::{resolve_addresses, DEFAULT_PORT};
 use verwalter_node::port_check::{firewall_rules, BlockedPorts, NodePort, PortCheckHost};
 
 use super::server::SetupServer;

@@ -2,8 +2,7 @@
 //!
 //! The nodes stay in the member list and keep their keys, so they rejoin when they boot.
 
-use common::cli::output::print_line;
-use common::cli::output::print_stderr;
+use common::cli::output::{print_line, print_stderr};
 use common::cli::{CliOption, CliProgramSpec, PositionalArg, PositionalArgArity, ShellCompletionKind};
 use sys::time::UnixTime;
 use verwalter_model::failure::{run_command, CommandFailure};

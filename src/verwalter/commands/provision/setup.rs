@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 
 use cluster::subnet::{is_public, IpSubnet};
 use cluster::KEY_FILE;
-use common::cli::output::print_line;
-use common::cli::output::{print, print_stderr};
+use common::cli::output::{print, print_line, print_stderr};
 use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
@@ -32,8 +31,7 @@ use super::server::SetupServer;
 use super::ssh::{is_destination, quote};
 use super::wait::{wait_for_leader, wait_until};
 use super::{console_domain, firewall, webhook};
-use crate::cluster_directory::{clusters, vagga_settings};
-use crate::cluster_directory::{fetch_configuration, DEFAULT_DIRECTORY};
+use crate::cluster_directory::{clusters, fetch_configuration, vagga_settings, DEFAULT_DIRECTORY};
 use crate::inventory::{pinned_host_keys, ClusterInventory};
 use crate::prompt::confirm;
 use crate::transport::ClusterConnection;

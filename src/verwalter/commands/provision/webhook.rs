@@ -4,8 +4,7 @@
 //! stored in the cluster directory.
 
 use cluster::webhook::{parse_webhook_url, WEBHOOK_FILE_NAME};
-use common::cli::output::print;
-use common::cli::output::print_line;
+use common::cli::output::{print, print_line};
 
 use super::server::SetupServer;
 

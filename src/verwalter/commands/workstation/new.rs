@@ -5,8 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use common::application::process::is_process_name;
-use common::cli::output::print_line;
-use common::cli::output::print_stderr;
+use common::cli::output::{print_line, print_stderr};
 use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
@@ -25,8 +24,7 @@ use verwalter_node::host::files::read_optional;
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
 use crate::cluster_directory::sandbox::{ReservedHostIds, SandboxAllocation};
 use crate::cluster_directory::{clusters, key_files, vagga_settings};
-use crate::deploy::redeploy;
-use crate::deploy::DeployOptions;
+use crate::deploy::{redeploy, DeployOptions};
 use crate::inventory::ClusterInventory;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,20 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use common::application::process::ReleaseProcessKind;
-use common::application::process::ReleaseProcesses;
-use common::application::process::PROCESSES_VARIABLE;
+use common::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
-use verwalter_model::distribution::release_rules::decode_processes;
-use verwalter_model::distribution::release_rules::repeatable_variables;
-use verwalter_model::distribution::release_rules::stopped_services;
-use verwalter_model::distribution::release_rules::CANCEL_JOB_VARIABLE;
-use verwalter_model::distribution::release_rules::CANCEL_VARIABLE;
-use verwalter_model::distribution::release_rules::RESTART_VARIABLE;
-use verwalter_model::distribution::release_rules::ROLLBACK_VARIABLE;
-use verwalter_model::distribution::release_rules::STOPPED_VARIABLE;
+use verwalter_model::distribution::release_rules::{
+    decode_processes, repeatable_variables, stopped_services, CANCEL_JOB_VARIABLE, CANCEL_VARIABLE,
+    RESTART_VARIABLE, ROLLBACK_VARIABLE, STOPPED_VARIABLE,
+};
 
 /// An operation that repeats a stored release.
 #[derive(Clone, Copy)]

@@ -11,9 +11,9 @@ use verwalter_model::schedule::ClusterSchedule;
 
 use super::{
     ScheduleReplicationAction, ScheduleReplicationEvent, ScheduleReplicationStateMachine,
-    ScheduleReplicationStatus,
+    ScheduleReplicationStatus, ABSENCE_THRESHOLD, COLLECT_TIMEOUT, HEDGE_DELAY, REJOIN_GRACE_PERIOD,
+    REPORT_WAIT,
 };
-use super::{ABSENCE_THRESHOLD, COLLECT_TIMEOUT, HEDGE_DELAY, REJOIN_GRACE_PERIOD, REPORT_WAIT};
 use crate::election::{ElectionMessage, ElectionMessageBody, ElectionPacket, ElectionStatus};
 
 const START_TIME: MonotonicTime = MonotonicTime::from_millis(10_000);

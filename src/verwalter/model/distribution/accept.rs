@@ -5,10 +5,9 @@
 //! port.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
 
 use common::config::document::read_limited;
 use common::config::keys::{keys, HasConfigSchema};

@@ -8,8 +8,7 @@ use std::path::PathBuf;
 use serde_derive::{Deserialize, Serialize};
 
 use super::accept::DeployKeyGrants;
-use super::ipc::StatefulContainerConfigPaths;
-use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel};
+use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel, StatefulContainerConfigPaths};
 use super::manifest::ReleaseManifest;
 use super::revisions::{ConfigListings, ConfigRevisions};
 use super::sandbox::SandboxIdMaps;

@@ -2,11 +2,10 @@
 //! or user has changed since.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use sys::time::MonotonicTime;
 

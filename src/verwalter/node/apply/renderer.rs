@@ -9,10 +9,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use sys::handover;
-use sys::pidfd;
 use sys::process::{kill, kill_group, name_of_signal};
 use sys::time::MonotonicTime;
+use sys::{handover, pidfd};
 
 use super::queue::RoleRenderFailure;
 use super::ScheduleApplierSettings;

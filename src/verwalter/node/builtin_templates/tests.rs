@@ -9,10 +9,9 @@ use serde_json::{from_value, json, Value};
 use verwalter_model::instances::{InstancesByRole, ServiceInstanceStatus};
 
 use super::{application, BuiltinTemplate};
-use crate::network::interfaces;
-use crate::network::load_balancer;
 use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
+use crate::network::{interfaces, load_balancer};
 use crate::proxy::caddy::{self, CaddyfileOrigin};
 
 const HOSTILE_TEXTS: [&str; 10] = [

@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use sys::fs::remove_tree;
-use sys::fs::replace;
+use sys::fs::{remove_tree, replace};
 
 /// Atomically replaces the file at `path`, and creates its directory if necessary.
 pub fn write_file(path: &Path, text: &str, mode: u32) -> Result<(), String> {

@@ -11,8 +11,7 @@ use sys::connect;
 use verwalter_model::instances::ClusterProblemKind;
 
 use super::CheckFailure;
-use crate::mesh::links::has_response;
-use crate::mesh::links::PROBE_PORT;
+use crate::mesh::links::{has_response, PROBE_PORT};
 
 /// The port after a missed round. On a node with 0.11, ufw may drop the first probe before it is rejected.
 const FALLBACK_PORT: u16 = 80;

@@ -1,16 +1,14 @@
 //! The operations with which a built-in template changes the node.
 
 use std::collections::BTreeSet;
-use std::path::Path;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use sys::fs::replace;
 
 use crate::render::commands::PreparedRenderCommand;
-use crate::render::exit;
 use crate::render::run::RoleRenderSession;
-use crate::render::RoleRenderError;
+use crate::render::{exit, RoleRenderError};
 
 /// Performs and logs the changes of a built-in template. A dry run only logs them.
 pub struct BuiltinRenderSteps<'a, 'b> {

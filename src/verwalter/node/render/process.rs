@@ -3,14 +3,13 @@
 //! Each program runs in its own process group without standard input. The program is terminated on timeout,
 //! or when `verwalter_render` receives a termination signal.
 
-use std::env;
 use std::ffi::OsString;
 use std::fs::File;
-use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{env, io};
 
 use sys::poll::{wait, SignalReceiver};
 use sys::process::{self, ChildWaitOptions, ChildWaitStatus, ForkParentOrChild, NamespaceFlags};

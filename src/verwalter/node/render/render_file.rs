@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use common::config::problem::ConfigErrorStage;
-use common::config::schema::{flag, optional, required, strings, variant, with_default};
 use common::config::schema::{
-    ConfigKeyDefault, ConfigKeySchema, ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema,
-    YamlMappingKeyConstraint, YamlTagSchema,
+    flag, optional, required, strings, variant, with_default, ConfigKeyDefault, ConfigKeySchema,
+    ConfigPathConstraint, ConfigStructSchema, ConfigValueSchema, YamlMappingKeyConstraint, YamlTagSchema,
 };
 use common::config::{ConfigDiagnostic, ConfigDiagnosticList, YamlDocument};
 use regex::Regex;

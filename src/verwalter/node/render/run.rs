@@ -2,10 +2,9 @@
 //! step.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
+use std::{fs, io};
 
 use common::daemon::ONCE_VARIABLE;
 

@@ -1,16 +1,13 @@
 //! Connects the standard input and output of an SSH session to a TCP connection on this node.
 
 use std::fs::File;
-use std::io;
-use std::io::Read;
-use std::io::Write;
-use std::net::Shutdown;
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::mpsc;
 use std::sync::mpsc::RecvTimeoutError;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use sys::poll;
 use verwalter_model::failure::CommandResult;

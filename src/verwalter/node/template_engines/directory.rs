@@ -1,8 +1,7 @@
 //! Lists the files in a configuration directory, skipping hidden files and editor backups.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 /// Maximum nesting depth of subdirectories.
 const MAX_DEPTH: usize = 50;

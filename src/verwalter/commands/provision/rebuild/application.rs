@@ -7,8 +7,7 @@ use common::cli::output::print_line;
 use common::daemon::executable;
 use common::secrets::openssh;
 use verwalter_model::application::input::ApplicationSettings;
-use verwalter_model::distribution::manifest::generate_version_name;
-use verwalter_model::distribution::manifest::ReleaseManifest;
+use verwalter_model::distribution::manifest::{generate_version_name, ReleaseManifest};
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
 use verwalter_model::distribution::release_rules::{
     decode_processes, repeatable_variables, stopped_services,
@@ -17,8 +16,7 @@ use verwalter_model::distribution::release_rules::{
 use super::{is_finished, ClusterRebuild};
 use crate::cluster_directory::{fetch_json, fetch_preflight};
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
-use crate::deploy::redeploy;
-use crate::deploy::DeployOptions;
+use crate::deploy::{redeploy, DeployOptions};
 use crate::provision::ssh::quote;
 use crate::provision::wait::wait_until;
 

@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use common::cli::output::print_line;
-use common::cli::output::print_stderr;
+use common::cli::output::{print_line, print_stderr};
 use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::sandboxes;
 use common::secrets::openssh;

@@ -8,8 +8,7 @@ mod configuration;
 
 use std::path::Path;
 
-use common::cli::output::print_line;
-use common::cli::output::print_stderr;
+use common::cli::output::{print_line, print_stderr};
 use verwalter_node::cluster_backup::contents::ClusterBackupContents;
 use verwalter_node::cluster_backup::restore::REBUILD_DIR;
 

@@ -1,7 +1,6 @@
 //! The steps of `verwalter setup` that enable backups and keep their files current.
 
-use common::cli::output::print_line;
-use common::cli::output::print_stderr;
+use common::cli::output::{print_line, print_stderr};
 use common::cli::ParsedArgs;
 use common::secrets::openssh;
 use rustc_serialize::hex::ToHex;

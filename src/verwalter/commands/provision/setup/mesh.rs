@@ -3,8 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use cluster::subnet::IpSubnet;
-use common::cli::output::print_line;
-use common::cli::output::print_stderr;
+use common::cli::output::{print_line, print_stderr};
 use common::cli::ParsedArgs;
 use verwalter_node::mesh::{wireguard, MemberList, MeshStage, SignedMemberList, DEFAULT_STORAGE_DIR};
 

@@ -10,13 +10,13 @@ mod replicas;
 
 use std::time::Duration;
 
+use ::cluster::SeededRng;
 use serde_json::json;
 use verwalter_model::application::status::{ApplicationReleaseOutcome, ReleasePhase};
 
 use self::cluster::{SimulatedCluster, HOSTS};
 use self::faults::{Fault, EXPECTED_VIOLATIONS};
 use super::input::UploadedRelease;
-use ::cluster::SeededRng;
 
 const EVENTS_PER_SCENARIO: usize = 30;
 const MAX_STEPS_PER_RELEASE: usize = 40;

@@ -4,9 +4,7 @@ use common::secrets::samples::PUBLIC_KEY;
 use sys::testing::TestTempDir;
 
 use super::*;
-use crate::testing::load_rules;
-use crate::testing::settings;
-use crate::testing::write;
+use crate::testing::{load_rules, settings, write};
 
 fn other_public_key() -> String {
     let keys = crate::testing::keys();

@@ -12,8 +12,7 @@ use sys::calendar::UtcDateTime;
 use sys::poller::EpollPoller;
 use sys::time::MonotonicTime;
 use verwalter_model::instances::roles::{PartiallyAppliedSchedule, RoleApplyProgress};
-use verwalter_model::schedule::roles;
-use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
+use verwalter_model::schedule::{roles, ClusterSchedule, ScheduleIdentityStamp};
 
 use super::query_module::{WasmQueryAssignedRoles, WasmQueryModule, WasmQueryResult};
 use crate::apply::{

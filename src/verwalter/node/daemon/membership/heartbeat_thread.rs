@@ -1,11 +1,10 @@
 //! A thread that runs the election while the event loop waits for the disk, and sleeps otherwise. The two never
 //! run the election at the same time.
 
-use std::io;
 use std::net::UdpSocket;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use nix::sys::signal::SigSet;
 use sys::time::MonotonicTime;

@@ -11,8 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use cluster::http::{HttpConnectionId, HttpResponse};
-use cluster::ClockReading;
-use cluster::MachineId;
+use cluster::{ClockReading, MachineId};
 use serde_json::Value;
 use sys::poller::EpollPoller;
 use sys::time::MonotonicTime;

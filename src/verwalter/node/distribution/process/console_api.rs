@@ -10,8 +10,9 @@ use serde_derive::Deserialize;
 use serde_json::json;
 use sys::random;
 use verwalter_decisions::releases::repeat::{previous_release, repeat, RedeployAction};
-use verwalter_model::distribution::manifest::generate_version_name;
-use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
+use verwalter_model::distribution::manifest::{
+    generate_version_name, ReleaseManifest, SignedReleaseManifest,
+};
 
 use super::report_api::describe_release;
 use super::running_release;

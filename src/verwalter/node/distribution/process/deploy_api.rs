@@ -26,9 +26,10 @@ use verwalter_model::distribution::manifest::{
 use verwalter_model::distribution::messages::{
     ApplicationReleaseHistory, DeployPreflightResponse, ImagePartsToUpload,
 };
-use verwalter_model::distribution::release_rules;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
-use verwalter_model::distribution::{auth, block_ranges, index_delta, listing, release_variables};
+use verwalter_model::distribution::{
+    auth, block_ranges, index_delta, listing, release_rules, release_variables,
+};
 
 use super::routes::DistributionApiRejection;
 use super::{configuration, reports, ImageDistributionProcess};

@@ -35,9 +35,9 @@ use sys::time::MonotonicTime;
 use sys::{descriptors, inheritance, memory, random};
 use verwalter_decisions::image_exchange::{ImageTransferPeerRequest, ImageTransferStateMachine};
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
-use verwalter_model::distribution::ipc::StatefulContainerConfigPaths;
 use verwalter_model::distribution::ipc::{
     DaemonToDistributionUpdate, ImageDistributionReport, ImageDistributionSettings, JsonLineChannel,
+    StatefulContainerConfigPaths,
 };
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::rate_limit::TransferRateLimiter;

@@ -1,10 +1,9 @@
 //! File operations of the `!Copy`, `!SplitText` and `!CleanFiles` commands.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use regex::Regex;
 use sys::fs::replace_owned;

@@ -4,9 +4,8 @@
 //! directories. A leading dot in a file name must be matched literally. The first pair of parentheses is the
 //! capture group.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use regex::Regex;
 
