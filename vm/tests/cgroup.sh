@@ -29,7 +29,7 @@ real_cgroups() {
 }
 
 it "the machine has version 2 with every controller" has_every_controller
-it "texts of /proc, limits as values, fabricated trees" units sys::cgroup::
+it "texts of /proc, limits as values, fabricated trees" units cgroup::
 it "groups are limited, filled, killed and removed" real_cgroups
 it "a tree in a delegated unit" units cgroup::tests::real::slice_stays_inside_delegated_unit
 it "nothing is left" leaves_nothing
