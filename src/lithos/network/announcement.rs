@@ -55,6 +55,9 @@ impl PendingIpAnnouncement {
         // The bridge drops frames from a port until the kernel has marked its link as running.
         self.host
             .wait_running(&self.attachment.host_interface(), RESPONSE_TIMEOUT)?;
+        // A bridge gets its carrier from its first port. Until it is running too, it drops this host's response.
+        self.host
+            .wait_running(&self.attachment.bridge, RESPONSE_TIMEOUT)?;
         packet_socket.bind(
             self.container.link(&self.attachment.container_interface())?.index,
             ether_type(ip),
