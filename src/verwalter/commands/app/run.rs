@@ -14,7 +14,7 @@ use super::target::{ApplicationClusterView, ApplicationTarget};
 use super::{ssh, tables};
 use crate::transport::openssh::{spawn_error, SSH_FAILURE};
 
-/// Runs `command` with this process's standard streams, and returns its exit code.
+/// Runs `command` with this process's standard streams, and passes on its exit code.
 pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> CommandResult {
     let view = target.query()?;
     let command = resolve_service(&view, &target.application, command)?;
@@ -26,7 +26,7 @@ pub fn run(target: &ApplicationTarget, command: &str, arguments: &[String]) -> C
     run_on_node(target, &view, node, action)
 }
 
-/// Runs a program in an instance of `service`, preferably a ready one, and returns its exit code.
+/// Runs a program in an instance of `service`, preferably a ready one, and passes on its exit code.
 pub fn exec(target: &ApplicationTarget, service: &str, arguments: &[String]) -> CommandResult {
     let (view, application) = (target.query()?, &target.application);
     view.select_services(application, &[service.into()])?;

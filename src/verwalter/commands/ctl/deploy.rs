@@ -63,7 +63,7 @@ fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
     }
 }
 
-/// Uploads an image or configuration, and returns the exit code.
+/// Uploads an image or configuration.
 pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> CommandResult {
     let mut deployment = parse_deployment(parsed, path).map_err(CommandFailure::usage)?;
     if let Some(path) = parsed.last(VerwalterCtlOption::Release) {

@@ -10,7 +10,7 @@ use verwalter_model::schedule::diff::sanitize_for_terminal;
 use super::flags::EXIT_PROBLEMS_FOUND;
 use super::{print_value, VerwalterClient};
 
-/// Prints how the configuration files of each node differ from the leader's, and returns the exit code.
+/// Prints how the configuration files of each node differ from the leader's.
 pub fn compare(client: &mut VerwalterClient, is_json: bool) -> CommandResult {
     let leader = client.leader()?;
     let expected = client.get_from(leader, "/v1/files")?;

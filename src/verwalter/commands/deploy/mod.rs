@@ -139,7 +139,7 @@ struct DeploySession<'a> {
 }
 
 impl DeployOptions {
-    /// Runs the deployment and returns the exit code. Fails if the release is rejected or cannot be uploaded.
+    /// Uploads the release, and follows its rollout.
     pub fn run(&self) -> CommandResult {
         let key = read_key(&self.key)?;
         self.deploy(

@@ -14,13 +14,13 @@ use crate::deploy::payload::{sign_manifest, signing_time_secs};
 use crate::deploy::upload::{ReleaseUploadError, ReleaseUploader};
 use crate::deploy::{read_key, DeployOptions, DeploySource};
 
-/// Performs `action`, and returns the exit code of `deploy`.
+/// Performs `action`, and follows the rollout.
 pub fn run(options: &DeployOptions, action: RedeployAction) -> CommandResult {
     let source = DeploySource::Earlier(RepeatedRelease { action, signed: None });
     options.deploy(&read_key(&options.key)?, source)
 }
 
-/// Deploys a release whose images are already on the node, and returns the exit code of `deploy`.
+/// Deploys a release whose images are already on the node, and follows the rollout.
 pub fn send(
     options: &DeployOptions,
     key: &Ed25519PrivateKey,

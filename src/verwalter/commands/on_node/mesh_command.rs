@@ -189,7 +189,7 @@ fn peer_addresses(peers: &Value) -> Vec<IpAddr> {
         .collect()
 }
 
-/// Tests the tunnels to the nodes `names`, or to all nodes, and returns the exit code.
+/// Tests the tunnels to the nodes `names`, or to all nodes.
 fn print_links(mesh: &LocalMesh, names: &[String], storage: &Path, is_json: bool) -> CommandResult {
     let links = links::check(mesh, names, storage)?;
     let mut text = format!("{} has the mesh address {}\n", mesh.own.name, mesh.own.address);

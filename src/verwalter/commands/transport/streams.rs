@@ -111,7 +111,6 @@ fn spawn_on_socket(command: &mut Command, socket: OwnedFd) -> io::Result<Child> 
 }
 
 /// On the workstation, starts one `session` for each client of `listener`, until a signal ends the command.
-/// Returns the exit code.
 pub fn forward_port(
     listener: &TcpListener,
     mut session: impl FnMut() -> Result<Command, String>,

@@ -87,7 +87,7 @@ pub fn recover_main() -> i32 {
     run_command(&RECOVER, |parsed| recover(&parsed))
 }
 
-/// Moves the data of every application off `node`. Returns the exit code of the first move that fails.
+/// Moves the data of every application off `node`. Stops at the first move that fails.
 pub fn evacuate(selected: Option<&str>, node: &str, is_dry_run: bool) -> CommandResult {
     let cluster = OwnedCluster::select(selected)?;
     let applications = active_applications(&cluster)?.into_iter();

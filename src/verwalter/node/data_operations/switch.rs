@@ -136,7 +136,6 @@ impl<'a> DataSwitch<'a> {
         while_stopped(&mut check).and_then(|()| check())
     }
 
-    /// Returns the exit code of the whole command.
     pub fn wait_until_serving(&self) -> CommandResult {
         let (application, target) = (&self.session.directory.application, &self.operation.target);
         if self.operation.kind == DataOperationKind::Restore {

@@ -212,7 +212,7 @@ fn check_tunnels(mesh: &LocalMesh) -> Result<PortCheckResult, String> {
     })
 }
 
-/// Runs the command `check-ports`, and returns its exit code.
+/// Runs the command `check-ports`.
 pub fn check_ports(key: Option<&ClusterSecretKey>, is_json: bool) -> CommandResult {
     let (result, names) = match encrypted_mesh()?.filter(|_| daemon_options::are_ports_closed()) {
         Some(mesh) => (
