@@ -41,7 +41,7 @@
 //!                     // Pass `packet.schedule`, `packet.applied` and `packet.errors` to the schedule exchange.
 //!                 }
 //!             }
-//!             Err(warning) => warning.iter().for_each(|text| log::warn!("{text}")),
+//!             Err(warning) => warning.iter().for_each(|text| eprintln!("{text}")),
 //!         }
 //!     }
 //!     // Also send `ElectionEvent::Peers` whenever cantal returns a peer list.
