@@ -60,12 +60,16 @@ def rebuild(revision: int) -> Sample:
     return alternate(BUILD)
 
 
-def main() -> None:
-    # The registry and the services exit with the PID namespace.
-    subprocess.Popen([sys.executable, Path(__file__).parent / "../bats/compose/registry.py", IMAGE], stderr=subprocess.DEVNULL)
-    create_projects()
-    run("docker", "curl -fsS --retry 6 --retry-connrefused 'http://127.0.0.1:5999/v2/'")
-    print(f"  {'':<42} runs {'vagga':>8} {'Docker':>11} {'ratio':>9}")
+def measure_uv_project() -> None:
+    report("uv: cold build, with the pull", [alternate(BUILD)])
+    samples = [rebuild(number + 1) for number in range(RUNS)]
+    report("uv: first rebuild after a one-line edit", samples[:1])
+    report("uv: rebuild after a one-line edit", samples)
+    check = f".venv/bin/python -c 'import django, app0.module0 as edited; assert edited.REVISION == {RUNS}'"
+    alternate({tool: f"{command} {check}" for tool, command in ONE_OFF.items()})
+
+
+def measure_compose_project() -> None:
     report("cold build of two stages, with the pull", [alternate(BUILD)])
     for first in (1, RUNS + 1):
         before = {tool: disk_megabytes(tool) for tool in DATA}
@@ -83,6 +87,18 @@ def main() -> None:
     alternate({"vagga": "vagga _down", "docker": "docker compose down"})
     entries = sum(len(dirs) + len(files) for _, dirs, files in os.walk(DATA["vagga"] / "web"))
     print(f"  The image has {entries} entries.")
+
+
+def main() -> None:
+    # The registry and the services exit with the PID namespace.
+    subprocess.Popen([sys.executable, Path(__file__).parent / "../bats/compose/registry.py", IMAGE], stderr=subprocess.DEVNULL)
+    create_projects()
+    run("docker", "curl -fsS --retry 6 --retry-connrefused 'http://127.0.0.1:5999/v2/'")
+    print(f"  {'':<42} runs {'vagga':>8} {'Docker':>11} {'ratio':>9}")
+    if (WORK / "docker/project/uv.lock").exists():
+        measure_uv_project()
+    else:
+        measure_compose_project()
 
 
 main()

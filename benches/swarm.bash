@@ -109,11 +109,13 @@ swarm_update() {
     docker_on alpha service update -q "$@" web
 }
 
+# swarm_release ROUND
 swarm_release() {
-    tar -c Dockerfile manage.py shop | swarm_distribute 2 -
+    local version=$(($1 + 1))
+    tar -c Dockerfile manage.py shop | swarm_distribute "$version" -
     record_time 'image on all nodes'
-    swarm_migrate 2
-    swarm_update --image builder:5000/shop:2
+    swarm_migrate "$version"
+    swarm_update --image "builder:5000/shop:$version"
 }
 
 swarm_rollback() { swarm_update --rollback; }

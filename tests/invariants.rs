@@ -194,6 +194,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "for a command that starts then",
     ),
     ("vagga/signature/mod.rs", "in the folder for temporary files"),
+    ("vagga/storage/pulls.rs", "an image that is being built"),
     ("vagga/storage/startup.rs", "an image that is being built"),
     ("vagga/storage/metadata.rs", "an image that is being built"),
     (
@@ -201,6 +202,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
         "a folder that is renamed when it is whole",
     ),
     ("verwalter/node/apply/records.rs", "a mark without content"),
+    ("verwalter/node/backups/child.rs", "the kernel's own"),
     ("verwalter/node/builtin_templates/network.rs", "the kernel's own"),
     (
         "verwalter/node/render/run.rs",

@@ -24,7 +24,7 @@ set_backup() {
     workstation verwalter apply
 }
 
-@test "a restore undoes a destructive migration, and --undo reverses the restore" {
+@test "a restore undoes a destructive migration together with its release, and --undo reverses both" {
     within 60 prints '^last backup: .* ago, on [a-z]+, [a-z]+$' shop _ps
     write_row teapot
     sed -i 's|^        job: true|&\n        volumes: {/work/data: !Persistent {name: db}}|' vagga.yaml
@@ -37,14 +37,73 @@ set_backup() {
     id=$(backup_before_migration)
     run -1 shop _restore "$id" <<<no
     contains "$output" 'nothing was changed'
-    run -0 shop _restore "$id" <<<shop
+    contains "$output" 'pass --with-release'
+    migrations=$(grep -c 'Starting "shop/migrate' "$CLUSTER"/*/log/lithos/stderr/shop.log)
+    # On a terminal, the release is the offered default.
+    run -0 workstation script -qec "vagga --on shop _restore $id" /dev/null <<<$'\nshop'
+    contains "$output" 'No job runs'
     serves_row teapot
-    [[ $output =~ _rollback\ ([^[:space:]]+) ]]
-    shop _rollback --detach-volume db "${BASH_REMATCH[1]}"
     serves one
+    prints "^$id .* $(shop _ps --json | jq -r .version)\$" shop _backups
 
     shop _restore --undo --yes
     [ "$(served_rows)" = destroyed ]
+    within 60 grep -q '"after restore"' "$volume/../../.shop/backups.json"
+    serves two
+    [ "$(grep -c 'Starting "shop/migrate' "$CLUSTER"/*/log/lithos/stderr/shop.log)" = "$migrations" ]
+    run -1 shop _restore --undo --yes
+    contains "$output" 'already undone'
+}
+
+@test "a deployment waits for a restore that is unpacking, and is preceded by a snapshot although it runs no job" {
+    shop _backup
+    install -m 755 /dev/stdin "$CLUSTER/$node/local/bin/restic" <<'SH'
+#!/bin/sh
+case " $* " in *' restore '*) while [ -e /usr/local/bin/hold ]; do sleep 0.2; done ;; esac
+exec /usr/bin/restic "$@"
+SH
+    touch "$CLUSTER/$node/local/bin/hold"
+    background vagga --on shop _restore --yes
+    within 60 prints 'a restore is unpacking' shop _ps
+    echo waited >www/version
+    shop _deploy --skip-jobs --detach-volume db --wait 0
+    within 60 prints 'waiting for the restore to finish' shop _ps
+    not serves waited
+    rm "$CLUSTER/$node/local/bin/hold"
+    background_wait
+    rm "$CLUSTER/$node/local/bin/restic"
+    within 90 serves waited
+    within 60 prints ' before release ' shop _backups
+}
+
+@test "a hanging destination delays neither a release nor the other copy, and gets the missed backups later" {
+    third=$(running_nodes | grep -vx -e "$node" -e "$other")
+    install /dev/stdin "$CLUSTER/$node/local/bin/ssh" <<SH
+#!/bin/sh
+case "\$*" in *Alias=$other*) while [ -e "\$0" ]; do sleep 0.5; done ;; esac
+exec /usr/bin/ssh "\$@"
+SH
+    known=$(jq -c '[.backups[].id]' "$volume/../../.shop/copies.json")
+    # has_new_backups DESTINATION
+    has_new_backups() {
+        jq -e --argjson known "$known" "[.backups[] | select(.copies.$1 and (.reason | startswith(\"before\"))).id] - \$known | length == 2" \
+            "$volume/../../.shop/copies.json"
+    }
+    release first
+    release second
+    within 60 has_new_backups "$third"
+    within 30 prints "of shop (is|are) not on $other yet" on "$node" verwalter status
+    rm "$CLUSTER/$node/local/bin/ssh"
+    within 150 has_new_backups "$other"
+}
+
+@test "one volume is restored and one file is downloaded, without touching the rest" {
+    restores_one_volume "$node"
+    run -1 shop _backups --download db/missing
+    contains "$output" 'check the path'
+    run -2 shop _restore --yes --undo --volume db
+    id=$(shop _backups --json | jq -r .latest)
+    within 60 prints "\"id\": ?\"$id\"" on "$other" curl -fs --noproxy '*' "http://127.0.0.1:8379/v1/node/$node/v1/applications/shop/backups"
 }
 
 @test "recover restores the last backup, and the returning node sets its data aside without starting the database" {
@@ -55,7 +114,7 @@ set_backup() {
     contains "$output" 'nothing to recover'
     machine_kill "$node"
     within 60 prints 'verwalter recover shop' shop _ps
-    run -0 workstation verwalter recover shop <<<"$node"
+    run -0 workstation verwalter recover shop --with-release <<<"$node"
     contains "$output" 'All later writes will be lost'
     serves_row saved
     not serves_row later
@@ -91,7 +150,7 @@ set_backup() {
     rm "$moved/linked"
     within 30 test ! -e "$volume"
     prints 'already on' workstation verwalter move shop "$other"
-    prints "^shop +$other " workstation verwalter apps
+    prints "^shop .* v[0-9.]+ +$other " workstation verwalter apps
 }
 
 # wrap_rsync NODE SHELL_CODE: the code runs after each rsync on the node.
@@ -254,7 +313,7 @@ SH
     count() { shop _backups --json | jq "[.backups[] | select(.reason == \"$1\")] | length"; }
     release four
     within 60 backup_before_migration
-    set_backup '{every: 1m, keep: {hourly: 0, daily: 0, weekly: 0, before-jobs: 0}}'
+    set_backup '{every: 1m, keep: {recent: 0s, hourly: 0, daily: 0, weekly: 0, before-jobs: 0}}'
     id=$(backup_before_migration | head -n 1)
     scheduled=$(count scheduled)
     sleep 60

@@ -12,10 +12,12 @@
 # workstation_drop_root           makes the workstation's user an ordinary one with subordinate IDs, who owns the files in that home
 # tiny_project DIR                copies the project in ./tiny to DIR and commits it
 # https NODE URL [CURL_OPTION…]   requests the URL from one node, and verifies the certificate
+# caddy_live_heap NODE            prints the bytes in Caddy's heap after a garbage collection
 # load_start DOMAIN NODE…         starts 100 requests per second; see load.py
 # load_stop                       prints the result, and fails if a request has failed
 #
 # A server that is created with SITE_BACKUPS=1 has its own cgroups, which snapshots need. Other servers have backups turned off.
+# SITE_CADDY is the absolute path of a Caddy that replaces the host's on the servers.
 # The names in SITE_DOMAINS resolve to the first server. Without `pebble`, each Caddy signs its certificates with a shared root key.
 
 SITE_FILES=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -157,6 +159,7 @@ server_install() {
     mkdir -p "$disk"/{usr/bin,usr.work,local/{bin,sbin,lib},root/.ssh,home,lib/caddy}
     cp "$SITE_FILES/mounts" "$disk/"
     cp "$SITE_FILES/systemctl" "$disk/usr/bin/"
+    [ -z "${SITE_CADDY:-}" ] || cp "$SITE_CADDY" "$disk/usr/bin/caddy"
     share "$name" "$disk/home" /home
     share "$name" "$disk/root" /root
     service "$name" systemd <<<"ip route add default via $CLUSTER_NET.1; systemctl boot; exec sleep infinity"
@@ -208,6 +211,14 @@ tiny_project() {
 
 https() {
     outside curl -q -fsS --noproxy '*' --max-time 20 --cacert "$CLUSTER/ca/root.pem" --connect-to "::$(machine_address "$1"):" "${@:3}" "$2"
+}
+
+# The second garbage collection also empties the buffer pools. The versions of Caddy accept different Host headers.
+caddy_live_heap() {
+    local url='http://127.0.0.1/debug/pprof/heap?gc=1&debug=1' host
+    for host in 'Host: 127.0.0.1' 'Host;'; do
+        if on "$1" curl -fs --noproxy '*' --unix-socket /var/lib/caddy/admin.sock --header "$host" "$url" "$url"; then break; fi
+    done | sed -n 's/^# HeapAlloc = //p' | tail -n 1 | grep .
 }
 
 load_start() {

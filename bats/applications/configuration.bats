@@ -47,7 +47,10 @@ assert plan["domains"] == [{"name": "www.example.com", "from": None, "to": "shop
     run -1 owner deploy --configuration "$old"
     [ ! -e "$installed" ]
 
-    owner deploy --configuration "$old" --force
+    run -1 owner deploy --configuration "$old" --force
+    contains "$output" 'keys/leaver.yaml has a revoked key'
+    [ ! -e "$installed" ]
+    owner deploy --configuration "$old" --force --add-key leaver
     [ -e "$installed" ]
     # An outdated checkout can always revoke a key.
     run -0 apply_configuration

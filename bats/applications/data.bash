@@ -50,3 +50,32 @@ start_writing() {
     read -ra nodes <<<"$NODES"
     ACKNOWLEDGED=$CLUSTER/acknowledged REQUESTS_PER_SECOND=20 POST_PATH=/cgi-bin/write load_start shop.example.com "${nodes[@]}"
 }
+
+# use_small_disk NODE MEBIBYTES: one disk has the volumes and the repositories, as on a rented server. The reserve is the default.
+use_small_disk() {
+    sed -i "s/^free:.*/free: $(($2 / 10))Mi/" "$CLUSTER/$1/etc/verwalter/accept.yaml"
+    on "$1" sh -ec 'mkdir -p /srv/disk /var/lib/lithos-data; mount -t tmpfs -o "size=$0m,mode=755" tmpfs /srv/disk
+        for path in /var/lib/lithos-data /var/lib/verwalter-backup/repositories; do
+            cp -a $path /srv/disk/; mount --bind /srv/disk/${path##*/} $path
+        done' "$2"
+}
+
+# restores_one_volume DATA_NODE: restores the volume db, and undoes that, while another volume keeps changing.
+restores_one_volume() {
+    local photo=/var/lib/lithos-data/shop/uploads/photo
+    write_row wanted
+    on "$1" sh -c "mkdir ${photo%/*} && echo first >$photo"
+    shop _backup
+    write_row unwanted
+    on "$1" sh -c "echo second >$photo"
+    [ "$(shop _backups --download uploads/photo)" = first ]
+    shop _restore --yes --volume db
+    serves_row wanted
+    not serves_row unwanted
+    [ "$(on "$1" cat "$photo")" = second ]
+    on "$1" sh -c "echo third >$photo"
+    shop _restore --yes --undo
+    serves_row unwanted
+    [ "$(on "$1" cat "$photo")" = third ]
+    on "$1" rm -r "${photo%/*}"
+}

@@ -6,7 +6,8 @@ load shop
 setup_file() {
     cluster_create alpha beta gamma
     cluster_set_up
-    cp -r "$VAGGA_BATS/../examples/shop" "$CLUSTER/home/django"
+    mkdir "$CLUSTER/home/django"
+    cp -r "$VAGGA_BATS"/../examples/{shop,shop-debian}/. "$CLUSTER/home/django"
     mv cluster "$CLUSTER/home/django/"
     export PROJECT=$CLUSTER/home/django GET_PATH=/ POST_PATH=/echo
     cd "$PROJECT" || return

@@ -90,11 +90,12 @@ SH
     within 60 has_instances 1 db
 }
 
-@test "the database waits for the operator after the data node is changed" {
+@test "the database keeps running until the operator confirms a changed data node" {
     sed -i 's/data: "\?gamma"\?/data: beta/' cluster/sandboxes/shop.yaml
     apply_configuration
     within 60 prints 'action shop data host=beta' shop _ps
     holds_for 15 has_no_other_data
+    [ "$(node_of db)" = gamma ]
     on alpha verwalter action shop data host=beta
     is_on_beta() { [ "$(node_of db)" = beta ]; }
     within 60 is_on_beta

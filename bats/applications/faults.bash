@@ -3,7 +3,7 @@
 
 # shellcheck disable=SC2034 # faults.bats uses both.
 FAULTS=(killed_caddy stopped_caddy frozen_caddy blocked_tunnel one_way_partition disabled_forwarding flushed_rules dropping_firewall
-    power_cut frozen_lithos frozen_verwalter moved_data restored_backup lost_data_node)
+    small_mtu power_cut frozen_lithos frozen_verwalter moved_data restored_backup lost_data_node)
 cause=''
 
 signal_unit() { on "$1" sh -c 'kill "-$0" "$(cat "/run/systemd/units/$1.pid")"' "$2" "$3"; }
@@ -23,6 +23,9 @@ end_frozen_caddy() { signal_unit "$1" CONT caddy; }
 
 begin_blocked_tunnel() { cause="cannot reach .*$1.* through the WireGuard tunnel"; add_firewall "$1" input 'udp dport 51820 drop'; }
 end_blocked_tunnel() { remove_firewall "$1"; }
+
+begin_small_mtu() { cause="loses large packets .* tunnel to .*$1"; add_firewall "$1" input 'udp dport 51820 meta length gt 1400 drop'; }
+end_small_mtu() { remove_firewall "$1"; }
 
 begin_one_way_partition() {
     local other

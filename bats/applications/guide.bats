@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Runs the deployment tutorial and the operations guides that continue it, with the Django shop of examples/, as an ordinary user.
+# Runs the two Compose tutorials and the operations guides that continue them, with the Django shop of examples/, as an ordinary user.
 # bats file_tags=root,young,network,long
 load shop
 export SITE_BACKUPS=1
@@ -16,16 +16,23 @@ teardown() {
     mkdir -p "$home/orchestration/examples"
     cp -r "$VAGGA_BATS/../examples/shop" "$home/orchestration/examples/"
     cd "$home/orchestration/examples/shop"
+    # The tests have no access to Docker Hub.
+    cp -r "$SITE_FILES/stand-ins" .
+    (cd stand-ins && debian_archive)
+    echo debian.tar >>.gitignore
+    sed -i 's|^FROM .*|FROM scratch\nADD stand-ins/debian.tar /|' Dockerfile
+    sed -Ei 's|^    image: ([a-z]+):.*|&\n    build: {context: stand-ins, target: \1}|' compose.yaml
     workstation_drop_root
-    for container in shop postgres redis; do workstation_build "$container"; done
+    for container in web db redis; do workstation_build "$container"; done
     mkdir "$home/shop"
     chown --reference "$home" "$home/shop"
     mv .vagga "$home/shop/"
 
-    # Each command gets a new shell. The reader is in the home directory until the project exists.
-    echo 'if [ -e ~/shop/vagga.yaml ]; then cd ~/shop; else cd; fi' >"$CLUSTER/bash-env"
+    # Each command gets a new shell. The pages remove this file while the reader is in the home directory.
+    touch "$home/.in-project"
+    echo 'if [ -e ~/.in-project ]; then cd ~/shop; else cd; fi' >"$CLUSTER/bash-env"
     run workstation env BASH_ENV="$CLUSTER/bash-env" TEST_TIMEOUT_SCALE="${TEST_TIMEOUT_SCALE:-1}" \
-        "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/getting-started/deploy.md \
+        "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/getting-started/{develop,deploy}.md \
         "$VAGGA_DOCS"/operations/{rolling-updates,secrets,logs,jobs,scaling,backups,deploy-keys,staging}.md
     echo "$output"
     [ "$status" -eq 0 ]

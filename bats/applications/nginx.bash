@@ -33,6 +33,8 @@ http {
         location @abort { return 444; }
         location /broken { return 500; }
         location /client { return 200 "$remote_addr\n"; }
+        location /instance { return 200 "$server_addr\n"; }
+        location /close { keepalive_timeout 0; return 200 "closed\n"; }
         location /uses { return 200 "$connection_requests\n"; }
         location /app/ { try_files $uri /index.html; }
         location /cgi-bin/ { proxy_pass http://127.0.0.1:8001; }

@@ -2,6 +2,7 @@
 # The main path on a single server: setup, new, _deploy and the daily commands.
 # bats file_tags=root,young
 load shop
+load faults
 
 setup_file() { CA=pebble shop_create alpha; }
 teardown_file() { cluster_destroy; }
@@ -16,9 +17,12 @@ teardown() { shop_report; }
     has_instances 3 'db|cache|worker'
     https alpha https://shop.example.com/cgi-bin/cache
     not on alpha ip link show wg-apps
+    within 10 request_log_is_private alpha
     [ -z "$(find cluster -name '*.lua' -o -name templates)" ]
     run -0 shop _ps
     prints '^web .*3 of 3' echo "$output"
+    prints '^shop v[0-9.]+: healthy ' echo "$output"
+    prints '^shop +healthy +v[0-9.]+ +alpha ' workstation verwalter apps
 }
 
 @test "a misspelt variable is refused before the build, and a development secret before the upload" {
@@ -76,7 +80,8 @@ PY
     database=$(instances db)
     echo 'echo "no such column"; exit 3' >>migrate.sh
     run -10 release broken
-    contains "$output" 'no such column'
+    [ "$(grep -c 'migrate | no such column' <<<"$output")" -eq 1 ]
+    not grep 'migrated to one' <<<"$output"
     serves one
 
     git checkout -q migrate.sh
@@ -112,4 +117,27 @@ PY
     echo 'schedule: {report: every 1m}' >>shop.deploy.yaml
     shop _deploy
     within 120 prints . rows reports
+}
+
+@test "_ps does not count the instances of a frozen lithos as ready" {
+    web=$(instances web | head -n 1)
+    signal_unit alpha STOP lithos
+    on alpha kill -KILL "${web#*:}"
+    run within 30 prints '^web .* 0 of 3 ready, not reported by lithos on alpha' shop _ps
+    signal_unit alpha CONT lithos
+    [ "$status" -eq 0 ]
+    within 60 prints '^shop v[0-9.]+: healthy ' shop _ps
+}
+
+@test "verwalter finds the default cluster, and names vagga's commands for an application" {
+    mkdir -p "$CLUSTER/home/elsewhere"
+    cd "$CLUSTER/home/elsewhere"
+    prints '^web ' workstation verwalter app ps shop
+    prints 'vagga logs --on shop' workstation verwalter logs shop
+    run -1 workstation verwalter rollback shop
+    contains "$output" 'vagga rollback --on shop'
+    run -1 workstation verwalter restore shop
+    contains "$output" 'vagga restore --on shop'
+    server_create spare
+    prints 'besides alpha; .* `verwalter nodes add root@spare`' workstation verwalter setup root@spare </dev/null
 }

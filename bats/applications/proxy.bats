@@ -31,16 +31,11 @@ configure() {
 response() { https alpha "https://$1" --no-fail --output /dev/null --write-out '%{http_code} %{redirect_url}\n' "${@:2}"; }
 
 @test "one request crashes at most two instances" {
-    # This server closes each connection, so only `keep-alive: none` repeats the request.
+    # This server closes each connection, so Caddy has no idle connections to try.
     run ! https alpha https://shop.example.com/cgi-bin/crash
     within 30 serves one
-    prints '^1$' grep -c 'crashing on a request' "$CLUSTER/alpha/log/lithos/stderr/shop.log"
-    configure <<<'sites: {shop.example.com: {keep-alive: none}}'
+    prints '^2$' grep -c 'crashing on a request' "$CLUSTER/alpha/log/lithos/stderr/shop.log"
     within 30 prints '^web .* 3 of 3 ready' shop _ps
-    run ! https alpha https://shop.example.com/cgi-bin/crash
-    within 30 serves one
-    prints '^3$' grep -c 'crashing on a request' "$CLUSTER/alpha/log/lithos/stderr/shop.log"
-    configure </dev/null
 }
 
 @test "a POST whose connection is refused keeps its body, or fails if the body is large" {

@@ -63,7 +63,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     url=s3:http://$CLUSTER_NET.1:9000/bucket/production
     s3_start old-secret
     CREDENTIALS=$'ada\nold-secret'
-    set_up --backup-to "$url"
+    set_up --backup-to "$url" --backup-region eu-central-1
     before=$(listing "$CLUSTER/alpha/etc/verwalter-backup")
     CREDENTIALS=$'ada\nnew-secret'
     run -1 set_up --backup-to "$url"
@@ -136,14 +136,8 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     cp "$CLUSTER/storage-key.pub" "$CLUSTER/storage/root/.ssh/authorized_keys"
     url=sftp:root@$(machine_address storage):backups
     CREDENTIALS=$(<"$OWNER")
-    # On a busy host, restic 0.14 often exits before it has relayed the error of ssh. This ssh writes to restic's stderr directly.
-    install /dev/stdin "$CLUSTER/alpha/local/bin/ssh" <<'SH'
-#!/bin/sh
-exec /usr/bin/ssh "$@" 2>>"/proc/$PPID/fd/2"
-SH
     run -1 set_up --backup-to "$url"
     contains "$output" 'Permission denied'
-    rm "$CLUSTER/alpha/local/bin/ssh"
     CREDENTIALS=$(<"$CLUSTER/storage-key")
     mv "$CLUSTER"/home/.ssh/known_hosts{,.kept}
     run -1 set_up --backup-to "$url"
@@ -156,11 +150,8 @@ SH
     shop _backup
 
     rm "$OWNER"{,.pub}
-    ssh-keygen -q -t ed25519 -N '' -f "$OWNER"
-    sed -i "s|^- \"ssh-ed25519 .*|- $(<"$OWNER.pub")|" "$CLUSTER/alpha/etc/verwalter/accept.yaml"
-    run -0 workstation verwalter setup --yes --key "$OWNER"
+    run -0 workstation verwalter setup --yes --replace-owner-key
     contains "$output" 'open the off-site backups'
-    workstation verwalter apply
     application_create blog
     app blog _deploy
     within 90 has_saved alpha "$(newest_version blog)"
@@ -170,6 +161,8 @@ SH
     contains "$output" 'alpha is still a node'
     run -1 set_up --restore-from "$url" --directory ../rehearsal root@alpha
     contains "$output" 'a rebuild needs empty servers'
+    run -1 set_up --backup-to "$url" --directory ../rehearsal root@delta
+    contains "$output" 'No cluster was created'
     machine_kill alpha
     rm -rf "$CLUSTER/storage/root/backups/blog"
     before=$(listing cluster; listing "$CLUSTER/storage/root/backups"; cat "$CLUSTER/home/.vagga.yaml")
@@ -191,9 +184,15 @@ SH
     workstation verwalter apps remove --yes blog
     set_up --restore-from "$url" root@epsilon
     [ "$(shop query orders)" = first ]
+    within 30 prints 'stores no backups off-site' on epsilon verwalter status
 
     # A private key that was restored by hand leaves a stale public key.
     cp "$OWNER.pub" "$CLUSTER/epsilon/etc/lithos/keys/cluster.pub"
     workstation verwalter setup --yes
     cmp "$CLUSTER"/{alpha,epsilon}/etc/lithos/keys/cluster.pub
+
+    server_create epsilon
+    run -1 set_up
+    contains "$output" '--restore-from URL root@epsilon'
+    [ ! -e "$CLUSTER/epsilon/local/bin/verwalter" ]
 }

@@ -54,6 +54,7 @@ plan() {
     processes=$(instances '[a-z]+')
     for command in _cancel _rollback; do
         start_hanging_release "hangs$command"
+        within 10 grep "migrate | migrated to hangs$command" "$CLUSTER/output"
         shop "$command"
         [ "$(instances '[a-z]+')" = "$processes" ]
         run -11 background_wait

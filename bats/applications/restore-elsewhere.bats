@@ -90,7 +90,10 @@ starts_from_backup() {
     id=$(shop _backups --json | jq -r .latest)
     is_refused backups shop
     is_refused dump shop "$id"
+    is_refused backups shop --download uploads/photo
     is_refused restore staging --from shop --yes
+    is_refused restore staging --from shop --volume uploads --yes
+    run ! with_key backups staging --download uploads/photo "$id"
     run ! with_key dump staging "$id"
     not has_production_data 33:34 --on staging
 }

@@ -39,6 +39,8 @@ describe() { verwalter_app describe shop; }
     shop _stop
     has_instances 0 'db|cache|web|worker'
     prints '^db .* stopped$' shop _ps
+    [ "$(shop _ps --json | jq -r '.state, .processes.web.state' | xargs)" = 'stopped stopped' ]
+    prints '^Application shop +stopped, v' on alpha verwalter status
     releases=$(shop _releases)
     prints ' stop +current' echo "$releases"
     shop _stop db

@@ -92,6 +92,12 @@ show_logs() {
     done
 }
 
+# request_log_is_private NODE: Caddy has logged a request there, and another user cannot read the log.
+request_log_is_private() {
+    local log=/var/log/caddy/verwalter.log
+    on "$1" grep -q /version "$log" && ! on "$1" setpriv --reuid 65534 --regid 65534 --clear-groups head -c 1 "$log"
+}
+
 commit() { git add -A && workstation git commit -qm "$1"; }
 
 app() { workstation timeout 600 vagga --on "$@"; }
@@ -209,3 +215,12 @@ apply_configuration() { owner deploy --configuration cluster "$@"; }
 
 # owner COMMAND…: a verwalter command with the owner's key, for the first running node.
 owner() { workstation verwalter "$@" --to "ssh://$(running_nodes | head -n 1)" --key "$CLUSTER/home/.config/verwalter/owner"; }
+
+# Writes debian.tar, which stands in for Debian's registry image.
+debian_archive() {
+    local mirror
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+    unshare --mount --propagation private mmdebstrap --quiet --mode=root --variant=apt --include=passwd --skip=output/dev \
+        --aptopt='Acquire::Retries "3"' --dpkgopt=force-unsafe-io --dpkgopt=path-exclude=/usr/share/{locale,doc}/\* \
+        trixie debian.tar "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main"
+}

@@ -31,8 +31,9 @@ connects() { app "$1" _run app sh -c 'nc -w 3 "$0" "$1" </dev/null && echo conne
 @test "a release on three servers loses no request, migrates once and leaves the database running, and the web UI rolls it back" {
     stores=$(instances 'db|cache')
     load_start shop.example.com $NODES
-    release two
+    run -0 release two
     load_stop
+    contains "$output" 'migrate | migrated to two'
     serves two
     has_rows 1 two migrations
     [ "$(instances 'db|cache')" = "$stores" ]
@@ -42,6 +43,9 @@ confirm("button.primary", "Roll back")
 page.wait("#releases tr:has(.pill.good)", "Rollback to")
 page.wait("#releases tr:has(.pill.good)", "Add shop")
 page.wait(".facts", "rollback to v")
+refusal = page.run("import('/live.js').then(({ post }) => post('/v1/restore/shop', null)).catch(error => error.message)")
+assert "vagga rollback --on shop" in refusal, refusal
+page.errors[:] = [error for error in page.errors if "/v1/restore/" not in error]
 PY
     within 30 serves one
 }
@@ -72,7 +76,8 @@ PY
     run -10 release unhealthy
     contains "$output" 'rolled back'
     prints 'web.*(ready|readiness)' echo "$output"
-    prints '(HTTP|status).* 500' echo "$output"
+    prints '^waiting for web on [a-z]+ \([0-9]+s\): .* 500' echo "$output"
+    prints '^[a-z]+: .*web.*(HTTP|status).* 500' echo "$output"
     load_stop
     not grep unhealthy "$CLUSTER/load.log"
     serves one

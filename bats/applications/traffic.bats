@@ -5,6 +5,7 @@
 load shop
 load nginx
 load console
+load faults
 
 setup_file() {
     cluster_create alpha beta
@@ -63,6 +64,9 @@ reuses_connections() {
     [ "$count" -le $((50 * seconds)) ] && [ "$count" -lt 800 ]
 }
 
+# serving_nodes NODE: prints the number of nodes whose instances get the new connections of this node's Caddy.
+serving_nodes() { https "$1" "$URL/instance?[1-6]" --data order | cut -d . -f 3 | sort -u | wc -l; }
+has_no_connection() { [ "$(on "$1" ss --tcp --numeric state established dst "10.201.0.0/24:$2" | wc -l)" = 1 ]; }
 metrics() { on "$1" curl -fs --noproxy '*' 'http://127.0.0.1:22682/metrics' | grep '^cantal_app_proxy'; }
 logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
 
@@ -71,16 +75,62 @@ logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
     [ "$(on alpha caddy version)" != "$(on beta caddy version)" ]
 }
 
-@test "GET reuses connections, POST does not, and a failed GET is repeated at most once" {
+@test "GET reuses connections, POST does not, and a failed GET is repeated only a few times" {
     for node in $NODES; do
         reuses_connections "$node"
         prints '^1000 ' new_connections "$node" --data order
         prints '^3$' on "$node" sysctl -n net.netfilter.nf_conntrack_tcp_timeout_time_wait
-        # The first requests fill the pools.
+        # The first requests leave an idle connection. Two attempts over new connections follow.
         run ! https "$node" "$URL/abort-$node" "$URL/version?[1-200]"
         within 10 logged "/abort-$node"
-        [ "$(logged "/abort-$node")" -le 2 ]
+        [ "$(logged "/abort-$node")" -le 3 ]
     done
+}
+
+@test "under constant load, Caddy replaces its connections every second" {
+    for node in $NODES; do
+        # The response is the number of requests that its connection has carried.
+        run -0 https "$node" "$URL/uses?[1-120]" --rate 50/s
+        [ "$(sort -n <<<"$output" | tail -n 1)" -le 55 ]
+        within 2 has_no_connection "$node" 8000
+    done
+}
+
+# bats test_tags=long
+@test "Caddy's memory stays level in front of a service that closes each connection" {
+    for node in $NODES; do
+        https "$node" "$URL/close?[1-100]" --rate 20/s >/dev/null
+        before=$(caddy_live_heap "$node")
+        https "$node" "$URL/close?[1-400]" --rate 20/s >/dev/null
+        [ $(($(caddy_live_heap "$node") - before)) -lt 150000 ]
+    done
+}
+
+# bats test_tags=long
+@test "a tunnel that loses large packets is avoided and named" {
+    prints '^2$' serving_nodes alpha
+    begin_small_mtu beta
+    within 15 prints '^1$' serving_nodes alpha
+    names_cause() { on alpha verwalter status | grep -E "$cause"; }
+    within 30 names_cause
+    end_small_mtu beta
+    within 60 on alpha verwalter status
+    within 30 prints '^2$' serving_nodes alpha
+}
+
+# bats test_tags=long
+@test "an unhealthy instance loses its traffic, unless all instances are unhealthy" {
+    sed -i '/:8000\/version/a\        health: {command: [test, "!", -e, /tmp/unhealthy], interval: 1s}' vagga.yaml
+    echo 'restart-unhealthy: false' >>shop.deploy.yaml
+    shop _deploy
+    fail_checks() { on "$1" sh -c 'for pid in $(pgrep -x nginx); do touch "/proc/$pid/root/tmp/unhealthy"; done'; }
+    within 30 prints '^2$' serving_nodes alpha
+    fail_checks alpha
+    for node in $NODES; do within 15 prints '^1$' serving_nodes "$node"; done
+    fail_checks beta
+    for node in $NODES; do within 15 prints '^2$' serving_nodes "$node"; done
+    shop_reset
+    shop _deploy
 }
 
 @test "a GET whose connection is refused waits for another instance" {
@@ -132,7 +182,11 @@ logged() { cat "$CLUSTER"/*/log/lithos/stderr/shop.log | grep -c -- "$1"; }
     within 30 prints "$problem" on beta cantal alerts
     console <<'PY'
 page.wait(".verdict.bad", "returns server errors")
-page.click(".application.is-bad", "shop")
+page.wait(".application.is-bad", "shop")
+page.click(".verdict.bad a", "request log")
+page.wait(".output", "/broken")
+page.wait(".verdict.bad button", "View requests")
+page.wait("#releases .pill.bad", "current, failing")
 page.wait("figure", "Response time")
 page.wait(".legend .c6", "server errors")
 curves = page.run("Object.fromEntries([...document.querySelectorAll('figure')].flatMap(f => f.model.series.map(s => [s.name, s.values])))")
@@ -222,6 +276,8 @@ YAML
         echo "$(machine_address "$node") live.example.com" >"$CLUSTER/workstation/hosts"
         within 30 etcdctl put "$node" stored
         prints '^stored$' etcdctl get "$node"
+        # An idle connection delays the exit of an old instance. Caddy 2.6 cannot close it.
+        [[ $(on "$node" caddy version) == 2.6.* ]] || within 2 has_no_connection "$node" 2379
     done
     cp "$BATS_TEST_TMPDIR/hosts" "$CLUSTER/workstation/"
     configure </dev/null

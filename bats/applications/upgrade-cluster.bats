@@ -42,6 +42,7 @@ secret() { https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
     within 90 is_healthy
     serves one
     [ "$(instances '[a-z]+')" = "$processes" ]
+    for node in $NODES; do within 30 request_log_is_private "$node"; done
 
     release two
     serves two

@@ -46,6 +46,7 @@ state() {
     limits
 }
 
+old_shop() { workstation timeout 600 env PATH="$RELEASE_0_11/bin:/usr/bin:/bin" vagga --on shop "$@"; }
 has_state() { diff <(echo "$1") <(state); }
 
 @test "an application of 0.11.0 keeps its data and settings after an upgrade, and its release can be restored" {
@@ -77,6 +78,16 @@ has_state() { diff <(echo "$1") <(state); }
     serves two
     within 30 has_state "$before"
 
+    # The client of 0.11 still works with the releases of the new version.
+    old_shop _restart web
+    within 30 has_state "$before"
+    echo three >site/version
+    old_shop _deploy
+    serves three
+    old_shop _rollback
+    serves two
+    within 30 has_state "$before"
+
     https alpha 'https://shop.example.com/cgi-bin/state?second'
     shop _rollback "$old_release"
     serves one
@@ -90,6 +101,10 @@ has_state() { diff <(echo "$1") <(state); }
     prints "^web .*$((64 << 20))" limits
     run -0 shop _exec web /site/cgi-bin/state
     for line in /{named,anonymous,data,declared}': first second' 'production 127.0.0.1:8000'; do contains "$output" "$line"; done
+
+    sed -i '/^rules:/d; /^mounts:/d' shop.deploy.yaml
+    run ! old_shop _deploy
+    contains "$output" 'would return to those of 0.11; upgrade vagga'
 }
 
 @test "setup enables backups for the running containers of 0.11.0, and a backup can be restored" {

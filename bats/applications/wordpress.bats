@@ -9,11 +9,7 @@ setup() {
     workstation verwalter new shop --domain shop.example.com
     cp -r "$SITE_FILES/wordpress" "$CLUSTER/home/"
     cd "$CLUSTER/home/wordpress" || return
-    local mirror
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
-    unshare --mount --propagation private mmdebstrap --quiet --mode=root --variant=apt --include=passwd --skip=output/dev \
-        --aptopt='Acquire::Retries "3"' --dpkgopt=force-unsafe-io --dpkgopt=path-exclude=/usr/share/{locale,doc}/\* \
-        trixie debian.tar "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main"
+    debian_archive
     workstation_drop_root
 }
 
@@ -31,7 +27,7 @@ has_upload() {
 }
 
 @test "WordPress keeps its login and an upload across a release, a restart and a power failure" {
-    workstation sh -c 'git init -q && vagga _import && git add . && git commit -qm "Add the blog"'
+    workstation sh -c 'git init -q && git add . && git commit -qm "Add the blog"'
     for container in db wordpress; do workstation_build "$container"; done
 
     run ! shop _deploy

@@ -49,7 +49,7 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     for node in $NODES; do prints 'Back at 10:30' https "$node" https://shop.example.com/version --no-fail; done
     admin maintenance shop on
     prints 'error: 503' https alpha https://shop.example.com/version
-    prints '^shop +beta +yes ' admin apps
+    prints '^shop .* beta +yes ' admin apps
     admin maintenance shop off
     serves one
 }
@@ -106,7 +106,7 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
 
 @test "an application is removed only after a confirmation, and leaves its data but no grants" {
     new_key editor
-    application_create blog --deploy-key editor.pub
+    application_create blog --deploy-key editor.pub --data beta
     app blog _deploy
     prints '^blog .*blog.example.com$' admin apps
     run -1 admin apps remove blog </dev/null
@@ -118,6 +118,11 @@ ps_with_key() { admin app ps --to ssh://alpha --key "$1" shop; }
     prints '^editor +active +- ' admin keys
     ls -d "$CLUSTER"/*/lib/lithos-data/blog
     serves one
+
+    # The cluster remembers where the volumes are, whichever node has more space.
+    run -0 admin new blog --data alpha --dry-run
+    contains "$output" 'stay on beta until you run `verwalter move blog alpha`'
+    prints 'data node of blog: beta' admin new blog --dry-run
 }
 
 @test "status, drain and alerts need only the owner key" {

@@ -307,15 +307,24 @@ page.wait(".verdict.good", "No alerts on this node or the 19 other nodes.")
 with open("hung", "w") as file:
     file.write("m10")
 page.wait(".verdict.warn a", "m10: status unknown")
+# Queries without a short timeout now stall, so a page that waits for them never updates, however fast the host is.
+page.run("""{
+    const send = fetch, resumed = new Promise(resolve => (window.resume = resolve));
+    window.stalled = 0;
+    window.fetch = (url, ...rest) => url.endsWith("/v2/cluster/query") ? (stalled++, resumed.then(() => send(url, ...rest))) : send(url, ...rest);
+}""")
+page.until("stalled")
 page.run("performance.clearResourceTimings()")
 with open("2/alerts.yaml", "a") as file:
     file.write("rules: {old: {metric: uptime, above: 0}}\n")
 os.kill(int(os.environ["SECOND"]), signal.SIGHUP)
 page.wait(".verdict.bad a", "n2: old: metric=uptime is")
-ends = "performance.getEntriesByType('resource').filter(one => one.name.includes('/v2/cluster/query?')).map(one => one.responseEnd)"
-page.until(ends + ".length > 2")
-ends = page.run(ends)
-assert min(after - before for before, after in zip(ends, ends[1:])) < 3000, ends
+durations = "performance.getEntriesByType('resource').filter(one => one.name.endsWith('/v2/cluster/query?wait=400')).map(one => one.duration)"
+page.until(durations + ".length > 2")
+# An agent that ignores `wait` would take its default of three seconds.
+assert min(page.run(durations)) < 3000, page.run(durations)
+assert page.run("import('/verdict.js').then(module => module.PAUSE)") <= 2
+page.run("resume()")
 os.remove("hung")
 page.wait(".verdict b", "1 problem")
 PY

@@ -147,7 +147,9 @@ alike() {
     run -0 configure
     [ "$output" = $'keys: ci.yaml removed\nsandboxes: unchanged\ntemplates: shop/v1/run.trm changed\nscheduler: not sent, keeping v1 (an empty scheduler/ would remove everything)\napplied on 2 of 2 nodes' ]
     mv scheduler etc/
-    [ -e "$CLUSTER/beta/etc/verwalter/.keys.former/ci.yaml" ]
+    # The announcement of a revocation can delete the key before the directory is replaced, so .keys.former may lack it.
+    [ ! -e "$CLUSTER/beta/etc/verwalter/keys/ci.yaml" ]
+    run -1 grep 'echo new' "$CLUSTER/beta/etc/verwalter/.templates.former/shop/v1/run.trm"
     ENTRY=10.77.0.12 run -1 spread image --key ci --version v2
     [[ $output == *'an owner must add it'* ]]
     took 60 runs "new v1 $first" alpha beta
@@ -169,7 +171,7 @@ alike() {
     # The deployment skips a node that the distribution process on alpha has not reached yet.
     has_keys() { [ "$(ls "$CLUSTER/$1/etc/verwalter/keys")" = "$2" ]; }
     for name in "${NAMES[@]}"; do took 60 has_keys "$name" ci.yaml; done
-    rm -r etc/keys
+    mv etc/keys revoked-keys
     run -0 configure --partial --wait 0
     [[ $output == *'keys: not sent, keeping ci.yaml'* ]]
     mv etc/{sandboxes,templates} .
@@ -191,6 +193,13 @@ alike() {
     machine_start gamma
     took 60 has_keys gamma ''
     took 60 configure --wait 0
+
+    # The node that missed the revocation also refuses the key's return.
+    mv revoked-keys etc/keys
+    ENTRY=10.77.0.13 run -1 configure --force --wait 0
+    [[ $output == *'keys/ci.yaml has a revoked key'* ]]
+    ENTRY=10.77.0.13 configure --force --add-key ci --wait 0
+    for name in "${NAMES[@]}"; do took 60 has_keys "$name" ci.yaml; done
 }
 
 @test "a configuration is verified, and a role is removed together with its sandbox and template" {
@@ -240,12 +249,10 @@ alike() {
     took 60 alike beta
     signal_daemon beta STOP
     accept beta "$DIRECTORIES" 'free: 1000T'
-    echo 'allow-users: [1]' >> etc/sandboxes/shop.yaml
-    run configure --wait 3s
+    run spread image --wait 3s
     took 20 grep 'not enough disk space' "$CLUSTER/beta/log/verwalter.log"
-    run ! alike beta
 
-    accept beta "$DIRECTORIES"
+    # A configuration may use the reserve.
     echo 'allow-groups: [1]' >> etc/sandboxes/shop.yaml
     configure --wait 0
     took 20 alike beta

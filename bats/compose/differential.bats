@@ -31,3 +31,7 @@ load compare
 @test "develop.watch behaves as under Docker Compose" {
     compare watch
 }
+
+@test "builds, one-off commands and dependent restarts behave as under Docker Compose" {
+    compare builds
+}

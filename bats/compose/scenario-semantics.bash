@@ -15,6 +15,7 @@ services:
     volumes: ["data:/data:ro", "./missing:/missing:ro"]
 volumes: {data: }
 END
+echo 'compose: {files: [docker-compose.yml, compose.override.yaml]}' >shop.deploy.yaml
 cat >compose.override.yaml <<'END'
 services:
   app:

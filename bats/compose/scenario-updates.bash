@@ -21,15 +21,10 @@ volumes: {data: {}}
 END
 printf '%s\n' compose.yaml .git >.dockerignore
 
-# Prints the services that have started since the previous call. A restart empties /dev/shm.
-started() {
-    local name names=()
-    for name in db web app; do ! inside "$name" 'mkdir /dev/shm/seen' || names+=("$name"); done
-    echo "${names[*]:-none}"
-}
-up_starts() { step compose up -d "${@:2}"; expect "$1" started; }
+up_starts() { step compose up -d "${@:2}"; expect "$1" started db web app; }
 add_service() { sed -i "/^services:/a\\  $1" compose.yaml; }
 reports_orphan() { compose up -d 2>&1 | grep -c "orphan.*$1"; }
+reports_skipped_rebuild() { compose up -d 2>&1 | grep -c 'not rebuilding app'; }
 reaches() { succeeds inside "$1" "wget -qO- http://$2/passwd"; }
 
 step git init -q
@@ -42,16 +37,24 @@ up_starts none
 echo two >src/code
 echo line >>debug.log
 up_starts none
+differs vagga 'Rebuilds' s/0/1/ expect 0 reports_skipped_rebuild
 expect $'two\none' compose run -T app cat src/code /built
 up_starts app --build
 expect two inside app 'cat /built'
+expect 0 reports_skipped_rebuild
 echo two >src/requirements.txt
 step compose up -d
 differs vagga 'Rebuilds' s/one/two/ expect one inside app 'cat /installed'
 up_starts app --build
 
+mv src ~/old-src
+cp -r ~/old-src src
+echo three >src/code
+differs vagga 'Replaced mount source' s/none/app/ up_starts none
+differs vagga 'Replaced mount source' s/two/three/ expect two inside app 'cat src/code'
+
 step compose --env-file .env.dev up -d
-expect web started
+expect web started db web app
 expect blue inside web 'echo $COLOR'
 expect no succeeds compose --env-file .env.missing up -d
 sed -i s/8080:80/0.0.0.0:8081:80/ compose.yaml

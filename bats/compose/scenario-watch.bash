@@ -11,6 +11,7 @@ COPY src /app
 END
 cat >compose.yaml <<'END'
 services:
+  db: {image: busybox, command: sleep 900, stop_signal: SIGKILL}
   web:
     build: .
     command: sh -c 'sed -i s/one/patched/ /app/patched; cp /etc/settings /loaded; exec sleep 900'
@@ -26,7 +27,9 @@ END
 edit_and_read() { echo two >src/code; sleep 1; inside web 'cat /app/code'; }
 
 step compose import
-compose up --watch &>~/watch.log &
+step compose up -d db
+compose up --watch web &>~/watch.log &
+watcher=$!
 await patched inside web 'cat /app/patched'
 expect one cat src/patched
 await two edit_and_read
@@ -45,3 +48,10 @@ echo two >packages
 await two inside web 'cat /app/node_modules/packages'
 echo three >src/code
 await three inside web 'cat /app/code'
+
+# The job's child is `timeout`, which passes the signal on.
+kill -TERM "$(pgrep -P "$watcher")"
+wait "$watcher"
+echo two >src/code
+step compose up -d
+differs vagga '`develop.watch`' s/three/two/ expect three inside web 'cat /app/code'

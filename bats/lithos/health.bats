@@ -162,7 +162,7 @@ SH
     printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml}' 'db: {image: img.v1, config: /config/db.yaml}' | processes
     states_are() { [ "$(cat "$L"/run/*.values | grep -aoE '(not )?ready' | sort | xargs)" = "$1" ]; }
     start_tree
-    eventually grep -q 'readiness timeout: the service does not listen' "$L/log/stderr/app.log"
+    eventually grep -q 'readiness timeout: nothing listens on port' "$L/log/stderr/app.log"
     lithos exec --master "$L/master.yaml" app/web touch /tmp/go < /dev/null
     eventually states_are 'not ready ready'
     kill -KILL "$TREE"
@@ -171,4 +171,30 @@ SH
     eventually states_are 'not ready ready'
     lithos exec --master "$L/master.yaml" app/db touch /tmp/go < /dev/null
     eventually states_are 'ready ready'
+}
+
+# bats test_tags=root
+@test "keep-running reports an unhealthy instance, also to a new supervisor, and restart-unhealthy restarts it" {
+    sleeper web 'volumes: {/tmp: !Tmpfs {}}' \
+        'health: {command: [sh, -c, "! cat /tmp/problem"], interval: 1, failures: 1, keep-running: true}' 'environ: {PATH: /bin}'
+    printf '%s\n' 'web: {image: img.v1, config: /config/web.yaml, restart-unhealthy: true}' \
+        'db: {image: img.v1, config: /config/web.yaml}' | processes
+    states_are() { [ "$(grep -aoE 'ready, unhealthy|ready|unhealthy' "$L/run/metrics.values" | xargs)" = "$1" ]; }
+    run_in() { lithos exec --master "$L/master.yaml" "app/$1" sh -c "$2" < /dev/null; }
+    start_tree
+    eventually states_are 'ready ready'
+    db=$(knot_of app/db.0)
+    run_in db 'echo disk full > /tmp/problem'
+    eventually states_are 'unhealthy ready'
+    grep -q '"app/db.0":"health check: command .*exited with code 1, output .*disk full' "$L/run/metrics.checks"
+    kill -KILL "$TREE"
+    wait "$TREE" || true
+    start_tree
+    reload
+    run_in web 'touch /tmp/problem'
+    within 30 states_are 'unhealthy ready, unhealthy'
+    run_in db 'rm /tmp/problem'
+    eventually states_are 'ready ready, unhealthy'
+    [ ! -e "$L/run/metrics.checks" ]
+    [ "$(knot_of app/db.0)" = "$db" ]
 }

@@ -261,3 +261,38 @@ PY
     contains "$(console 0)" 10.88.0.20/24
     kill "$second"; wait "$second"
 }
+
+# bats test_tags=root
+@test "a failing readiness check publishes its reason before the timeout" {
+    shell tcp 'exec httpd -f -p 127.0.0.1:8000' 'ready: {tcp: 8000}'
+    sleeper http 'ready: {http: "8000/up"}'
+    printf '%s\n' 'tcp: {image: img.v1, config: /config/tcp.yaml, ip-addresses: [10.88.0.10]}' \
+        'http: {image: img.v1, config: /config/http.yaml, ip-addresses: [10.88.0.11]}' | processes
+    start_tree
+    eventually grep -qs '"app/tcp.0":"readiness check: the service listens on 127.0.0.1:8000 only' "$L/run/metrics.checks"
+    eventually grep -q '8000/up: nothing listens on port 8000"' "$L/run/metrics.checks"
+}
+
+# bats test_tags=root
+@test "an application's instance is stopped after its open requests, and early once it is unrouted" {
+    echo 'application: {max-instances: 5}' >> "$L/sandboxes/app.yaml"
+    echo 'while read -r seconds; do sleep "$seconds"; echo done; done' > "$IMAGE/config/respond"
+    shell web 'exec nc -ll -p 8000 -e sh /config/respond' 'ready: {tcp: 8000}'
+    printf '%s\n' 'busy: {image: img.v1, config: /config/web.yaml, ip-addresses: [10.88.0.10], drain-timeout: 1}' \
+        'idle: {image: img.v1, config: /config/web.yaml, ip-addresses: [10.88.0.11], drain-timeout: 100}' | processes
+    start_tree
+    eventually grep -qs '"ready":true' "$L/run/knots/app/busy.0.exit"
+    eventually running 2
+    echo '["app/busy.0", "app/idle.0"]' > "$L/run/metrics.unrouted"
+    on_host python3 - "$TREE" <<'PYTHON'
+import os, signal, socket, sys
+pooled, slow = (socket.create_connection(("10.88.0.10", 8000), 20) for _ in range(2))
+pooled.sendall(b"0\n")
+assert pooled.recv(9) == b"done\n"
+slow.sendall(b"3\n")
+os.kill(int(sys.argv[1]), signal.SIGTERM)
+assert slow.recv(9) == b"done\n"
+assert pooled.recv(9) == b""
+PYTHON
+    eventually running 0
+}

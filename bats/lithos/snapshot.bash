@@ -47,10 +47,10 @@ frozen() {
 
 is_thawed() { [ -z "$(frozen)" ]; }
 
-# The first response of the supervisor confirms the freeze.
+# The first response of the supervisor confirms the freeze. TRACED adds system calls to $L/trace.
 hold_freeze() {
     rm -f "$L/trace"
-    strace -D -o "$L/trace" -e trace=recvfrom -e inject=recvfrom:signal=STOP:when=1 \
+    strace -D -y -o "$L/trace" -e "trace=recvfrom${TRACED:-}" -e inject=recvfrom:signal=STOP:when=1 \
         lithos snapshot --master "$L/master.yaml" app --to "$SNAPSHOT" --max-pause 10m "$@" > "$L/summary" 2> "$L/errors" 3>&- &
     COPIER=$!
     within 30 grep -q 'stopped by SIGSTOP' "$L/trace"

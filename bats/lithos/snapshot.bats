@@ -63,6 +63,26 @@ inodes() { find "$SNAPSHOT/data" -printf '%P %i %C@\n' | sort; }
     is_identical
 }
 
+@test "the mirror is not read during the freeze, even for a file that changes just before it" {
+    head -c 1M /dev/urandom | tee "$VOLUME/quiet" > "$VOLUME/busy"
+    sleeper db "$MOUNT"
+    daemons db
+    start_tree
+    eventually running 1
+    snapshot
+    # Only a file with an older ctime is skipped before the freeze.
+    sleep 2.1
+    snapshot
+    echo before | dd of="$VOLUME/busy" conv=notrunc status=none
+    TRACED=,pread64,pwrite64 hold_freeze
+    for name in busy quiet; do echo during | dd of="$VOLUME/$name" bs=1k seek=500 conv=notrunc status=none; done
+    resume_copier 0
+    is_identical
+    sed -n '/Frozen/,$p' "$L/trace" > frozen
+    not grep "pread64.*$SNAPSHOT/data" frozen
+    [ "$(grep "pwrite64.*/busy>" frozen | sed 's/.* = //')" = 4096 ]
+}
+
 freezes_volume_users() {
     sleeper db "$MOUNT"
     sleeper web

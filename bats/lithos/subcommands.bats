@@ -22,7 +22,7 @@ completions() {
     local command
     for command in 'lithos '{ps,logs,restart,exec,check,switch,cmd,snapshot,clean,crypt,mkdev,tree,knot} 'cantal '{agent,top} \
         'verwalter '{status,deploy,init,join,plan,render,simulate}; do
-        run -0 "${command% *}" --help
+        if [[ $command == verwalter* ]]; then run -0 verwalter help --all; else run -0 "${command% *}" --help; fi
         contains "$output" $'\n'"  ${command#* } "
         run -0 "${command% *}" "${command#* }" --help
         contains "${lines[1]}" "  $command "

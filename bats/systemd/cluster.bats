@@ -116,8 +116,10 @@ has_stopped_everything() {
     on gamma systemctl kill --kill-whom main --signal KILL caddy
     eventually prints '^1$' on gamma systemctl show --value --property NRestarts caddy
     within 60 prints "^$((restarts + 1))$" on gamma systemctl show --value --property NRestarts lithos
+    # systemd counts the restart before the new supervisor has adopted the containers.
+    eventually on gamma systemctl is-active lithos
     within 30 serves one
-    [ "$(instances '[a-z]+')" = "$containers" ]
+    diff <(echo "$containers") <(instances '[a-z]+')
     # The daemons of this node have been running for longer than their timeouts, and lithos has re-executed itself.
     has_healthy_units alpha
     for unit in cantal verwalter; do prints '^1min$' on alpha systemctl show --value --property WatchdogUSec "$unit"; done

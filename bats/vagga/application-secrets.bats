@@ -27,31 +27,6 @@ follow_hints() {
     if entries=$(grep -E '^ {5}[A-Z_]+: ' <<< "$output"); then printf 'environ:\n%s\n' "$entries" >> shop.deploy.yaml; fi
 }
 
-# Prints the container file and the variables of the process NAME with decrypted secrets.
-seen_by() {
-    python3 - "$RECORD/release.json" "$1" "$RECORD"/*/"$1.yaml" <<'PYTHON'
-import json, re, sys, urllib.parse
-process = json.load(open(sys.argv[1]))["variables"]["processes"][sys.argv[2]]
-def decrypt(value):
-    return bytes.fromhex(re.split("[:.]", value)[-1]).decode()
-def expand(match):
-    value = decrypt(process["secret_variables"][match[2]])
-    return urllib.parse.quote(value, safe="") if match[1] else value
-print(re.sub(r"@\{secret(-urlencoded)?:(.*?)\}", expand, open(sys.argv[3]).read()))
-secrets = {name: decrypt(value) for name, value in process.get("secrets", {}).items()}
-for name, value in {**process.get("environ", {}), **secrets}.items():
-    print(f"  {name}: {json.dumps(value)}")
-PYTHON
-}
-
-sees() {
-    local seen
-    seen=$(seen_by "$1")
-    for part in "${@:2}"; do contains "$seen" "$part"; done
-}
-
-value_of() { seen_by "$1" | sed -n "s/^  $2: \"\(.*\)\"$/\1/p" | grep .; }
-
 @test "under the rules of 0.11, a Compose project is deployed without the developer's variables" {
     write_project < /dev/null
     rm vagga.yaml
@@ -295,6 +270,24 @@ YAML
     sees worker 'mysql://blog:a%2Fb@db:3306/blog' blog:blog@example.com
 }
 
+@test "equal placeholders do not make two secrets one" {
+    compose_project <<'YAML'
+services:
+  web:
+    build: .
+    environment: { SECRET_KEY: todo, ADMIN_PASSWORD: todo, DB_PASSWORD: todo, ORM_HOST: db, ORM_PASSWORD: todo, A_TOKEN: "${BOTH:-todo}" }
+  worker: { build: ., environment: { B_TOKEN: "${BOTH:-todo}", REDIS_PASSWORD: todo } }
+  db: { build: ., environment: { MYSQL_PASSWORD: todo, MYSQL_ROOT_PASSWORD: todo } }
+  redis: { build: ., environment: { REDIS_PASSWORD: todo } }
+YAML
+    refused '6 problems' '_secret SECRET_KEY --random' $'_secret ADMIN_PASSWORD\n' '_secret MYSQL_ROOT_PASSWORD --random' \
+        '_secret DB_PASSWORD MYSQL_PASSWORD ORM_PASSWORD' '_secret REDIS_PASSWORD --random' '_secret A_TOKEN B_TOKEN'
+    sed -i 's/ORM_HOST: db/DB_USER: root/' compose.yaml
+    refused '_secret DB_PASSWORD MYSQL_PASSWORD MYSQL_ROOT_PASSWORD --random'
+    sed -i 's/  redis: { /&command: --requirepass todo, /' compose.yaml
+    refused 'copy in the command line of redis' '_secret SECRET_KEY --random'
+}
+
 @test "a password stays if a secret cannot reach the client's copy" {
     compose_project <<'YAML'
 services:
@@ -367,7 +360,7 @@ YAML
     refused 'mv shop.deploy.yml shop.deploy.yaml'
     mv shop.deploy.yml shop.deploy.yaml
     refused 'deploying compose.yaml and compose.override.yaml, but not compose.prod.yaml' 'not deploying worker' \
-        '{environment: [EXTRA]}' 'profiles: ["workers"]'
+        'git tracks compose.override.yaml' 'extra-variables: {' ': [EXTRA]}' 'profiles: ["workers"]'
     echo 'compose: {files: [compose.yaml, compose.prod.yaml], profiles: [wrokers]}' >> shop.deploy.yaml
     refused 'Did you mean "workers"?'
     sed -i s/wrokers/workers/ shop.deploy.yaml

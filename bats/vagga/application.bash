@@ -117,3 +117,28 @@ print(json.dumps(eval(sys.argv[2]), sort_keys=True))' "$RECORD/release.json" "$1
 }
 
 recorded() { cat "$RECORD/$1"; }
+
+# Prints the container file and the variables of the process NAME with decrypted secrets.
+seen_by() {
+    python3 - "$RECORD/release.json" "$1" "$RECORD"/*/"$1.yaml" <<'PYTHON'
+import json, re, sys, urllib.parse
+process = json.load(open(sys.argv[1]))["variables"]["processes"][sys.argv[2]]
+def decrypt(value):
+    return bytes.fromhex(re.split("[:.]", value)[-1]).decode()
+def expand(match):
+    value = decrypt(process["secret_variables"][match[2]])
+    return urllib.parse.quote(value, safe="") if match[1] else value
+print(re.sub(r"@\{secret(-urlencoded)?:(.*?)\}", expand, open(sys.argv[3]).read()))
+secrets = {name: decrypt(value) for name, value in process.get("secrets", {}).items()}
+for name, value in {**process.get("environ", {}), **secrets}.items():
+    print(f"  {name}: {json.dumps(value)}")
+PYTHON
+}
+
+sees() {
+    local seen
+    seen=$(seen_by "$1")
+    for part in "${@:2}"; do contains "$seen" "$part"; done
+}
+
+value_of() { seen_by "$1" | sed -n "s/^  $2: \"\(.*\)\"$/\1/p" | grep .; }

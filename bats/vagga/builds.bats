@@ -83,7 +83,7 @@ YAML
     run vagga _build
     [ "$status" -eq 121 ]
     run vagga _build c extra
-    [ "$status" -eq 122 ]
+    [ "$status" -eq 121 ]
 }
 
 @test "a build has a line for each step, all that the failed one says, and warnings at the end" {
@@ -198,6 +198,22 @@ YAML
     [ "$(wc -l < .vagga/.cache/n/f)" -eq 2 ]
     [ -d .vagga/bb/c ]
     [ -z "$(ls -A .vagga/bb/c)" ]
+}
+
+@test "the cache of a package manager does not copy the sources into a step's layer" {
+    write_project <<< 'containers: {docker: { setup: [ !Dockerfile Dockerfile ] }}'
+    cat > Dockerfile <<'DOCKER'
+FROM scratch
+ADD busybox.tar /
+ENV PATH=/bin
+COPY module.py /
+RUN --mount=type=cache,target=/root/.cache/uv stat -c %Y /module.py > /alone
+RUN --mount=type=cache,target=/root/.cache/uv --mount=type=cache,target=/c stat -c %Y /module.py > /both
+DOCKER
+    touch module.py
+    vagga _build docker
+    [ "$(cat .vagga/docker/alone)" = 315619202 ]
+    [ "$(cat .vagga/docker/both)" -gt 315619202 ]
 }
 
 @test "what a step has kept in a cache is made again when its sources have changed" {

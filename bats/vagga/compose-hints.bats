@@ -12,7 +12,7 @@ hints() {
 }
 
 @test "Compose keys and the tag !Run" {
-    hints 'vagga _import' <<< 'services: {}'
+    hints 'compose: {}' <<< 'services: {}'
     hints '!FromImage' <<< 'containers: { a: { image: postgres } }'
     hints '!Dockerfile' <<< 'containers: { a: { build: . } }'
     hints '`environ`' <<< 'containers: { a: { environment: { A: b } } }'
@@ -34,7 +34,7 @@ commands:
   serve: !Supervise { children: { web: !Command { container: app, run: [httpd] } } }
 YAML
     local pair
-    for pair in up:serve down:_down stop:_stop restart:_restart logs:_logs exec:_exec ps:_ps 'watch:up --watch'; do
+    for pair in up:serve start:serve config:check 'watch:up --watch'; do
         run -121 vagga "${pair%:*}"
         contains "$output" "\`vagga ${pair#*:}"
     done

@@ -270,8 +270,8 @@ CASES
     folder
     run --separate-stderr vagga
     [ "$status" -eq 126 ]
-    contains "$stderr" 'create the file'
-    for case in 'package.json|_init' 'Procfile|_import' 'compose.yaml|_import'; do
+    contains "$stderr" "change to the project's directory"
+    for case in 'package.json|init' 'Procfile|import'; do
         echo '{}' > "${case%|*}"
         run --separate-stderr vagga up
         [ "$status" -eq 126 ]

@@ -215,4 +215,47 @@ YAML
     git clean -xdf
     lacks "$(git status --short)" .vagga
     vagga _run --service web test -e /data/row
+
+    # Releases up to 0.11 created volumes without this protection.
+    rm -r .vagga/.volumes/.git .git/info/exclude
+    vagga _run --service web true
+    git clean -xdf
+    vagga _run --service web test -e /data/row
+}
+
+@test "a project that was renamed while it ran can be listed, started and stopped" {
+    compose_project <<<'web: {build: ., network_mode: host, volumes: ["data:/data"]}'
+    mkdir old
+    mv vagga.yaml compose.yaml Dockerfile busybox.tar old
+    env -C old vagga up -d
+    mv old new
+    cd new
+    vagga _exec web touch /data/row
+    run -121 vagga _restart web
+    contains "$output" 'the project has moved'
+    vagga up -d
+    vagga _exec web test -e /data/row
+    pid=$(pid_of web)
+    mv ../new ../old
+    cd ../old
+    vagga _down
+    [ ! -e "/proc/$pid" ]
+}
+
+@test "Python bytecode in a Dockerfile image stays valid until its module is patched" {
+    compose_project 'COPY compile /' 'RUN sh /compile' 'RUN echo 2 >/lib/patched.py' <<<'web: {build: .}'
+    # The headers contain the time 0x70707070. uv links modules from its cache.
+    cat > compile <<'SH'
+mkdir -p /cache /lib/__pycache__
+for name in linked patched; do
+    echo 1 >/lib/$name.py
+    busybox touch -d @1886417008 /lib/$name.py
+    printf 'magi\0\0\0\0pppp' >/lib/__pycache__/$name.cpython.pyc
+done
+busybox ln /lib/linked.py /cache/
+SH
+    vagga _build web
+    lib=.vagga/web/lib
+    [ "$(ls $lib/__pycache__)" = linked.cpython.pyc ]
+    [ "$(od -An -tu4 -j8 $lib/__pycache__/* | xargs)" = "$(stat -c %Y $lib/linked.py)" ]
 }

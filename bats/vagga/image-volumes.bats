@@ -132,7 +132,7 @@ YAML
     vagga _build db
     echo '{"entrypoint":[],"command":["append"],"work_dir":"","user":"db"}' > "$(readlink -f .vagga/db/..)/startup.json"
     prints 'seed row' append
-    contains "$stderr" 'vagga _build --force db'
+    contains "$stderr" 'vagga build --force db'
     vagga _build --force db
     prints 'seed row' append
     prints 'seed row row' append

@@ -15,7 +15,7 @@ manual() {
 # Pages about vagga, all of them, and the examples that are too detailed for a reader.
 pages() {
     ls "$VAGGA_DOCS"/development/*.md "$VAGGA_DOCS"/reference/{vagga-*,build-steps}.md "$EXAMPLES"/*.md \
-        "$VAGGA_DOCS"/{concepts/images,getting-started/develop}.md "$VAGGA_SOURCE/README.md"
+        "$VAGGA_DOCS"/{concepts/images,getting-started/project-commands}.md "$VAGGA_SOURCE/README.md"
 }
 
 setup() { EXAMPLES=$VAGGA_BATS/vagga/examples; }

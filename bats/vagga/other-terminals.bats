@@ -157,7 +157,7 @@ YAML
     [ "$status" -eq 121 ]
     contains "$stderr" '"up" is already running'
     contains "$stderr" 'listens on 18127'
-    contains "$stderr" 'vagga _stop up'
+    contains "$stderr" 'vagga stop up'
     begin_group free
     vagga free > /dev/null 2> second 3>&- &
     eventually grep -q '"free" is already running as process' second

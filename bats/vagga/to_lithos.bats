@@ -215,15 +215,15 @@ YAML
     vagga_rm out
 }
 
-@test "tmpfs contents that an image without a shell cannot create are reported" {
+@test "lithos creates the tmpfs contents of an image without a shell" {
     write_project <<'YAML'
 containers:
-  app: { setup: [ !Tar { url: ./busybox.tar }, !Remove /bin/sh ], volumes: { /run: !Tmpfs { subdirs: { db: {} } } } }
+  app: { setup: [ !Tar { url: ./busybox.tar }, !Remove /bin/sh ], volumes: { /run: !Tmpfs { subdirs: { db: {} }, files: { a: b } } } }
 commands:
   run: !Command { container: app, work-dir: /, run: [ls] }
 YAML
     run -0 --separate-stderr vagga _to_lithos -o out app
-    contains "$stderr" 'run: volume /run: subdirs and files are not created'
+    contains "$(cat out/images/app.*/config/run.yaml)" 'subdirs: {db: {mode: 0o755}}, files: {a: "b"}'
     grep -qx 'executable: "/bin/ls"' out/images/app.*/config/run.yaml
     vagga_rm out
 }

@@ -14,6 +14,14 @@ setup() {
 
 @test "the help starts with everyday commands, and the daemon's options have their own page" {
     run -0 verwalter --help
+    [[ $output == *'vagga deploy --on APP'*'  setup '* && $output != *simulate* && ${#lines[@]} -lt 20 ]]
+    run -0 verwalter help drain
+    [[ $output == *'cannot be moved'* && $output != *deploy* ]]
+    for command in ps deploy; do
+        run -2 verwalter "$command" shop
+        [[ $output == *"vagga $command --on APP"* ]]
+    done
+    run -0 verwalter help --all
     [[ $output == *'  status '*'  domains '*'  nodes add '*'  simulate '* && $output != *--storage-dir* ]]
     run -0 verwalter daemon --help
     [[ $output == *--storage-dir* ]]
@@ -32,6 +40,16 @@ setup() {
     [ "$(cd git && echo */sandboxes/*)" = 'production/sandboxes/shop.yaml staging/sandboxes/blog.yaml staging/sandboxes/wiki.yaml' ]
 }
 
+@test "bash completes the applications and nodes of the default cluster" {
+    verwalter clusters use production
+    verwalter new --no-apply shop
+    offered() {
+        bash -c 'source <(verwalter --completion bash); COMP_WORDS=(verwalter "$@" ""); COMP_CWORD=$(($# + 1)); _verwalter; echo "${COMPREPLY[*]}"' - "$@"
+    }
+    [ "$(offered move) $(offered domains add)" = 'shop shop' ]
+    [ "$(offered drain) $(offered nodes remove)" = 'production-1 production-1' ]
+}
+
 @test "use switches vagga too, but never discards the settings of an unknown cluster" {
     echo '# Mine.' >.vagga.yaml
     verwalter clusters use production
@@ -41,4 +59,40 @@ setup() {
     verwalter clusters remove staging
     run -1 verwalter clusters use production
     [[ $output == *'would be lost'* && -e git/staging/nodes.yaml ]]
+}
+
+@test "verwalter follows vagga's settings for a project, and reports a cluster directory that contradicts them" {
+    verwalter clusters use production
+    echo 'site-settings: {~/experiment: {deploy-to: ["ssh://staging-1"]}}' >>.vagga.yaml
+    mkdir -p experiment/src
+    env -C experiment/src verwalter new --no-apply blog
+    VAGGA_SETTINGS='deploy-to: [staging-1]' verwalter new --no-apply wiki
+    [ "$(cd git && echo */sandboxes/*)" = 'staging/sandboxes/blog.yaml staging/sandboxes/wiki.yaml' ]
+    VAGGA_SETTINGS='deploy-to: [' run -1 verwalter new --no-apply shop
+    [[ $output == *VAGGA_SETTINGS* ]]
+
+    cp -r git/production experiment/cluster
+    run -1 env -C experiment verwalter new --no-apply shop
+    [[ $output == *'binds this project to ssh://staging-1'* ]]
+    run -0 env -C git/staging verwalter new --no-apply shop
+    [[ $output == *'vagga addresses the cluster production'* ]]
+}
+
+@test "a project that is bound to an unknown cluster does not fall back to the default" {
+    verwalter clusters use production
+    mkdir experiment
+    echo 'site-settings: {~/experiment: {deploy-to: ["ssh://other"]}}' >>.vagga.yaml
+    run -1 env -C experiment verwalter new --no-apply shop
+    [ ! -e git/production/sandboxes ]
+}
+
+@test "ci refuses values that would change the meaning of the workflow" {
+    sum=$(sha256sum </dev/null | cut -c 1-64)
+    run -2 verwalter ci shop
+    for url in ftp://example.com/a 'https://example.com/${{github.token}}' 'https://example.com/"' https://ada:secret@example.com/a; do
+        run -2 verwalter ci shop --archive-url "$url" --sha256 "$sum"
+    done
+    run -2 verwalter ci shop --archive-url https://example.com/a --sha256 abc
+    run -2 verwalter ci shop --archive-url https://example.com/a --sha256 "$sum" --branch '*'
+    run -2 verwalter ci shop --archive-url https://example.com/a --sha256 "$sum" --to alpha
 }

@@ -27,6 +27,8 @@ pub enum StatusErrorKind {
     RolledBack,
     /// Requests may fail because of the proxy, a certificate or the network of `node`.
     RequestPath,
+    /// An application is failing, and no other error explains it.
+    ApplicationFailing,
     /// An application's backups fail, are stale or are damaged.
     Backup,
     /// The leader cannot reach `node`.

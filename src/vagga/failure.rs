@@ -116,10 +116,10 @@ impl VaggaError {
     /// Formats the error for the user: the message, followed by the hint on its own line.
     pub fn report(&self) -> String {
         // The message and the hint may quote untrusted project content, so sanitize both.
-        match &self.hint {
+        crate::spelling::adapt(&match &self.hint {
             Some(hint) => sanitize_for_terminal(&format!("{}\nhint: {hint}", self.message)),
             None => sanitize_for_terminal(&with_next_step(&self.message)),
-        }
+        })
     }
 }
 

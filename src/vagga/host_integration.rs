@@ -31,7 +31,7 @@ pub const CA_BUNDLE_PATH: &str = "/dev/.ca-certificates.crt";
 /// Path of the SSH agent's socket inside a container.
 const SSH_AGENT_SOCKET: &str = "/dev/.vagga/ssh-agent";
 /// The environment variable that holds the path of the SSH agent's socket.
-const SSH_AGENT_VARIABLE: &str = "SSH_AUTH_SOCK";
+pub const SSH_AGENT_VARIABLE: &str = "SSH_AUTH_SOCK";
 /// Environment variables from which OpenSSL, curl, Requests, pip, Node.js, Git and Cargo read the path of the
 /// CA bundle.
 const CERTIFICATE_VARIABLES: [&str; 7] = [

@@ -41,6 +41,7 @@ mod sandbox;
 mod secret_reference;
 mod selection;
 mod signature;
+mod spelling;
 mod storage;
 mod symlinks;
 mod to_lithos;

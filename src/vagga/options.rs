@@ -25,6 +25,11 @@ pub struct VaggaGlobalOptions {
     pub use_env: Vec<String>,
     /// The values of `--env-file`, relative to the current directory.
     pub env_files: Vec<String>,
+    /// The values of `-f`, relative to the current directory.
+    pub compose_files: Vec<String>,
+    /// Whether a built-in command was named without its underscore. A service then wins over a container of the
+    /// same name, as in Compose.
+    pub has_plain_name: bool,
     /// Skip the check that the current user owns the project directory.
     pub ignore_owner_check: bool,
     /// Run only the named commands, without their prerequisites.

@@ -5,8 +5,9 @@
 //! label is only a hint for the reader: types and files may be renamed and moved, and names may be added.
 //!
 //! If a test fails after a rename, keep the old name with `#[serde(rename = "old")]` or restore the string.
-//! Edit a `VERSION.txt` list in only two cases: the name was never visible outside its own process, or a type
-//! was split or merged without changing its serialized form. The commit message must say which case applies.
+//! Edit a `VERSION.txt` list in only three cases: the name was never visible outside its own process, a type
+//! was split or merged without changing its serialized form, or the field was in a private cache whose old form a
+//! test still reads. The commit message must say which case applies.
 //!
 //! `RECORD_RELEASE=1.2.0 cargo test --test integration released_names` records a new release.
 

@@ -24,6 +24,7 @@ const INSTANCES_MISSING: &str = "instances-missing";
 const SCHEDULING_PROBLEM: &str = "scheduling-problem";
 const VERWALTER_ERROR: &str = "verwalter-error";
 const RELEASE_ROLLED_BACK: &str = "release-rolled-back";
+const APPLICATION_FAILING: &str = "application-failing";
 const BACKUP_FAILED: &str = "backup-failed";
 const REQUEST_PATH_BROKEN: &str = "request-path-broken";
 const LITHOS_DOWN: &str = "lithos-down";
@@ -36,7 +37,7 @@ const CLOCK_OFF: &str = "clock-off";
 const RULES_LOAD_FAILED: &str = "rules-refused";
 pub const NODE_UNREACHABLE: &str = "machine-silent";
 pub const NOTIFICATION_FAILED: &str = "notification-failed";
-pub const RULE_NAMES: [&str; 19] = [
+pub const RULE_NAMES: [&str; 20] = [
     CRASH_LOOP,
     NOT_READY,
     SCHEDULE_NOT_APPLIED,
@@ -45,6 +46,7 @@ pub const RULE_NAMES: [&str; 19] = [
     VERWALTER_ERROR,
     RELEASE_ROLLED_BACK,
     REQUEST_PATH_BROKEN,
+    APPLICATION_FAILING,
     BACKUP_FAILED,
     LITHOS_DOWN,
     DISK_FULL,
@@ -388,16 +390,20 @@ fn check_instances(
                 format!("{service} {text}{}", count_suffix(crashing.len())),
             )
         });
-    let unready = others
-        .iter()
-        .filter(|(instance, _)| instance.phase == ServiceInstancePhase::Unready)
-        .count();
-    let text = || {
-        format!(
-            "{service} did not pass its readiness check in time{}",
-            count_suffix(unready)
-        )
+    let count = |phase| {
+        others
+            .iter()
+            .filter(|(instance, _)| instance.phase == phase)
+            .count()
     };
+    let (problem, unready) = match count(ServiceInstancePhase::Unhealthy) {
+        0 => (
+            "did not pass its readiness check in time",
+            count(ServiceInstancePhase::Unready),
+        ),
+        unhealthy => ("fails its health check", unhealthy),
+    };
+    let text = || format!("{service} {problem}{}", count_suffix(unready));
     [
         crash_loop,
         (unready > 0).then(|| built_in_alert(NOT_READY, &key, Warning, unready as f64, (0, 1), text())),
@@ -453,6 +459,7 @@ fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
     let (rule, severity) = match error.kind {
         StatusErrorKind::RolledBack => (RELEASE_ROLLED_BACK, Warning),
         StatusErrorKind::RequestPath => (REQUEST_PATH_BROKEN, Critical),
+        StatusErrorKind::ApplicationFailing => (APPLICATION_FAILING, Critical),
         StatusErrorKind::Backup => (BACKUP_FAILED, Critical),
         StatusErrorKind::Scheduling => (SCHEDULING_PROBLEM, Warning),
         StatusErrorKind::NoLeader | StatusErrorKind::NodeUnreachable => (VERWALTER_ERROR, Critical),
@@ -469,6 +476,7 @@ fn verwalter_error_alert(error: &ReportedStatusError) -> MonitoringAlert {
             let text = format!("{} {}", error.node.as_deref().unwrap_or("this node"), error.text);
             return built_in_alert(rule, &key, severity, 1.0, (0, 1), text);
         }
+        StatusErrorKind::ApplicationFailing => format!("{}: {}", error.subject, error.text),
         StatusErrorKind::NodeUnreachable => format!("verwalter on {} is unreachable", error.subject),
         _ => format!("verwalter reports an error ({}: {})", error.subject, error.text),
     };

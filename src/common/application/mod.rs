@@ -1,7 +1,10 @@
-//! The description of an application's release, which vagga writes and verwalter validates and schedules.
+//! The description of an application's release, which vagga writes and verwalter validates and schedules, and
+//! the settings that select its cluster.
 
+pub mod cluster_settings;
 pub mod data_store;
 pub mod job_schedule;
 pub mod process;
+pub mod pulled_images;
 pub mod replicas;
 pub mod time_zone;

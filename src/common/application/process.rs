@@ -4,12 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 
+use super::pulled_images::PulledImages;
 use super::{job_schedule, replicas};
 
 /// The name of the release variable that holds [`ReleaseProcesses`].
 pub const PROCESSES_VARIABLE: &str = "processes";
 /// The name of the release variable that records by which version's rules vagga has exported the project.
 pub const RULES_VARIABLE: &str = "rules";
+/// The name of the release variable that is `false` if failing requests must not cause a rollback.
+pub const ROLLBACK_ON_ERRORS_VARIABLE: &str = "rollback_on_errors";
+/// The name of the release variable that holds [`MountKinds`].
+pub const MOUNT_KINDS_VARIABLE: &str = "mount_kinds";
 /// A process name becomes a host name, which is limited to 63 bytes, and gets an instance number there.
 const MAX_PROCESS_NAME_BYTES: usize = 48;
 const SCHEDULED_RUN_SUFFIX: &str = "-scheduled";
@@ -25,6 +30,9 @@ pub const RUN_COMMAND_PREFIX: &str = "run-";
 /// The processes of a release by name.
 pub type ReleaseProcesses = BTreeMap<String, ReleaseProcess>;
 
+/// The mounts that are not volumes, each as `code` or `omit`. A key is the name that the mount's volume would have.
+pub type MountKinds = BTreeMap<String, String>;
+
 /// When a process runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -38,9 +46,21 @@ pub enum ReleaseProcessKind {
     Command,
 }
 
+/// The treatment of an instance that fails its health check. In both cases, it is reported and loses its traffic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum UnhealthyAction {
+    Report,
+    /// The instance is restarted, unless it is a data store or a dependency is down.
+    Restart,
+}
+
 /// One service, job or command of a release.
+///
+/// Unknown fields are ignored. Versions before 0.14 reject them, so a new field needs a check of the nodes' versions,
+/// and nodes must hide it from old clients.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default)]
 pub struct ReleaseProcess {
     pub kind: ReleaseProcessKind,
     /// The name of one of the release's images.
@@ -73,6 +93,15 @@ pub struct ReleaseProcess {
     /// Whether a rollout stops the old instance before it starts the new one, also for a web service.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_first: bool,
+    /// Whether a rollout starts the new instance first. A public service does so without this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub starts_first: bool,
+    /// Whether an instance that stops first can finish its requests. A public service can without this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drains: bool,
+    /// Set if the health check in the container file leaves a failing instance running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_unhealthy: Option<UnhealthyAction>,
     /// Whether two instances of the service must never run at the same time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub once: bool,
@@ -82,6 +111,9 @@ pub struct ReleaseProcess {
     /// The services that must be ready, and the jobs that must have succeeded, before the process starts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
+    /// Whether a job runs only before the application's first release.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_setup: bool,
     /// The times at which a command runs; see [`job_schedule`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
@@ -110,6 +142,11 @@ pub struct ReleaseProcess {
 }
 
 impl ReleaseProcess {
+    /// Returns whether the process has a field that nodes before 0.14 reject.
+    pub fn needs_0_14(&self) -> bool {
+        self.starts_first || self.drains || self.on_unhealthy.is_some() || self.is_setup
+    }
+
     /// Returns the number of instances in an application with this many replica nodes.
     pub fn total_instances(&self, replica_nodes: usize) -> u32 {
         if self.is_replicated {
@@ -142,11 +179,22 @@ pub struct DeployedApplication {
     pub is_dirty: bool,
     /// `volumes` is also filled in for a release of 0.11.
     pub processes: ReleaseProcesses,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub mount_kinds: MountKinds,
     /// The service of each domain. An empty name selects the release's web service.
     pub domains: BTreeMap<String, String>,
     /// The CPU architecture to build the next release for. The client adds it to the node's response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub architecture: Option<String>,
+    /// The client adds this field and the following ones from the release history.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pulled_images: PulledImages,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit_subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit_author: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deployed_by: Option<String>,
 }
 
 /// Returns whether `name` is safe as a process name in paths, hosts files and command lines.

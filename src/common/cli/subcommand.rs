@@ -91,13 +91,23 @@ impl MulticallSubcommand {
         let positionals = if nested.is_empty() {
             tool.positionals
         } else {
-            vec![PositionalArg {
+            let verb = PositionalArg {
                 name: "command",
                 arity: PositionalArgArity::Required,
                 help: format!("One of {}", nested.join(", ")).leak(),
                 completion: ShellCompletionKind::Words(nested.leak()),
-            }]
-            .leak()
+            };
+            let mut arguments = tool
+                .commands
+                .iter()
+                .filter_map(|command| command.positionals.first());
+            let object =
+                arguments.find(|argument| matches!(argument.completion, ShellCompletionKind::OutputOf(_)));
+            let object = object.map(|argument| PositionalArg {
+                arity: PositionalArgArity::Optional,
+                ..*argument
+            });
+            Vec::from_iter([verb].into_iter().chain(object)).leak()
         };
         CliSubcommandSpec {
             name: self.name,

@@ -100,6 +100,8 @@ pub enum ShellCompletionKind {
     /// The names of the files in a directory that end with a suffix, with the suffix removed. The first field
     /// is the directory, and the second is the suffix.
     NamesIn(&'static str, &'static str),
+    /// The lines that a command prints. The command line must not need quoting.
+    OutputOf(&'static str),
     /// Names that only the program itself can list at run time, such as container names. The string describes
     /// the kind of name. The program provides its own shell completion for these names.
     Dynamic(&'static str),

@@ -188,7 +188,7 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
             ),
             outcome => outcome,
         };
-        match self.handle_outcome(outcome)? {
+        match self.handle_outcome(outcome, || self.exit_help())? {
             parsed if parsed.has(BuiltinOrProgramOption::Version) => Err(self.show(&self.version())),
             parsed if self.commands.is_empty() => Ok(without_builtin_options(parsed)),
             parsed => self.parse_subcommand(&parsed.positionals),
@@ -267,14 +267,18 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
                     .any(|p| p.arity == PositionalArgArity::Rest),
             keep_double_dash: false,
         };
-        let mut parsed = self.handle_outcome(grammar.parse(rest))?;
+        let mut parsed = self.handle_outcome(grammar.parse(rest), || self.subcommand_exit_help(command))?;
         parsed.positionals.insert(0, name.clone());
         Ok(parsed)
     }
 
-    fn handle_outcome<T>(&self, outcome: CliParseResult<T>) -> Result<ParsedArgs<T>, i32> {
+    fn handle_outcome<T>(
+        &self,
+        outcome: CliParseResult<T>,
+        exit_help: impl FnOnce() -> String,
+    ) -> Result<ParsedArgs<T>, i32> {
         match outcome {
-            CliParseResult::Help(text) => Err(self.show(&self.with_exit_codes(text))),
+            CliParseResult::Help(text) => Err(self.show(&(text + &exit_help()))),
             CliParseResult::UsageError(text) => {
                 print_stderr(&text);
                 Err(self.usage_exit)
@@ -283,9 +287,28 @@ impl<K: Copy + PartialEq + 'static> CliProgramSpec<K> {
         }
     }
 
-    /// Appends the list of exit codes to `help`.
-    fn with_exit_codes(&self, help: String) -> String {
-        help + &self.exit_help()
+    /// Lists the exit codes of `command`. A sentence such as `diff, files: there are differences` applies only to
+    /// the subcommands that it names, or to those that have the option that it names.
+    fn subcommand_exit_help(&self, command: &CliSubcommandSpec<K>) -> String {
+        let applies = |sentence: &&str| {
+            let scope = sentence.split_once(": ").map_or("", |(scope, _)| scope);
+            let is_named = |command: &CliSubcommandSpec<K>| {
+                scope.split([',', ' ']).any(|word| word == command.name)
+                    || command.flags.iter().any(|flag| flag.names.contains(&scope))
+            };
+            is_named(command) || !self.commands.iter().any(is_named)
+        };
+        let mut rows = Vec::from_iter(self.exit_codes().iter().map(|(code, text)| {
+            (
+                *code,
+                String::from_iter(text.split_inclusive(". ").filter(applies)),
+            )
+        }));
+        rows.retain(|(_, text)| !text.is_empty());
+        help_section(
+            "Exit codes",
+            rows.iter().map(|(code, text)| (*code, text.trim_end())),
+        )
     }
 
     /// Returns the first sentence of the help text, such as `lithos ps shows the containers that lithos
@@ -489,14 +512,8 @@ mod tests {
     #[test]
     fn help_ends_with_the_exit_codes_of_the_manual_page() {
         let codes = "\nExit codes:\n  0                     All is well.\n";
-        assert_eq!(
-            SIMPLE_TOOL.with_exit_codes("Options\n".into()),
-            format!("Options\n{codes}")
-        );
-        assert_eq!(
-            TOOL_WITH_COMMANDS.with_exit_codes("Options\n".into()),
-            "Options\n"
-        );
+        assert_eq!(SIMPLE_TOOL.exit_help(), codes);
+        assert_eq!(TOOL_WITH_COMMANDS.exit_help(), "");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::schema::{ConfigStructSchema, YamlTagSchema};
 /// The third is the hint text. The first matching entry is used.
 #[rustfmt::skip]
 const KEY_HINTS: &[(&str, &str, &str)] = &[
-    ("services", "containers", "vagga.yaml has `containers` and `commands`; `vagga _import` converts a Compose file"),
+    ("services", "containers", "vagga.yaml has `containers` and `commands`; put `services` in compose.yaml, and write `compose: {}` here"),
     ("services", "children", "list the services of a group under `children`"),
     ("image", "setup", "to use a registry image, write `setup: [!FromImage postgres:16]`"),
     ("image", "pid1mode", "define a container with `setup: [!FromImage postgres:16]`, and name it in `container`"),

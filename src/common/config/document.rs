@@ -208,7 +208,7 @@ impl YamlDocument {
     }
 
     /// Returns the parsed tree and the errors found so far.
-    pub(super) fn into_parts(self) -> (Option<Ast>, ConfigDiagnosticList) {
+    pub(crate) fn into_parts(self) -> (Option<Ast>, ConfigDiagnosticList) {
         (self.tree, self.problems)
     }
 

@@ -19,6 +19,9 @@ use serde_derive::{Deserialize, Serialize};
 
 /// Two exits of a service instance that are more than this many seconds apart do not count as a crash loop.
 const CRASH_LOOP_WINDOW_SECS: u32 = 300;
+/// Replaces `CRASH_LOOP_WINDOW_SECS` after a failed health check, which can take minutes to detect a hang.
+const UNHEALTHY_LOOP_WINDOW_SECS: u32 = 600;
+const MAX_RECOVERY_SECS: u32 = 600;
 /// The minimum time that an instance must stay up before its crash loop is considered over.
 const MIN_RECOVERY_SECS: u32 = 5;
 
@@ -38,6 +41,8 @@ pub enum ServiceInstancePhase {
     Ready,
     /// The instance is running but did not become ready before its timeout.
     Unready,
+    /// The instance was ready and still runs, but fails its health check.
+    Unhealthy,
     /// The supervisor has asked the instance to stop.
     Stopping,
     /// The instance exited on its own and will be restarted.
@@ -45,11 +50,12 @@ pub enum ServiceInstancePhase {
 }
 
 /// The published name of each phase.
-const PHASE_NAMES: [(ServiceInstancePhase, &str); 6] = [
+const PHASE_NAMES: [(ServiceInstancePhase, &str); 7] = [
     (ServiceInstancePhase::Waiting, "waiting"),
     (ServiceInstancePhase::Starting, "starting"),
     (ServiceInstancePhase::Ready, "ready"),
     (ServiceInstancePhase::Unready, "not ready"),
+    (ServiceInstancePhase::Unhealthy, "unhealthy"),
     (ServiceInstancePhase::Stopping, "stopping"),
     (ServiceInstancePhase::Restarting, "restarting"),
 ];
@@ -89,10 +95,19 @@ impl InstanceStateMetric {
     /// Returns whether the instance is in a crash loop. `age` is the time since its last start
     /// or exit.
     pub fn is_crash_looping(&self, age: Duration) -> bool {
-        let exits_repeatedly =
-            self.restarts > 1 && (1..=CRASH_LOOP_WINDOW_SECS).contains(&self.exit_interval_secs);
-        let has_recovered = self.phase == ServiceInstancePhase::Ready
-            && age.as_secs() > u64::from(self.exit_interval_secs.saturating_mul(2).max(MIN_RECOVERY_SECS));
+        let window_secs = match self.cause {
+            Some(InstanceExitCause::Unhealthy) => UNHEALTHY_LOOP_WINDOW_SECS,
+            _ => CRASH_LOOP_WINDOW_SECS,
+        };
+        let recovery_secs = self
+            .exit_interval_secs
+            .saturating_mul(2)
+            .clamp(MIN_RECOVERY_SECS, MAX_RECOVERY_SECS);
+        let exits_repeatedly = self.restarts > 1 && (1..=window_secs).contains(&self.exit_interval_secs);
+        let has_recovered = matches!(
+            self.phase,
+            ServiceInstancePhase::Ready | ServiceInstancePhase::Unhealthy
+        ) && age.as_secs() > u64::from(recovery_secs);
         exits_repeatedly && !has_recovered
     }
 
@@ -266,6 +281,11 @@ mod tests {
         assert!(is_crash_looping("ready, exit code 1, 2 restarts, every 1 s", 4));
         assert!(!is_crash_looping("ready, exit code 1, 2 restarts, every 1 s", 6));
         assert!(is_crash_looping("ready, exit code 1, 9 restarts, every 40 s", 79));
+        assert!(is_crash_looping("ready, unhealthy, 2 restarts, every 400 s", 100));
+        assert!(!is_crash_looping(
+            "unhealthy, exit code 1, 2 restarts, every 1 s",
+            100
+        ));
         assert!(!is_crash_looping(
             "ready, exit code 1, 9 restarts, every 900 s",
             1

@@ -10,6 +10,7 @@
 use std::path::{Path, PathBuf};
 
 pub mod instance;
+pub mod instance_files;
 pub mod job;
 pub mod meta;
 pub mod reader;

@@ -405,6 +405,8 @@ keys! {
         max_age: u32 as WHOLE_SECONDS = 60,
         /// Number of consecutive failed checks after which the process is restarted.
         failures: u32 as FAILURES = 3,
+        /// Reports the instance as `unhealthy` instead of restarting it, until a check passes again.
+        keep_running: bool,
     }
 }
 

@@ -57,6 +57,8 @@ keys! {
         memory_limit: Option<u64> as POSITIVE_LIMIT,
         /// Seconds for which a stopping daemon keeps running before it gets the stop signal, so that a load balancer can remove it.
         drain_timeout: Option<u32> as DRAIN_SECONDS,
+        /// Restarts an instance that stays `unhealthy` under `health.keep-running`. Changing this key replaces no instance.
+        restart_unhealthy: bool = false,
         /// Has no effect.
         standby: Option<bool>,
     }

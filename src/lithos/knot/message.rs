@@ -36,6 +36,26 @@ pub const STANDBY: &str = "LITHOS_STANDBY";
 /// Failure messages are truncated to this length before they are sent.
 const MAX_FAILURE_MESSAGE_BYTES: usize = 3000;
 
+/// Makes an init process stop its service as failed, if the service is still unhealthy.
+pub const RESTART_UNHEALTHY_SIGNAL: i32 = libc::SIGPWR;
+/// Notifies a draining init process that the load balancer sends it no new connections.
+pub const UNROUTED_SIGNAL: i32 = libc::SIGWINCH;
+
+/// The readiness or health check that a running service is failing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailingCheck {
+    /// Whether the service was ready before.
+    pub is_unhealthy: bool,
+    pub reason: String,
+}
+
+impl fmt::Display for FailingCheck {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_unhealthy { "health" } else { "readiness" };
+        write!(f, "{kind} check: {}", self.reason)
+    }
+}
+
 /// Exit codes of `lithos_knot`.
 pub mod exit {
     /// The container's main process exited normally, or exited after a stop request.
@@ -64,6 +84,8 @@ pub enum KnotStartChannelMessage {
     Failed(String),
     /// The result of the readiness check: `true` if the service is ready, or `false` if it timed out.
     Ready(bool),
+    /// The failing check has changed.
+    Check(Option<FailingCheck>),
     /// The container's main process exited. Normally `lithos_knot` exits next. If the status has `restarts`
     /// set, `lithos_knot` keeps running and restarts the process in the same container (the
     /// `restart-process-only` setting).
@@ -148,7 +170,7 @@ impl ContainerExitStatus {
 
 /// The state of a running container, stored as the last line of its `.exit` file. If the main process was
 /// restarted in the same container, the preceding line holds the exit status of the previous process.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunningContainerStatusRecord {
     /// Grace period between a stop request and SIGKILL.
     #[serde(with = "sys::time::duration_as_millis")]
@@ -169,6 +191,14 @@ pub struct RunningContainerStatusRecord {
     /// is too old to accept a [`ContainerExecRequest`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exec_uid: Option<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<FailingCheck>,
+    /// Whether `check` can change after the service has become ready.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reports_health: bool,
+    /// Whether [`UNROUTED_SIGNAL`] shortens a stop.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drains_requests: bool,
 }
 
 /// The request of `lithos exec`, which init receives on the same socket as reopened log files.
@@ -314,10 +344,7 @@ mod tests {
         let state = RunningContainerStatusRecord {
             kill_timeout: Duration::from_millis(250),
             ready: Some(true),
-            stops_until: None,
-            logs: None,
-            earlier_oom_kills: None,
-            exec_uid: None,
+            ..RunningContainerStatusRecord::default()
         };
         assert_eq!(
             state.to_line(),

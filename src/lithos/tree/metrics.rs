@@ -4,9 +4,10 @@
 //! Updating a value is a store to shared memory and needs no system call. Metrics never wake the supervisor,
 //! so this module publishes start times instead of uptimes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use common::metrics::instance::InstanceStateMetric;
+use common::metrics::instance_files::{publish_failing_checks, FailingChecks};
 use common::metrics::job::{self, JobStatusMap};
 use common::metrics::meta::MAX_FIELDS;
 use common::metrics::{MetricFieldKind, MetricsWriter, PublishedMetricSpec};
@@ -96,6 +97,7 @@ pub struct SupervisorMetricsPublisher {
     instances: Vec<(IndexedInstanceName, Option<TimestampedInstanceStatus>)>,
     /// The job statuses that were last written.
     jobs: Option<JobStatusMap>,
+    checks: Option<FailingChecks>,
 }
 
 /// A start time, both on the monotonic clock and as a Unix timestamp in seconds.
@@ -115,6 +117,7 @@ impl SupervisorMetricsPublisher {
             entries: Vec::new(),
             instances: Vec::new(),
             jobs: None,
+            checks: None,
         }
     }
 
@@ -219,8 +222,25 @@ impl SupervisorMetricsPublisher {
         Ok(())
     }
 
+    /// Like `publish_jobs`, for the failing checks.
+    pub fn publish_checks(&mut self, checks: FailingChecks) -> Result<(), String> {
+        if self.checks.as_ref() == Some(&checks) {
+            return Ok(());
+        }
+        publish_failing_checks(&self.prefix, self.checks.insert(checks)).map_err(|e| {
+            format!("cannot publish the failing checks in {}.checks: {e}; check free space and permissions in its directory", self.prefix.display())
+        })?;
+        self.writer.iter().for_each(MetricsWriter::notify_readers);
+        Ok(())
+    }
+
+    pub fn prefix(&self) -> &Path {
+        &self.prefix
+    }
+
     /// Deletes the metrics files.
     pub fn remove(&mut self) {
+        let _ = self.publish_checks(FailingChecks::new());
         let _ = self.publish_jobs(JobStatusMap::new());
         if let Some(writer) = self.writer.take() {
             writer.remove();

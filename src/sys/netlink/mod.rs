@@ -14,6 +14,7 @@ mod link;
 mod message;
 pub mod nftables;
 mod route;
+pub mod tcp_sockets;
 
 #[cfg(test)]
 mod tests;

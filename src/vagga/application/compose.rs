@@ -1,14 +1,16 @@
 //! Checks and reports which Compose files and profiles are deployed.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::deploy_file::ApplicationDeployFile;
+use super::deploy_file::{ApplicationDeployFile, DeployedComposeSelection};
+use super::notes::report_once;
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::production_values::ProductionValues;
-use crate::config::{ProjectConfig, VaggaProject};
+use super::question::{AnswerChoice, AnswerStep, QuestionStage};
+use crate::config::VaggaProject;
 use crate::failure::VaggaError;
+use crate::import::compose::{override_file_name, translate};
 
 /// Returns the Compose files to deploy, or `None` if the project has none. An empty list selects the default files.
 pub fn selected_files<'a>(
@@ -37,18 +39,17 @@ pub fn selected_files<'a>(
         .or(selected))
 }
 
-/// Removes the groups `up-PROFILE` among `compose_groups`, so that `up` is deployed, as by `docker compose up`.
-pub fn remove_profile_groups(config: &mut ProjectConfig, compose_groups: &BTreeSet<String>) {
-    let prerequisites = config
+/// Returns whether `name` is a group `up-PROFILE` that gives way to `up`, as with `docker compose up`.
+pub fn is_inactive_profile_group(project: &VaggaProject, name: &str) -> bool {
+    let mut prerequisites = project
+        .config
         .commands
         .values()
-        .flat_map(|command| command.common().prerequisites.clone());
-    let prerequisites: BTreeSet<String> = prerequisites.collect();
-    if compose_groups.contains("up") && prerequisites.iter().all(|name| !name.starts_with("up-")) {
-        config
-            .commands
-            .retain(|name, _| name == "up" || !compose_groups.contains(name));
-    }
+        .flat_map(|command| &command.common().prerequisites);
+    name != "up"
+        && project.is_compose_group(name)
+        && project.is_compose_group("up")
+        && prerequisites.all(|name| !name.starts_with("up-"))
 }
 
 /// Prints the services that an inactive profile leaves out, unless the user has made a selection.
@@ -63,7 +64,7 @@ pub fn report_inactive_services(values: &ProductionValues, processes: &[PlannedR
     });
     let names = Vec::from_iter(inactive.map(|(name, _)| name.as_str())).join(", ");
     if !names.is_empty() && config.compose.is_none() && config.group.is_none() {
-        common::report!(
+        report_once!(
             "not deploying {names}; to activate a profile, set `compose: {{profiles: [NAME]}}` in {}",
             values.file.name
         );
@@ -96,9 +97,10 @@ pub fn check_selection(
         return Ok(());
     }
     let (mut names, mut keys) = (Vec::new(), Vec::new());
-    for (name, key, separator) in [
-        ("COMPOSE_FILE", "files", ':'),
-        ("COMPOSE_PROFILES", "profiles", ','),
+    let mut selection = DeployedComposeSelection::default();
+    for (name, key, separator, list) in [
+        ("COMPOSE_FILE", "files", ':', &mut selection.files),
+        ("COMPOSE_PROFILES", "profiles", ',', &mut selection.profiles),
     ] {
         let is_set =
             values.production.dotenv_values.contains_key(name) || values.host.variables.contains_key(name);
@@ -109,19 +111,31 @@ pub fn check_selection(
             .filter(|value| !is_set && !value.is_empty())
         {
             names.push(name);
-            keys.push(format!(
-                "{key}: {:?}",
-                Vec::from_iter(value.split(separator).map(str::trim))
-            ));
+            list.extend(value.split(separator).map(|item| item.trim().to_owned()));
+            keys.push(format!("{key}: {list:?}"));
         }
     }
     if values.has_current_rules() && !names.is_empty() {
-        problems.add(
-            format!(
-                "{} sets {}, but only for development",
-                values.development.dotenv_path,
-                names.join(" and ")
+        let problem = format!(
+            "{} sets {}, but only for development",
+            values.development.dotenv_path,
+            names.join(" and ")
+        );
+        let choices = vec![
+            AnswerChoice::new(
+                "same",
+                format!("deploy {}", keys.join(", ")),
+                [AnswerStep::SetCompose(selection)],
             ),
+            AnswerChoice::new(
+                "defaults",
+                "deploy without this selection",
+                [AnswerStep::SetCompose(Default::default())],
+            ),
+        ];
+        problems.ask(QuestionStage::Selection, &problem, AnswerStep::Choose(choices));
+        problems.add(
+            problem,
             format!(
                 "Add this line to {}, or `compose: {{}}` to deploy the defaults:\n  compose: {{{}}}",
                 file.name,
@@ -132,10 +146,72 @@ pub fn check_selection(
     Ok(())
 }
 
-/// Prints the deployed Compose files if the user might expect other ones.
-pub fn report_files(values: &ProductionValues) {
+/// Asks a new application which files it deploys. An override file usually has development settings, so it needs
+/// a decision even without a terminal.
+pub fn check_files(values: &ProductionValues, problems: &mut DeploymentProblems) {
     let deployed = &values.production.compose_files;
-    let Some(first) = deployed.first() else { return };
+    let is_default = matches!(selected_files(values.project, values.file), Ok(Some([])));
+    let Some(main) = deployed.first().filter(|_| is_default) else {
+        return;
+    };
+    let override_file = deployed
+        .iter()
+        .find(|file| *file == override_file_name(&values.project.root));
+    let mut selections = vec![deployed.clone()];
+    if let Some(name) = override_file {
+        selections.insert(0, deployed.iter().filter(|file| *file != name).cloned().collect());
+        let lines = String::from_iter(
+            selections
+                .iter()
+                .map(|files| format!("\n  compose: {{files: [{}]}}", files.join(", "))),
+        );
+        problems.add(
+            format!("git tracks {name}, which usually has development settings."),
+            format!("Add one of these lines to {}:{lines}", values.file.name),
+        );
+    }
+    for other in alternative_files(values)
+        .into_iter()
+        .filter(|file| !values.host.is_private(file))
+    {
+        let is_valid = |files: &Vec<String>| translate(&values.root, files, values.host.clone()).is_ok();
+        selections.extend(
+            [vec![main.clone(), other.clone()], vec![other]]
+                .into_iter()
+                .filter(is_valid),
+        );
+    }
+    if selections.len() > 1 {
+        let choices = selections.into_iter().map(|files| {
+            let has_override = override_file.is_some_and(|name| files.contains(name));
+            let description = if has_override {
+                "an override file usually has development settings"
+            } else {
+                ""
+            };
+            AnswerChoice::new(
+                &files.join(" + "),
+                description,
+                [AnswerStep::SetCompose(DeployedComposeSelection {
+                    files,
+                    profiles: Vec::new(),
+                })],
+            )
+        });
+        problems.ask(
+            QuestionStage::Selection,
+            "Which Compose files describe production?",
+            AnswerStep::Choose(choices.collect()),
+        );
+    }
+}
+
+/// Returns the production and override files that are not deployed.
+fn alternative_files(values: &ProductionValues) -> Vec<String> {
+    let deployed = &values.production.compose_files;
+    let Some(first) = deployed.first() else {
+        return Vec::new();
+    };
     let dir = Path::new(first).parent().unwrap_or(Path::new(""));
     let entries = values.root.read_dir(Path::new(".").join(dir)).unwrap_or_default();
     let is_alternative = |name: &str| {
@@ -151,7 +227,13 @@ pub fn report_files(values: &ProductionValues) {
     let mut others: Vec<String> = names.map(|name| dir.join(name).display().to_string()).collect();
     others.retain(|path| !deployed.iter().any(|file| Path::new(file).ends_with(path)));
     others.sort();
-    if deployed.len() == 1 && others.is_empty() {
+    others
+}
+
+/// Prints the deployed Compose files if the user might expect other ones.
+pub fn report_files(values: &ProductionValues) {
+    let (deployed, others) = (&values.production.compose_files, alternative_files(values));
+    if deployed.len() <= 1 && others.is_empty() {
         return;
     }
     let mut message = format!("deploying {}", deployed.join(" and "));
@@ -170,5 +252,5 @@ pub fn report_files(values: &ProductionValues) {
             values.file.name
         );
     }
-    common::report!("{message}");
+    report_once!("{message}");
 }

@@ -16,6 +16,7 @@ use super::missing_values::containers_of_build;
 use super::private_files::{self, PrivateFile, MAX_FILE_BYTES};
 use super::problems::DeploymentProblems;
 use super::production_values::ProductionValues;
+use super::question::{AnswerChoice, AnswerStep, QuestionStage};
 use crate::config::{SetupStep, VaggaProject};
 use crate::dockerfile::instruction::DockerfileOperation;
 use crate::dockerfile::sources::DockerSourceFinder;
@@ -145,6 +146,25 @@ impl<'a> CopiedFileCheck<'a> {
             };
             hint += &match place {
                 CopyExclusion::Dockerignore { file, context } => {
+                    let choices = vec![
+                        AnswerChoice::new(
+                            "exclude",
+                            format!("add them to {}", file.display()),
+                            [AnswerStep::ExcludeFromBuild(file.clone(), below(context))],
+                        ),
+                        AnswerChoice::new(
+                            "include",
+                            "upload them unencrypted, with their development values",
+                            [AnswerStep::Include(paths.iter().cloned().collect())],
+                        ),
+                        AnswerChoice::stop(),
+                    ];
+                    let text = format!(
+                        "The build in ./{} copies your untracked environment files: {}",
+                        context.display(),
+                        below(context).join(", ")
+                    );
+                    problems.ask(QuestionStage::Details, text, AnswerStep::Choose(choices));
                     let lines = Vec::from_iter(below(context).iter().map(|path| shell_quote(path))).join(" ");
                     // The empty line ends a last line that has no line ending.
                     format!(

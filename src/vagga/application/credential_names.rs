@@ -15,6 +15,10 @@ const THIRD_PARTY_WORDS: &str = "API AWS AZURE CAPTCHA CLIENT CLOUDFLARE DISCORD
 const OWN_SECRET_WORDS: &str =
     "ADMIN COOKIE CSRF DJANGO ENCRYPTION FLASK JWT NEXTAUTH ROOT SESSION SUPERUSER";
 const GENERIC_WORDS: &str = "APP AUTH BASE KEY PASSWORD SECRET";
+/// Services whose clients name their credential after a hosted product, such as `AWS_SECRET_ACCESS_KEY`.
+const SELF_HOSTED_APIS: &str = "MINIO MEILI TYPESENSE";
+/// The kind of data store that a name such as `DB_PASSWORD` refers to.
+pub const MAIN_DATABASE: &str = "DATABASE";
 /// The spellings of each kind of data store.
 const ENGINES: [&str; 13] = [
     "POSTGRES POSTGIS PGPASS PGVECTO TIMESCALE",
@@ -74,7 +78,7 @@ pub fn is_credential(name: &str, value: &str, rules: DeploymentRules) -> bool {
             || (rules != DeploymentRules::V0_11 && !is_location && (is_key || is_password(name))))
 }
 
-pub fn is_mail_credential(name: &str) -> bool {
+fn is_mail_credential(name: &str) -> bool {
     has_part(name, MAIL_PARTS)
 }
 
@@ -113,6 +117,27 @@ pub fn engine(name: &str) -> Option<&'static str> {
 /// Returns whether the credential `name` belongs to a data store.
 pub fn is_database_credential(name: &str) -> bool {
     engine(name).is_some() || has_word(name, "DB PG SQL DATABASE DATASOURCE") || has_part(name, "DBPASS")
+}
+
+/// Returns the kind of data store that the credential `name` belongs to.
+pub fn store_kind(name: &str) -> Option<&'static str> {
+    let special = engine(name).filter(|engine| !has_part(engine, "POSTGRES MYSQL MONGO MSSQL"));
+    special.or(is_database_credential(name).then_some(MAIN_DATABASE))
+}
+
+/// Returns whether the credential `client` can be meant for the storage or search service that has `server`.
+pub fn uses_self_hosted_api(client: &str, server: &str) -> bool {
+    let words = if has_part(server, "MINIO") {
+        "S3 AWS STORAGE BUCKET"
+    } else {
+        "SEARCH"
+    };
+    has_part(server, SELF_HOSTED_APIS) && (engine(client) == engine(server) || has_part(client, words))
+}
+
+/// Returns whether the variable `name` makes a client log in as `root`.
+pub fn is_root_user(name: &str, value: &str) -> bool {
+    has_part(name, "USER") && value == "root" || value.contains("://root:")
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::deploy_file::ApplicationDeployFile;
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
+use super::question::{AnswerStep, QuestionStage};
 use crate::config::command::RootfsWriteMode;
 use crate::config::VaggaProject;
 use crate::network::topology::HOST_GATEWAY;
@@ -47,7 +48,10 @@ pub fn apply_host_names(processes: &mut [PlannedReleaseProcess]) {
             continue;
         };
         // A one-off command must reach the service under that name, not itself.
-        process.settings.hostname = network.hostname.clone().filter(|_| !process.is_on_demand());
+        process.settings.hostname = network
+            .hostname
+            .clone()
+            .filter(|_| !process.is_on_demand() && !process.is_copy());
         process.settings.has_hostname_variable = process.is_from_compose();
         process.settings.extra_hosts.clone_from(&network.hosts);
         process
@@ -69,10 +73,17 @@ pub fn check(
         if let Some(reason) = service
             .skip_reason
             .as_ref()
-            .filter(|_| !file.config.instances.contains_key(name))
+            .filter(|_| file.config.instances.get(name) != Some(&0))
         {
+            let problem = format!("The service {name} cannot be deployed: {reason}");
+            let step = AnswerStep::confirm(
+                "omit",
+                "deploy without it; the cluster replaces a proxy such as Traefik",
+                AnswerStep::LeaveOut(name.clone()),
+            );
+            problems.ask(QuestionStage::Services, &problem, step);
             problems.add(
-                format!("The service {name} cannot be deployed: {reason}"),
+                problem,
                 format!(
                     "To deploy without it, add `{name}: 0` under `instances` in {}.",
                     file.name
@@ -90,6 +101,26 @@ pub fn check(
     unsupported.retain(|(key, _)| !file.config.ignore.contains(key));
     if unsupported.is_empty() {
         return;
+    }
+    for key in BTreeSet::from_iter(unsupported.iter().map(|(key, _)| *key)) {
+        let locations = unsupported
+            .iter()
+            .filter(|(other, _)| *other == key)
+            .map(|(_, location)| location.as_str());
+        let text = format!(
+            "{}: production does not support `{key}`: {}.",
+            Vec::from_iter(locations).join(", "),
+            consequence(key)
+        );
+        problems.ask(
+            QuestionStage::Details,
+            text,
+            AnswerStep::confirm(
+                "ignore",
+                "the application may run without it",
+                AnswerStep::Ignore(key.clone()),
+            ),
+        );
     }
     let lines: String = unsupported
         .iter()
@@ -110,6 +141,32 @@ pub fn check(
             Vec::from_iter(keys).join(", ")
         ),
     );
+}
+
+/// Names every setting of the deployed services that has no effect in production.
+pub fn report_ignored(processes: &[PlannedReleaseProcess]) {
+    let mut services_by_setting = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for process in processes {
+        let Some(declared) = process.declared else {
+            continue;
+        };
+        for setting in declared
+            .ignored_settings
+            .iter()
+            .chain(declared.unsupported_keys.keys())
+        {
+            services_by_setting
+                .entry(setting)
+                .or_default()
+                .insert(&process.original_name);
+        }
+    }
+    for (setting, services) in services_by_setting {
+        common::report!(
+            "ignored in production: {setting} ({})",
+            Vec::from_iter(services).join(", ")
+        );
+    }
 }
 
 fn consequence(key: &str) -> &'static str {

@@ -11,6 +11,7 @@ use common::config::schema::RELATIVE;
 use common::config::{suggest, ConfigDiagnostic, ConfigDiagnosticList, ConfigValueSchema, YamlDocument};
 use serde::{Deserialize, Deserializer};
 
+use super::notes::warn_once;
 use crate::config::load::problems_to_failure;
 use crate::config::{CommandScriptOrArgv, VaggaProject};
 use crate::failure::{exit, IoErrorContextExt, VaggaError};
@@ -35,13 +36,19 @@ keys! {
         environ: BTreeMap<String, String>,
         /// Like `environ`, with values that `vagga --on APP _secret` has encrypted.
         secrets: BTreeMap<String, String>,
+        /// Names from `environ` or `secrets` by service. The service gets these variables although it does not define them.
+        extra_variables: BTreeMap<String, Vec<String>>,
         /// Values that replace environment files such as `.env`, by path, from `vagga --on APP _secret --env-file`.
         env_files: BTreeMap<String, BTreeMap<String, String>>,
         /// Production command lines by service, job or command, such as a replacement for a development server.
         run: BTreeMap<String, CommandScriptOrArgv>,
-        /// Commands or services to run once before each rollout, in this order. Arguments may follow a command's name.
+        /// Like `jobs`, but these run only before the application's first release, and before its jobs.
+        setup: Vec<String>,
+        /// Services or commands to run once before each rollout, in this order. Arguments may follow each name, and `--entrypoint PROGRAM` may precede a service.
         jobs: Vec<String>,
-        /// Times at which commands run: `03:30`, `sun 03:30`, `every 10m` or a cron expression.
+        /// Like `setup`, but these run after the jobs, for example to create the first user.
+        setup_after_jobs: Vec<String>,
+        /// Times by service or command, with optional arguments as in `jobs`: `03:30`, `sun 03:30`, `every 10m` or a cron expression.
         schedule: BTreeMap<String, String>,
         /// Time zone of `schedule`, such as `Europe/Berlin`. The default is UTC.
         time_zone: Option<String>,
@@ -55,8 +62,12 @@ keys! {
         once: Vec<String>,
         /// Services that run one instance, with its own volumes, on each of the sandbox's `replica-nodes`.
         replicated: Vec<String>,
-        /// Public services whose new instance starts before the old one stops, although both write to one volume.
+        /// Services whose new instance starts before the old one stops, even if they have no port or write to a volume.
         start_first: Vec<String>,
+        /// `false` leaves an instance running when it fails its health check.
+        restart_unhealthy: Option<bool>,
+        /// `false` keeps a release although requests start failing with it.
+        rollback_on_errors: Option<bool>,
         /// Memory limit of one instance by service, job or command, such as `512Mi` or `1.5G`.
         #[serde(deserialize_with = "deserialize_sizes")]
         memory: BTreeMap<String, u64> as SIZES,
@@ -70,8 +81,15 @@ keys! {
         secret_files: BTreeMap<String, String>,
         /// Compose keys that production does not support, and without which the application may run. `untracked-files` accepts untracked files in mounted directories, and `edited-data-files` accepts edits that do not reach a volume.
         ignore: Vec<String>,
-        /// The version whose deployment rules apply: `"0.11"` or `"0.12"`. Defaults to that of the running release.
+        /// The version whose deployment rules apply: `"0.11"`, `"0.12"` or `"0.14"`. Defaults to that of the running release.
         rules: Option<String>,
+    }
+}
+
+impl ApplicationDeployConfig {
+    /// Returns the entries that run before a rollout.
+    pub fn job_entries(&self) -> impl Iterator<Item = &String> {
+        self.setup.iter().chain(&self.jobs).chain(&self.setup_after_jobs)
     }
 }
 
@@ -172,7 +190,7 @@ impl ApplicationDeployFile {
                 let error = VaggaError::new(message).with_exit(exit::CONFIG);
                 return Err(error.with_hint(format!("run `mv {other} {}`", file.name)));
             }
-            log::warn!("{message}; merge the two files");
+            warn_once!("{message}; merge the two files");
         }
         if let Some((name, _)) = file
             .config
@@ -255,7 +273,7 @@ impl ApplicationDeployFile {
                 "# The differences between production and development. Deploy with: vagga --on {application} _deploy\n\n\
                  {decision}\n{DRAFT_EXAMPLES}"
             );
-            if let Err(failure) = self.write(&draft) {
+            if let Err(failure) = self.write(&crate::spelling::adapt(&draft)) {
                 return failure;
             }
             message = format!("wrote a draft of {}\n{message}", self.name);
@@ -270,7 +288,7 @@ const DRAFT_EXAMPLES: &str = "\
 # instances: {web: 3}
 # environ: {DEBUG: 0}                       # replaces variables that the project defines
 # run: {web: [gunicorn, shop.wsgi]}         # replaces a development server
-# jobs: [manage migrate]                    # commands to run before each rollout
+# jobs: [web python manage.py migrate]      # a service and a command to run before each rollout
 # schedule: {report: \"03:30\"}               # in UTC
 # memory: {web: 512Mi}
 # include: [dist]                           # files to copy although git ignores them

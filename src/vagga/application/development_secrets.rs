@@ -5,26 +5,26 @@ use std::collections::BTreeSet;
 use common::application::process::DeployedApplication;
 
 use super::credential_names::{
-    accepts_random_value, has_part, has_word, is_database_credential, is_login, is_mail_credential,
-    is_third_party,
+    accepts_random_value, engine, has_part, has_word, is_database_credential, is_login, is_root_user,
+    is_third_party, store_kind, uses_self_hosted_api,
 };
+use super::imported_urls::{self, ImportedUrl};
+use super::notes::warn_once;
 use super::passwords::{PasswordLinks, UrlLogin};
 use super::problems::DeploymentProblems;
 use super::production_values::has_secret;
+use super::question::{AnswerStep, QuestionStage, SecretPolicy, SecretRequest};
 use super::variables::{DeployedVariable, ValueOrigin};
 use crate::import::variables::unset_names;
 use crate::to_lithos::shell_quote;
-
-/// Services whose clients name their credential after a hosted product, such as `AWS_SECRET_ACCESS_KEY`.
-const SELF_HOSTED_APIS: &str = "MINIO MEILI TYPESENSE";
 
 /// The way in which a group of variables gets its production value.
 enum SecretRemedy {
     Generate,
     /// The user enters the value. The text is the instruction.
-    Enter(String),
+    Enter(String, SecretPolicy),
     /// The development value must stay. The text is the reason.
-    Keep(String),
+    Keep(String, SecretPolicy),
     /// No variable passes a database's password on, so either a person or a program's built-in default supplies it.
     AskAboutClient,
 }
@@ -72,8 +72,11 @@ fn warn_about_unshared_passwords(links: &PasswordLinks, deployed: &DeployedAppli
             && server.origin != ValueOrigin::Project
             && !links.has_visible_client(server)
             && !is_spare_password(links, server)
+            && !links
+                .originals()
+                .any(|client| has_host_of(links, client, server) && links.is_credential(client))
         {
-            log::warn!("no variable passes {} to a client; a client with the development password built in cannot log in", links.describe(server));
+            warn_once!("no variable passes {} to a client; a client with the development password built in cannot log in", links.describe(server));
         }
     }
 }
@@ -89,29 +92,73 @@ fn lacks_production_value(variable: &DeployedVariable) -> bool {
     }
 }
 
+/// Returns whether two credentials come from one `${NAME}`, or belong to a server and its client. Equal values alone
+/// do not connect them, because templates use one placeholder for all secrets.
 fn must_be_equal(links: &PasswordLinks, first: &DeployedVariable, second: &DeployedVariable) -> bool {
-    if first.setting == second.setting {
+    first.setting == second.setting
+        || first.reference.is_some() && first.reference == second.reference
+        || logs_in(links, first, second)
+        || logs_in(links, second, first)
+}
+
+fn logs_in(links: &PasswordLinks, client: &DeployedVariable, server: &DeployedVariable) -> bool {
+    let is_equal = client.development.is_some() && client.development == server.development;
+    if is_equal
+        && (uses_self_hosted_api(&client.name, &server.name) || has_host_of(links, client, server))
+        && !is_unused_root(links, server)
+    {
         return true;
     }
-    if links.has_password_of(first, second) || links.has_password_of(second, first) {
-        return true;
-    }
-    if first.development.is_none() || first.development != second.development {
-        return false;
-    }
-    let logs_in = |client: &DeployedVariable, server: &DeployedVariable| {
+    let engines = engine(&client.name).zip(engine(&server.name));
+    let has_main_database = || {
         links
             .servers_of(client)
             .iter()
-            .any(|other| std::ptr::eq(*other, server))
-            || (has_part(&server.name, SELF_HOSTED_APIS) && !is_mail_credential(&client.name))
+            .any(|other| store_kind(&other.name) == store_kind(&client.name))
     };
-    // A placeholder such as "changeme" does not connect a third party's credential with the application's own.
-    let is_own_placeholder =
-        |variable: &DeployedVariable| lacks_production_value(variable) && !is_third_party(&variable.name);
-    logs_in(first, second)
-        || logs_in(second, first)
-        || (is_own_placeholder(first) && is_own_placeholder(second))
+    let is_same_store = engines.is_none_or(|(first, second)| first == second)
+        && (store_kind(&client.name) == store_kind(&server.name)
+            || !links.is_in_database(client) && !has_main_database());
+    let is_same_user = if links.is_in_database(client) && client.process == server.process {
+        has_word(&client.name, "ROOT") == has_word(&server.name, "ROOT")
+    } else {
+        has_word(&client.name, "ROOT") == has_word(&server.name, "ROOT")
+            || !has_word(&client.name, "ROOT") && !is_unused_root(links, server)
+    };
+    let is_client = links.has_password_of(client, server)
+        || links
+            .servers_of(client)
+            .iter()
+            .any(|other| std::ptr::eq(*other, server));
+    is_client && is_same_store && is_same_user
+}
+
+/// Returns whether a variable beside `client` names the database, as `ORM_HOST` does for `ORM_PASSWORD`.
+fn has_host_of(links: &PasswordLinks, client: &DeployedVariable, server: &DeployedVariable) -> bool {
+    let host = format!("{}HOST", client.name.trim_end_matches(|c| c != '_'));
+    links.is_server_password(server)
+        && links.originals().any(|other| {
+            other.process == client.process
+                && other.name.eq_ignore_ascii_case(&host)
+                && other.development.as_ref() == Some(&links.process(server).name)
+        })
+}
+
+/// Returns whether `server` is a root password that only shares its placeholder with the password of the clients.
+fn is_unused_root(links: &PasswordLinks, server: &DeployedVariable) -> bool {
+    let is_user_password = |other: &DeployedVariable| {
+        other.process == server.process
+            && links.is_server_password(other)
+            && !has_word(&other.name, "ROOT")
+            && other.development == server.development
+    };
+    let is_root_client = |other: &DeployedVariable| {
+        !links.is_in_database(other)
+            && is_root_user(&other.name, other.development.as_deref().unwrap_or_default())
+    };
+    has_word(&server.name, "ROOT")
+        && links.originals().any(is_user_password)
+        && !links.originals().any(is_root_client)
 }
 
 fn choose_remedy(
@@ -132,10 +179,13 @@ fn choose_remedy(
         .iter()
         .find(|variable| values.production.needs_clear_text(&variable.setting))
     {
-        return SecretRemedy::Keep(format!(
-            "${{{}}} is also used where a secret cannot work",
-            variable.setting
-        ));
+        return SecretRemedy::Keep(
+            format!(
+                "${{{}}} is also used where a secret cannot work",
+                variable.setting
+            ),
+            SecretPolicy::ClearText,
+        );
     }
     if let Some(variable) = group.iter().find(|variable| {
         values
@@ -145,27 +195,48 @@ fn choose_remedy(
             .get(&variable.setting)
             .is_some_and(|value| !value.is_empty())
     }) {
-        return SecretRemedy::Keep(format!("It must match {}", variable.setting));
+        return SecretRemedy::Keep(format!("It must match {}", variable.setting), SecretPolicy::Fixed);
     }
     if let Some(server) = servers.iter().find(|server| is_deployed(server)) {
-        return SecretRemedy::Enter(format!(
-            "{} is already deployed, so enter the password that it has now",
-            links.process(server).name
-        ));
+        return SecretRemedy::Enter(
+            format!(
+                "{} is already deployed, so enter the password that it has now",
+                links.process(server).name
+            ),
+            SecretPolicy::Existing,
+        );
     }
     for password in BTreeSet::from_iter(group.iter().filter_map(|variable| variable.development.as_ref())) {
+        // The copy of a common placeholder belongs to the database, and must not keep a signing key or a login weak.
+        let is_database_password = |other: &DeployedVariable| {
+            links.is_server_password(other) && other.development.as_ref() == Some(password)
+        };
+        if servers.is_empty() && links.originals().any(is_database_password) {
+            continue;
+        }
         if let Some(place) = links
             .find_literal_copy(password)
             .or_else(|| links.find_mounted_copy(password))
         {
-            return SecretRemedy::Keep(format!("A secret cannot replace the copy in {place}"));
+            return SecretRemedy::Keep(
+                format!("A secret cannot replace the copy in {place}"),
+                SecretPolicy::Fixed,
+            );
         }
     }
+    let imported_urls = imported_urls::find(values);
     for client in links.originals() {
         let (Some(development), Some(production)) = (&client.development, &client.production) else {
             continue;
         };
+        let gets_new_password = |url: &ImportedUrl| {
+            values.are_equal(&url.text, production)
+                && group
+                    .iter()
+                    .any(|variable| url.password_names.contains(&variable.setting))
+        };
         let is_fixed_url = UrlLogin::parse(development).is_some()
+            && !imported_urls.iter().any(gets_new_password)
             && (client.origin == ValueOrigin::Replacement || values.whole_secret(production).is_some());
         if is_fixed_url
             && links
@@ -173,10 +244,13 @@ fn choose_remedy(
                 .iter()
                 .any(|server| servers.iter().any(|other| other.setting == server.setting))
         {
-            return SecretRemedy::Enter(format!(
-                "Enter the password that {} contains in production",
-                links.describe(client)
-            ));
+            return SecretRemedy::Enter(
+                format!(
+                    "Enter the password that {} contains in production",
+                    links.describe(client)
+                ),
+                SecretPolicy::Existing,
+            );
         }
     }
     // `--random` does not show its value.
@@ -184,13 +258,12 @@ fn choose_remedy(
         .iter()
         .any(|variable| is_login(&variable.name) && !links.is_in_database(variable))
     {
-        true => SecretRemedy::Enter("Choose a password".into()),
+        true => SecretRemedy::Enter("Choose a password".into(), SecretPolicy::Login),
         false => SecretRemedy::Generate,
     };
     if let Some(server) = servers.first() {
-        let has_api_client = has_part(&server.name, SELF_HOSTED_APIS)
-            && group.iter().any(|variable| !links.is_in_database(variable));
-        if has_api_client
+        let has_client = group.iter().any(|variable| !links.is_in_database(variable));
+        if has_client
             || server.development.is_none()
             || servers.iter().any(|server| links.has_visible_client(server))
             || servers.iter().all(|server| is_spare_password(links, server))
@@ -207,13 +280,16 @@ fn choose_remedy(
                 && !links.is_in_database(client)
         };
         if let Some(client) = links.originals().find(may_log_in) {
-            return SecretRemedy::Enter(format!(
-                "Enter the password that {} has in production",
-                links.describe(client)
-            ));
+            return SecretRemedy::Enter(
+                format!(
+                    "Enter the password that {} has in production",
+                    links.describe(client)
+                ),
+                SecretPolicy::Existing,
+            );
         }
         if servers.iter().all(|server| has_word(&server.name, "ROOT")) {
-            return SecretRemedy::Enter("Choose the administrator's password, and also give it to any client that has the old one built in".into());
+            return SecretRemedy::Enter("Choose the administrator's password, and also give it to any client that has the old one built in".into(), SecretPolicy::Login);
         }
         return SecretRemedy::AskAboutClient;
     }
@@ -223,6 +299,7 @@ fn choose_remedy(
     {
         return SecretRemedy::Enter(
             "Enter the key; stored data may depend on the one that is deployed".into(),
+            SecretPolicy::Existing,
         );
     }
     let accepts_random = |variable: &&DeployedVariable| {
@@ -240,7 +317,7 @@ fn choose_remedy(
     if group.iter().any(accepts_random) && !group.iter().any(|variable| is_third_party(&variable.name)) {
         generate
     } else {
-        SecretRemedy::Enter("Enter the production value".into())
+        SecretRemedy::Enter("Enter the production value".into(), SecretPolicy::Unknown)
     }
 }
 
@@ -291,6 +368,28 @@ fn report(
         .iter()
         .find_map(|variable| file.config.environ.get(&variable.setting))
         .or(committed);
+    let (advice, policy) = match &remedy {
+        SecretRemedy::Generate => (String::new(), SecretPolicy::Random),
+        SecretRemedy::Enter(instruction, policy) | SecretRemedy::Keep(instruction, policy) => {
+            (format!("\n{instruction}."), *policy)
+        }
+        SecretRemedy::AskAboutClient => (
+            "\nNo variable passes this password to a client. Keep it only if a client has it built in."
+                .into(),
+            SecretPolicy::Unknown,
+        ),
+    };
+    let settings = BTreeSet::from_iter(group.iter().map(|variable| variable.setting.clone()));
+    let request = SecretRequest {
+        names: settings.into_iter().collect(),
+        current: value.cloned(),
+        policy,
+    };
+    problems.ask(
+        QuestionStage::Details,
+        format!("{problem}{advice}"),
+        AnswerStep::EnterSecret(request),
+    );
     let value = value.map_or("VALUE".into(), |value| serde_json::json!(value).to_string());
     let lines: String = open_names
         .iter()
@@ -306,13 +405,13 @@ fn report(
             format!("Generate one value for all of them:\n  {command} --random")
         }
         SecretRemedy::Generate => format!("Generate a value:\n  {command} --random"),
-        SecretRemedy::Enter(instruction) => format!(
+        SecretRemedy::Enter(instruction, _) => format!(
             "{instruction} (a value that is empty or not secret belongs under `environ` in {}):\n  {command}",
             file.name
         ),
-        SecretRemedy::Keep(reason) => {
+        SecretRemedy::Keep(reason, _) => {
             format!(
-                "{reason}. Keep the value under `environ` in {}:{lines}",
+                "{reason}. Keep the value, unencrypted, under `environ` in {}:{lines}",
                 file.name
             )
         }

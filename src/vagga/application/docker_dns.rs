@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
+use super::notes::warn_once;
 use super::plan::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use crate::config::{VaggaProject, VaggaVolumeConfig};
@@ -49,7 +50,7 @@ pub fn warn(project: &VaggaProject, context: &DeploymentContext, processes: &[Pl
             .or_else(in_image)
             .or_else(in_settings)
         {
-            log::warn!(
+            warn_once!(
                 "{}: {place} uses the DNS server {DNS_ADDRESS}, which production does not have; service names are in \
                  /etc/hosts there, so in nginx, write the name directly in `proxy_pass` or `upstream`",
                 process.name

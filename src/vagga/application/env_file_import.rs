@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::credential_names::{has_word, is_database_credential};
 use super::deploy_file::ApplicationDeployFile;
+use super::notes::{report_once, warn_once};
 use super::passwords::UrlLogin;
 use super::problems::DeploymentProblems;
 use super::production_values::{ProductionValues, ValuesByName};
@@ -16,6 +17,7 @@ use super::{secret, variables};
 use crate::config::VaggaProject;
 use crate::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::import::variables::parse_env_file;
+use crate::secret_reference;
 use crate::to_lithos::parse_environ_file;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -29,7 +31,7 @@ pub fn import(
     source: &str,
     target: Option<&str>,
 ) -> Result<(), VaggaError> {
-    let verwalter = VerwalterInvocation::new(&project.settings)?;
+    let verwalter = VerwalterInvocation::new(&project.root)?;
     let file = ApplicationDeployFile::load(project, application)?;
     let files = DeployedProjectFiles::list(project, &file)?;
     let values = ProductionValues::new(project, &file, &files, DeploymentRules::V0_12)?;
@@ -42,11 +44,7 @@ pub fn import(
             .with_exit(exit::USAGE)
             .with_hint(target_hint(&values)));
     }
-    let entries = read_source(&values, source, &path)?;
-    let development = read_project_file(&values, &path)
-        .filter(|_| project_relative(project, source).as_ref() != Some(&path))
-        .unwrap_or_default();
-    check_urls(source, &entries, &development)?;
+    let (entries, development) = read_checked(&values, source, &path)?;
     // A project that reads none of the values from a file gets them by name.
     let is_by_name = target.is_none()
         && !file.config.env_files.contains_key(&path)
@@ -68,15 +66,13 @@ pub fn import(
         &previous.cloned().unwrap_or_default(),
     )?;
     if let Some(names) = list(clear.keys()) {
-        common::report!(
-            "stored in clear text, because they are empty or needed to build the release: {names}"
-        );
+        report_once!("stored in clear text, because they are empty or needed to build the release: {names}");
     }
     let unchanged = plaintexts
         .iter()
         .filter(|(name, value)| development.get(*name) == Some(value) && values.is_credential(name, value));
     if let Some(names) = list(unchanged.map(|(name, _)| name)) {
-        log::warn!("{names}: same value as in {path}; production should have its own secrets");
+        warn_once!("{names}: same value as in {path}; production should have its own secrets");
     }
     if is_by_name {
         let conflicts = encrypted
@@ -93,7 +89,7 @@ pub fn import(
                 .with_exit(exit::CONFIG)
                 .with_hint(format!("remove these entries there or from {source}")));
         }
-        common::report!(
+        report_once!(
             "the project reads no environment file, so each value replaces the variable with its name"
         );
         return secret::store(
@@ -107,7 +103,7 @@ pub fn import(
         );
     }
     if let Some(names) = list(entries.keys().filter(|name| values.listed(name).is_some())) {
-        log::warn!(
+        warn_once!(
             "{names}: the value under `environ` or `secrets` in {} takes precedence",
             file.name
         );
@@ -182,6 +178,20 @@ fn target_hint(values: &ProductionValues) -> String {
     }
 }
 
+/// Returns the values of `source`, and those of the project file `target` that they replace.
+pub(super) fn read_checked(
+    values: &ProductionValues,
+    source: &str,
+    target: &str,
+) -> Result<(ValuesByName, ValuesByName), VaggaError> {
+    let entries = read_source(values, source, target)?;
+    let development = read_project_file(values, target)
+        .filter(|_| project_relative(values.project, source).as_deref() != Some(target))
+        .unwrap_or_default();
+    check_urls(source, &entries, &development)?;
+    Ok((entries, development))
+}
+
 fn read_source(values: &ProductionValues, source: &str, target: &str) -> Result<ValuesByName, VaggaError> {
     let text = std::fs::File::open(source)
         .and_then(|file| io::read_to_string(file.take(MAX_FILE_BYTES + 1)))
@@ -235,6 +245,32 @@ pub(super) fn read_project_file(values: &ProductionValues, path: &str) -> Option
     parse(values, path, &text, path).ok().map(|(entries, _)| entries)
 }
 
+/// Returns the values of the project file `source` after `edits`, which also change the entries that refer to them.
+pub(super) fn parse_with_edits(
+    values: &ProductionValues,
+    source: &str,
+    target: &str,
+    edits: &ValuesByName,
+) -> Result<ValuesByName, VaggaError> {
+    let mut text = String::new();
+    for line in String::from_utf8_lossy(&values.project.read(Path::new(source))?).lines() {
+        text += &format!("{line}\n");
+        // A later assignment wins. A marker needs no quotes, unlike the new value.
+        let assigned = parse(values, source, line, target).unwrap_or_default().0;
+        for name in assigned.keys().filter(|name| edits.contains_key(*name)) {
+            text += &format!("{name}={}\n", secret_reference::marker(name));
+        }
+    }
+    let (mut entries, _) = parse(values, source, &text, target)?;
+    for (name, new) in edits {
+        for value in entries.values_mut() {
+            *value = value.replace(&secret_reference::marker(name), new);
+        }
+    }
+    entries.extend(edits.clone());
+    Ok(entries)
+}
+
 /// Returns whether an import leaves the variable `name` unencrypted. Only the user can decide that for a credential.
 pub(super) fn stays_clear(values: &ProductionValues, name: &str, value: &str) -> bool {
     let is_read_by_export = |name: &str| {
@@ -284,30 +320,27 @@ fn check_urls(source: &str, entries: &ValuesByName, development: &ValuesByName) 
     Ok(())
 }
 
-/// Returns the names among `entries` that nothing reads from the file `path`.
+/// Returns whether the project reads the variable `name` from the file `path`.
+pub(super) fn is_used(values: &ProductionValues, path: &str, name: &str) -> bool {
+    let mut uses = values
+        .production
+        .uses_of(name)
+        .chain(values.committed.uses_of(name));
+    values.service_env_files().contains(path) || name.starts_with("COMPOSE_") || uses.next().is_some()
+}
+
 fn unused_names<'a>(values: &ProductionValues, path: &str, entries: &'a ValuesByName) -> Vec<&'a str> {
-    let is_read_whole = values.service_env_files().contains(path);
-    let is_used = |name: &str| {
-        is_read_whole
-            || name.starts_with("COMPOSE_")
-            || values
-                .production
-                .uses_of(name)
-                .chain(values.committed.uses_of(name))
-                .next()
-                .is_some()
-    };
     entries
         .keys()
         .map(String::as_str)
-        .filter(|name| !is_used(name))
+        .filter(|name| !is_used(values, path, name))
         .collect()
 }
 
 fn warn_about_unused(values: &ProductionValues, path: &str, entries: &ValuesByName) {
     let unused = unused_names(values, path, entries);
     if !unused.is_empty() {
-        log::warn!(
+        warn_once!(
             "no service receives {} from {path}, because the Compose files do not use them. {}",
             unused.join(", "),
             variables::declaration_hint(values, &unused)
@@ -324,7 +357,7 @@ fn warn_about_unused(values: &ProductionValues, path: &str, entries: &ValuesByNa
         if let Some(names) = list(entries.keys().filter(is_literal))
             .filter(|_| usage.env_files.iter().any(|entry| entry.path == path))
         {
-            log::warn!("{service}: `environment` takes precedence over {path} for {names}; to replace a value, set it under `environ` or `secrets` in {}", values.file.name);
+            warn_once!("{service}: `environment` takes precedence over {path} for {names}; to replace a value, set it under `environ` or `secrets` in {}", values.file.name);
         }
     }
     for (name, container) in &values.project.config.containers {
@@ -336,7 +369,7 @@ fn warn_about_unused(values: &ProductionValues, path: &str, entries: &ValuesByNa
             reads_file && container.environ.contains_key(*name) && values.listed(name).is_none()
         });
         if let Some(names) = list(shadowed) {
-            log::warn!("{name}: `environ` in vagga.yaml takes precedence over {path} for {names}; to replace a value, set it under `environ` or `secrets` in {}", values.file.name);
+            warn_once!("{name}: `environ` in vagga.yaml takes precedence over {path} for {names}; to replace a value, set it under `environ` or `secrets` in {}", values.file.name);
         }
     }
 }

@@ -5,8 +5,10 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use common::application::process::{
-    self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
+    self, ReleaseProcess, ReleaseProcessKind, ReleaseProcesses, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE,
+    ROLLBACK_ON_ERRORS_VARIABLE, RULES_VARIABLE,
 };
+use common::application::pulled_images::{CheckoutFindings, PulledImages, PULLED_IMAGES_VARIABLE};
 use common::image::digest::IndexHashAlgorithm;
 use rustc_serialize::hex::ToHex;
 use serde_json::json;
@@ -16,7 +18,7 @@ use sys::process::ChildWaitStatus;
 use super::plan::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::verwalter::{run_with_image_ids, VerwalterInvocation};
-use super::{mounts, project_files, public_service, servers};
+use super::{declarations, mounts, project_files, public_service, readiness, routes, servers};
 use crate::clean::remove_trees;
 use crate::config::VaggaProject;
 use crate::failure::{IoErrorContextExt, VaggaError};
@@ -28,16 +30,26 @@ use crate::to_lithos::export_cache::CachedImageExport;
 use crate::to_lithos::release::{ReleaseExportProcess, ReleaseImageExport};
 use crate::to_lithos::{merge_notes, ExportedProcessKind, LithosExportableCommand};
 
+/// Describes the registry images and the checkout from which a release is built.
+pub struct ReleaseSources {
+    pub pulled_images: PulledImages,
+    pub findings: CheckoutFindings,
+}
+
 /// Exports and uploads `processes`. Returns the exit status of `verwalter deploy`, which also gets `options`.
 pub fn upload(
     project: &VaggaProject,
     context: &DeploymentContext,
     storage: &ProjectStorage,
     processes: Vec<PlannedReleaseProcess>,
+    sources: &ReleaseSources,
     verwalter: &VerwalterInvocation,
     options: Vec<OsString>,
 ) -> Result<ChildWaitStatus, VaggaError> {
     public_service::report(&processes, context);
+    routes::report_ports(&processes, context);
+    declarations::report_ignored(&processes);
+    readiness::report(&processes, context);
     mounts::report(context, &processes);
     let (application, images) = (context.file.application.as_str(), context.images);
     let containers = images
@@ -59,6 +71,7 @@ pub fn upload(
     let release = ApplicationReleaseExport {
         project,
         context,
+        sources,
         exports: images.iter().zip(&container_ids).map(open_export).collect(),
     };
     let status = release.write(&processes, &dir).and_then(|release_file| {
@@ -70,6 +83,10 @@ pub fn upload(
     hold_termination_signals();
     let removed = remove_trees(&[lock_path(&dir), dir]);
     drop(lock);
+    // The commands come last, where the progress of the rollout does not hide them.
+    if let Some(message) = routes::describe_missing(&processes, context).filter(|_| status.is_ok()) {
+        common::report!("{message}");
+    }
     status.and_then(|status| removed.map(|()| status))
 }
 
@@ -113,6 +130,7 @@ fn common_id_maps(all: &[ContainerIdMaps]) -> Result<ContainerIdMaps, VaggaError
 struct ApplicationReleaseExport<'a> {
     project: &'a VaggaProject,
     context: &'a DeploymentContext<'a>,
+    sources: &'a ReleaseSources,
     /// The export of each image, in the order of the context's `images`.
     exports: Vec<CachedImageExport>,
 }
@@ -174,7 +192,19 @@ impl ApplicationReleaseExport<'_> {
         let mut variables = project_files::checkout_variables(self.project);
         variables.insert(PROCESSES_VARIABLE.into(), json!(released));
         variables.insert(RULES_VARIABLE.into(), self.context.rules.name().into());
-        let text = json!({"images": paths, "base_images": base_images, "variables": variables}).to_string();
+        let mount_kinds = BTreeMap::from_iter(processes.iter().flat_map(|process| &process.mount_kinds));
+        if !mount_kinds.is_empty() {
+            variables.insert(MOUNT_KINDS_VARIABLE.into(), json!(mount_kinds));
+        }
+        if self.context.file.config.rollback_on_errors == Some(false) {
+            variables.insert(ROLLBACK_ON_ERRORS_VARIABLE.into(), false.into());
+        }
+        if !self.sources.pulled_images.is_empty() {
+            variables.insert(PULLED_IMAGES_VARIABLE.into(), json!(self.sources.pulled_images));
+        }
+        let plan = &self.sources.findings;
+        let text = json!({"images": paths, "base_images": base_images, "variables": variables, "plan": plan})
+            .to_string();
         let path = dir.join("release.json");
         sys::fs::replace(&path, text.as_bytes(), 0o600).with_path("write", &path)?;
         Ok(path.into())

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::notes::report_once;
 use super::plan::PlannedReleaseProcess;
 use super::{ports, servers};
 use crate::config::CommandScriptOrArgv;
@@ -67,7 +68,7 @@ pub fn rewrite(processes: &mut [PlannedReleaseProcess], is_exempt: impl Fn(&Plan
         }
         if !process.is_on_demand() {
             for change in &rewriter.changes {
-                common::report!("{}: {change}", process.name);
+                report_once!("{}: {change}", process.name);
             }
         }
     }

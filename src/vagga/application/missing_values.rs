@@ -3,9 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::notes::warn_once;
+use super::passwords::{PasswordLinks, UrlLogin};
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::production_values::{has_secret, ProductionValues, ValuesByName};
+use super::question::{AnswerStep, EnvFileRequest, QuestionStage};
 use super::{ciphertext, env_file_import};
 use crate::build::step::repositories::git_command::read_only_git;
 use crate::config::{VaggaContainerConfig, VaggaProject};
@@ -90,6 +93,7 @@ pub fn require_env_files(
     values: &mut ProductionValues,
     project: &VaggaProject,
     processes: &[PlannedReleaseProcess],
+    is_first_release: bool,
     problems: &mut DeploymentProblems,
 ) -> Vec<String> {
     if !values.has_current_rules() {
@@ -127,6 +131,15 @@ pub fn require_env_files(
         }
     }
     let mut sources = Vec::new();
+    // A fresh clone has only a template of `.env`. Its variables may be empty, so no problem is added.
+    let dotenv = &values.production.dotenv_path;
+    if lacks_values(dotenv)
+        && !values.root.exists(dotenv)
+        && !reasons.contains_key(dotenv)
+        && is_first_release
+    {
+        offer_template(values, processes, problems);
+    }
     for (path, lines) in reasons {
         let source = production_file_name(values, &path);
         let original = [&source, &path]
@@ -134,16 +147,26 @@ pub fn require_env_files(
             .find(|name| values.root.exists(name))
             .cloned();
         let original = original.or_else(|| find_template(&values.root, &path));
-        problems.add(
-            format!(
-                "{path} has no production values, and git does not track it:\n  {}",
-                lines.join("\n  ")
-            ),
-            import_hint(values, &path, &source, original.as_deref()),
+        let problem = format!(
+            "{path} has no production values, and git does not track it:\n  {}",
+            lines.join("\n  ")
         );
+        problems.add(&problem, import_hint(values, &path, &source, original.as_deref()));
         let mut entries = original
-            .map(|original| read(values, &original))
+            .as_ref()
+            .map(|original| read(values, original))
             .unwrap_or_default();
+        let request = EnvFileRequest {
+            path: path.clone(),
+            is_for_production: original.as_ref() == Some(&source),
+            original,
+            fixed_copies: fixed_copies(values, processes, &entries),
+        };
+        problems.ask(
+            QuestionStage::EnvFiles,
+            problem,
+            AnswerStep::EnterEnvFile(request),
+        );
         for (name, value) in &mut entries {
             if !env_file_import::stays_clear(values, name, value) {
                 *value = ciphertext::placeholder(value);
@@ -155,8 +178,61 @@ pub fn require_env_files(
     sources
 }
 
+fn offer_template(
+    values: &ProductionValues,
+    processes: &[PlannedReleaseProcess],
+    problems: &mut DeploymentProblems,
+) {
+    let path = &values.production.dotenv_path;
+    let source = Some(production_file_name(values, path)).filter(|source| values.root.exists(source));
+    let Some(original) = source.clone().or_else(|| find_template(&values.root, path)) else {
+        return;
+    };
+    let entries = env_file_import::read_project_file(values, &original).unwrap_or_default();
+    if values
+        .production
+        .uses()
+        .any(|usage| entries.contains_key(&usage.reference.name) && !values.is_configured(usage))
+    {
+        let text =
+            format!("{path} has no production values, and the Compose file uses variables of {original}.");
+        let request = EnvFileRequest {
+            path: path.clone(),
+            is_for_production: source.is_some(),
+            original: Some(original),
+            fixed_copies: fixed_copies(values, processes, &entries),
+        };
+        problems.ask(QuestionStage::EnvFiles, text, AnswerStep::EnterEnvFile(request));
+    }
+}
+
+/// Finds the passwords of `entries` in command lines and mounted files.
+fn fixed_copies(
+    values: &ProductionValues,
+    processes: &[PlannedReleaseProcess],
+    entries: &ValuesByName,
+) -> ValuesByName {
+    let links = PasswordLinks::new(values, processes, Vec::new());
+    let passwords = entries
+        .iter()
+        .filter_map(|(name, value)| match UrlLogin::parse(value) {
+            Some(login) => Some(login.password),
+            None => values.is_credential(name, value).then(|| value.clone()),
+        });
+    let with_place = |password: String| {
+        let place = links
+            .find_literal_copy(&password)
+            .or_else(|| links.find_mounted_copy(&password))?;
+        Some((password, place))
+    };
+    passwords
+        .filter(|password| !password.is_empty())
+        .filter_map(with_place)
+        .collect()
+}
+
 /// Returns the file in which the user keeps, or should keep, the production values of the file `path`.
-fn production_file_name(values: &ProductionValues, path: &str) -> String {
+pub fn production_file_name(values: &ProductionValues, path: &str) -> String {
     if path
         .split(['.', '/', '-', '_'])
         .any(|word| ["prod", "production"].contains(&word))
@@ -215,6 +291,13 @@ pub fn check(
 ) {
     let mut missing = find(values, project, processes);
     missing.retain(|name, _| !reported.contains(name));
+    for (name, line) in &missing {
+        let step = AnswerStep::EnterValue {
+            name: name.clone(),
+            default: public_development_value(values, name).cloned(),
+        };
+        problems.ask(QuestionStage::Details, format!("{line}."), step);
+    }
     if !missing.is_empty() {
         problems.add(
             format!(
@@ -240,7 +323,7 @@ pub fn check(
     });
     let empty = BTreeSet::from_iter(empty.map(|reference| reference.name.as_str()));
     if !empty.is_empty() {
-        log::warn!(
+        warn_once!(
             "{}: empty in production, because {} has no value",
             Vec::from_iter(empty).join(", "),
             values.file.name
@@ -248,12 +331,17 @@ pub fn check(
     }
 }
 
-/// Returns an entry for `environ` on a new line, with the development value unless that may be secret.
-fn environ_line(values: &ProductionValues, name: &str) -> String {
+/// Returns the development value of `name`, unless it may be secret.
+fn public_development_value<'a>(values: &'a ProductionValues, name: &str) -> Option<&'a String> {
     let value = values.development.dotenv_values.get(name);
-    let value = value.filter(|value| {
+    value.filter(|value| {
         !values.is_credential(name, value) && !value.contains('@') && !value.contains(UNSET_MARKER)
-    });
+    })
+}
+
+/// Returns an entry for `environ` on a new line.
+fn environ_line(values: &ProductionValues, name: &str) -> String {
+    let value = public_development_value(values, name);
     format!(
         "\n  {name}: {}",
         value.map_or("VALUE".into(), |value| serde_json::json!(value).to_string())

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use super::credential_names::{engine, has_part, has_word, is_database_credential};
+use super::notes::report_once;
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::production_values::ProductionValues;
@@ -39,6 +40,13 @@ impl UrlLogin<'_> {
             password_range: start..start + password.len(),
         })
     }
+
+    /// Returns `url`, from which this login was parsed, with another password.
+    pub fn with_password(&self, url: &str, password: &str) -> String {
+        let mut url = url.to_owned();
+        url.replace_range(self.password_range.clone(), &percent_encode(password));
+        url
+    }
 }
 
 fn percent_decode(text: &str) -> String {
@@ -64,7 +72,7 @@ fn percent_encode(text: &str) -> String {
 }
 
 /// Returns whether `text` uses `password` as a password. A user or a database often has the same name.
-fn mentions_password(text: &str, password: &str) -> bool {
+pub fn mentions_password(text: &str, password: &str) -> bool {
     let is_word_char = |c: char| c.is_alphanumeric() || "_-$".contains(c);
     text.match_indices(password).any(|(start, _)| {
         let (before, after) = (&text[..start], &text[start + password.len()..]);
@@ -88,6 +96,8 @@ pub struct PasswordLinks<'a> {
     pub processes: &'a [PlannedReleaseProcess<'a>],
     pub variables: Vec<DeployedVariable>,
     is_database: Vec<bool>,
+    /// Whether each process has the variables of another one.
+    is_duplicate: Vec<bool>,
 }
 
 impl<'a> PasswordLinks<'a> {
@@ -110,11 +120,17 @@ impl<'a> PasswordLinks<'a> {
                 && !has_word(&names, CLIENT_TOOL_WORDS);
             process.is_service() && (has_database_name || servers::is_data_store(process))
         };
+        let is_duplicate = |process: &PlannedReleaseProcess| {
+            process.is_copy()
+                && (process.is_on_demand()
+                    || processes.iter().any(|other| other.name == process.original_name))
+        };
         PasswordLinks {
             values,
             processes,
             variables,
             is_database: processes.iter().map(is_database).collect(),
+            is_duplicate: processes.iter().map(is_duplicate).collect(),
         }
     }
 
@@ -122,11 +138,11 @@ impl<'a> PasswordLinks<'a> {
         &self.processes[variable.process]
     }
 
-    /// Returns the variables, without the copies that the `_run` command of a service has.
+    /// Returns the variables, without the copies that the jobs and the `_run` command of a service have.
     pub fn originals(&self) -> impl Iterator<Item = &DeployedVariable> {
         self.variables
             .iter()
-            .filter(|variable| !is_run_command(self.process(variable)))
+            .filter(|variable| !self.is_duplicate[variable.process])
     }
 
     pub fn is_credential(&self, variable: &DeployedVariable) -> bool {
@@ -206,8 +222,8 @@ impl<'a> PasswordLinks<'a> {
                 .map(|_| secret_reference::url_encoded_marker(id))?,
             None => percent_encode(password),
         };
-        if !self.process(client).is_on_demand() {
-            common::report!(
+        if !self.process(client).is_on_demand() && !self.is_duplicate[client.process] {
+            report_once!(
                 "{}: the password in {} follows {} of {}",
                 self.process(client).name,
                 client.name,
@@ -390,7 +406,13 @@ impl<'a> PasswordLinks<'a> {
                 .root
                 .stat(path)
                 .is_ok_and(|stat| stat.size <= MAX_CONFIG_FILE_BYTES);
+            // A mounted environment file defines the password, and gets its own production contents.
+            let is_definition = values
+                .named_env_files()
+                .iter()
+                .any(|file| Path::new(file) == *path && values.host.is_private(file));
             is_small
+                && !is_definition
                 && values.project.read(path).is_ok_and(|bytes| {
                     let text = String::from_utf8_lossy(&bytes);
                     text.trim() == password
@@ -455,10 +477,6 @@ impl<'a> PasswordLinks<'a> {
             .filter(|client| !self.is_in_database(client))
             .any(is_client)
     }
-}
-
-fn is_run_command(process: &PlannedReleaseProcess) -> bool {
-    process.is_on_demand() && process.name != process.command
 }
 
 #[cfg(test)]

@@ -7,8 +7,12 @@ use common::application::job_schedule;
 use common::application::process::{is_process_name, ReleaseProcess, ReleaseProcessKind};
 
 use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
+use super::jobs::ServiceJobEntry;
+use super::notes::{report_once, warn_once};
+use super::problems::DeploymentProblems;
+use super::question::{AnswerChoice, AnswerStep, QuestionStage};
 use super::rules::DeploymentRules;
-use super::servers;
+use super::{compose, jobs, servers};
 use crate::config::command::ImageEntrypointOptions;
 use crate::config::{
     references, CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig,
@@ -23,6 +27,8 @@ use crate::to_lithos::{is_test_name, shell_quote};
 
 /// Names of the commands that start the server in a project without a service group of its own.
 const SERVER_COMMANDS: [&str; 4] = ["run", "start", "serve", "dev"];
+/// The key of the setup steps that wait for the migrations.
+const LATE_SETUP_KEY: &str = "setup-after-jobs";
 
 /// A service, job or command of a release.
 #[derive(Clone)]
@@ -40,8 +46,9 @@ pub struct PlannedReleaseProcess<'a> {
     /// The Compose service that the process comes from.
     pub declared: Option<&'a DeclaredService>,
     pub settings: ReleaseSettings,
-    /// The process whose settings a command behind `_run` has, and otherwise `name`.
+    /// The process whose settings a job or a command behind `_run` has, and otherwise `name`.
     pub original_name: String,
+    pub mount_kinds: common::application::process::MountKinds,
 }
 
 impl<'a> PlannedReleaseProcess<'a> {
@@ -61,11 +68,17 @@ impl<'a> PlannedReleaseProcess<'a> {
             declared: None,
             settings: ReleaseSettings::default(),
             original_name: name.into(),
+            mount_kinds: Default::default(),
         }
     }
 
     pub fn is_service(&self) -> bool {
         self.release.kind == ReleaseProcessKind::Service
+    }
+
+    /// Returns whether the process runs another command line with the settings of `original_name`.
+    pub fn is_copy(&self) -> bool {
+        self.name != self.original_name
     }
 
     /// Returns whether the process comes from a Compose file, directly or through a saved translation.
@@ -112,10 +125,11 @@ pub fn select<'a>(
         processes: Vec::new(),
         visited: BTreeSet::new(),
     };
-    let group = choose_group(config, file)?;
+    let group = choose_group(project, file)?;
     planner.add_services(group, true)?;
     planner.mark_one_shot_services();
     planner.add_jobs()?;
+    planner.add_scheduled_services()?;
     planner.apply_instances()?;
     planner.add_commands()?;
     planner.apply_settings()?;
@@ -124,19 +138,20 @@ pub fn select<'a>(
     Ok(planner.processes)
 }
 
-fn choose_group<'a>(config: &'a ProjectConfig, file: &ApplicationDeployFile) -> Result<&'a str, VaggaError> {
+fn deployable_commands(
+    config: &ProjectConfig,
+) -> impl Iterator<Item = (&str, &ProjectCommandConfig)> + Clone {
     let commands = config
         .commands
         .iter()
         .map(|(name, command)| (name.as_str(), command));
-    let commands =
-        commands.filter(|(_, command)| !matches!(command, ProjectCommandConfig::CapsuleCommand(_)));
-    let all: Vec<&str> = commands.clone().map(|(name, _)| name).collect();
-    if let Some(group) = &file.config.group {
-        let name = config.command(group).map_or(group.as_str(), |(name, _)| name);
-        file.check_name(&["group"], "service group or command", name, &all)?;
-        return Ok(all.into_iter().find(|other| *other == name).unwrap_or_default());
-    }
+    commands.filter(|(_, command)| !matches!(command, ProjectCommandConfig::CapsuleCommand(_)))
+}
+
+/// Returns the groups or commands that are equally suitable as the default of `group`.
+fn default_groups(project: &VaggaProject) -> Vec<&str> {
+    let commands = deployable_commands(&project.config)
+        .filter(|(name, _)| !compose::is_inactive_profile_group(project, name));
     let is_group = |command: &ProjectCommandConfig| matches!(command, ProjectCommandConfig::Supervise(_));
     let candidates = commands.filter(|(name, command)| {
         let is_for_tests = name.starts_with('_') || is_test_name(name) || command.common().isolate_network;
@@ -150,7 +165,37 @@ fn choose_group<'a>(config: &'a ProjectConfig, file: &ApplicationDeployFile) -> 
         .filter(|(name, _)| !needed.iter().any(|other| other == name))
         .partition(|(_, command)| is_group(command));
     let candidates = if groups.is_empty() { servers } else { groups };
-    let names: Vec<&str> = candidates.iter().map(|(name, _)| *name).collect();
+    candidates.iter().map(|(name, _)| *name).collect()
+}
+
+/// Adds a question if [`select`] would fail because several groups are suitable.
+pub fn ask_for_group(
+    project: &VaggaProject,
+    file: &ApplicationDeployFile,
+    problems: &mut DeploymentProblems,
+) {
+    let names = default_groups(project);
+    if file.config.group.is_none() && names.len() > 1 {
+        let choices = names
+            .into_iter()
+            .map(|name| AnswerChoice::new(name, "", [AnswerStep::SetGroup(name.into())]));
+        problems.ask(
+            QuestionStage::Selection,
+            "Which service group runs in production?",
+            AnswerStep::Choose(choices.collect()),
+        );
+    }
+}
+
+fn choose_group<'a>(project: &'a VaggaProject, file: &ApplicationDeployFile) -> Result<&'a str, VaggaError> {
+    let config = &project.config;
+    let all: Vec<&str> = deployable_commands(config).map(|(name, _)| name).collect();
+    if let Some(group) = &file.config.group {
+        let name = config.command(group).map_or(group.as_str(), |(name, _)| name);
+        file.check_name(&["group"], "service group or command", name, &all)?;
+        return Ok(all.into_iter().find(|other| *other == name).unwrap_or_default());
+    }
+    let names = default_groups(project);
     let (message, choices) = match names[..] {
         [only] => return Ok(only),
         [] => ("vagga.yaml has no service group".to_owned(), all),
@@ -202,21 +247,10 @@ impl<'a> ReleasePlanner<'a, '_> {
             ProjectCommandConfig::Supervise(group) => {
                 for (child, definition) in &group.children {
                     let ServiceCommandConfig::Command(info) = definition else {
-                        log::warn!("{child}: not deployed, because it is a !BridgeCommand");
+                        warn_once!("{child}: not deployed, because it is a !BridgeCommand");
                         continue;
                     };
-                    let kind = match info.job {
-                        true => ReleaseProcessKind::Job,
-                        false => ReleaseProcessKind::Service,
-                    };
-                    let mut process = PlannedReleaseProcess::new(child, name, kind, info);
-                    process.child = Some((child, group));
-                    process.declared = self
-                        .project
-                        .compose
-                        .services
-                        .get(child)
-                        .filter(|_| self.project.is_compose_group(name));
+                    let mut process = self.group_member(name, (child, group), info);
                     let own = self.add_prerequisites(&info.common.prerequisites)?;
                     process.release.after =
                         [after.clone(), own, info.dependencies().cloned().collect()].concat();
@@ -228,7 +262,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                 process.release.after.clone_from(&after);
                 self.add(process)?;
             }
-            _ if self.file.config.jobs.iter().any(|job| job == name) => {}
+            _ if self.file.config.job_entries().any(|job| job == name) => {}
             _ if !self.file.config.include.is_empty() => {}
             ProjectCommandConfig::Command(info)
                 if matches!(
@@ -243,7 +277,7 @@ impl<'a> ReleasePlanner<'a, '_> {
                     "include: [node_modules]\n",
                 ));
             }
-            _ => log::warn!(
+            _ => warn_once!(
                 "{name}: this prerequisite does not run in production; in {}, list the files that it creates \
                  under `include`, or list it under `jobs` if it changes a database",
                 self.file.name
@@ -251,6 +285,27 @@ impl<'a> ReleasePlanner<'a, '_> {
         }
         after.extend(children);
         Ok(after)
+    }
+
+    fn group_member(
+        &self,
+        command: &'a str,
+        child: (&'a str, &'a ServiceGroupConfig),
+        info: &ContainerCommandConfig,
+    ) -> PlannedReleaseProcess<'a> {
+        let kind = match info.job {
+            true => ReleaseProcessKind::Job,
+            false => ReleaseProcessKind::Service,
+        };
+        let mut process = PlannedReleaseProcess::new(child.0, command, kind, info);
+        process.child = Some(child);
+        process.declared = self
+            .project
+            .compose
+            .services
+            .get(child.0)
+            .filter(|_| self.project.is_compose_group(command));
+        process
     }
 
     /// Turns the Compose services with `restart: "no"` into jobs, unless they are evidently servers.
@@ -289,9 +344,10 @@ impl<'a> ReleasePlanner<'a, '_> {
             .filter(|process| never_restarts(process))
         {
             let name = &process.name;
-            if !config.instances.contains_key(name) && !config.jobs.contains(name) {
+            let mut listed = config.job_entries().chain(config.schedule.keys());
+            if !config.instances.contains_key(name) && !listed.any(|entry| entry == name) {
                 process.release.kind = ReleaseProcessKind::Job;
-                common::report!(
+                report_once!(
                     "{name} runs as a job, because it has `restart: \"no\"`; if it never exits, add \
                      `instances: {{{name}: 1}}` to {}",
                     self.file.name
@@ -339,42 +395,213 @@ impl<'a> ReleasePlanner<'a, '_> {
             })
     }
 
-    fn add_jobs(&mut self) -> Result<(), VaggaError> {
-        let mut previous = None;
-        for (index, job) in self.file.config.jobs.iter().enumerate() {
-            let words: Vec<&str> = job.split_whitespace().collect();
-            let (first, arguments) = words.split_first().unwrap_or((&"", &[]));
-            let mut known = self.names(|_| arguments.is_empty());
-            known.extend(self.commands().map(|(name, _)| name));
-            let path = ["jobs", &index.to_string()];
-            self.file.check_name(&path, "command or service", first, &known)?;
-            // Options such as `--noinput` are left out of the job's name.
-            let mut name_parts = vec![first.trim_start_matches('_').to_owned()];
-            let arguments_in_name = arguments.iter().map(|word| word.replace([':', '.'], "-"));
-            name_parts.extend(arguments_in_name.filter(|word| is_process_name(word)));
-            let name = name_parts.join("-");
-            let is_new = !arguments.is_empty() || !self.names(|_| true).contains(first);
-            let command = self.commands().find(|(name, _)| name == first);
-            if let Some((command, info)) = command.filter(|_| is_new) {
-                let mut process = PlannedReleaseProcess::new(&name, command, ReleaseProcessKind::Job, info);
-                append_arguments(&mut process.info.run, arguments);
-                process.release.after = self.add_prerequisites(&info.common.prerequisites)?;
-                let stores = self.names(|other| other.is_service() && servers::is_data_store(other));
-                process.release.after.extend(stores.into_iter().map(String::from));
-                self.add(process)?;
+    /// Returns the services whose settings a job can use. As with `docker compose run`, their profile may be inactive.
+    fn job_sources(&self) -> Vec<PlannedReleaseProcess<'a>> {
+        let mut sources = Vec::from_iter(
+            self.processes
+                .iter()
+                .filter(|process| process.child.is_some() && !process.is_copy())
+                .cloned(),
+        );
+        for (name, command) in self
+            .config
+            .commands
+            .iter()
+            .filter(|(name, _)| self.project.is_compose_group(name))
+        {
+            let ProjectCommandConfig::Supervise(group) = command else {
+                continue;
+            };
+            for (child, definition) in &group.children {
+                let ServiceCommandConfig::Command(info) = definition else {
+                    continue;
+                };
+                if sources.iter().all(|source| source.name != *child) {
+                    let mut process = self.group_member(name, (child, group), info);
+                    process.release.after = info.dependencies().cloned().collect();
+                    sources.push(process);
+                }
             }
-            if let Some(process) = self.processes.iter_mut().find(|process| process.name == name) {
-                process.release.kind = ReleaseProcessKind::Job;
-                (process.info.ready, process.info.health) = (None, None);
-                process.release.after.extend(previous.replace(name));
+        }
+        sources
+    }
+
+    /// Turns the entry at `path` of `setup`, `jobs` or `schedule` into a process of `kind`.
+    fn add_entry(
+        &mut self,
+        path: &[&str],
+        entry: &str,
+        kind: ReleaseProcessKind,
+    ) -> Result<&mut PlannedReleaseProcess<'a>, VaggaError> {
+        let file = self.file;
+        let parse = || ServiceJobEntry::parse(entry).map_err(|reason| file.error(path, &reason));
+        if entry.trim_start().starts_with('-') {
+            let (job, sources) = (parse()?, self.job_sources());
+            let known = Vec::from_iter(sources.iter().map(|source| source.name.as_str()));
+            file.check_name(path, "service", &job.service, &known)?;
+            if job.command_words().is_empty() {
+                return Err(file.error(path, "a job without an entry point needs a command"));
+            }
+            if let Some(service) = sources.into_iter().find(|source| source.name == job.service) {
+                self.add_service_job(service, &job)?;
+            }
+            return Ok(self.convert(self.processes.len() - 1, kind));
+        }
+        let words: Vec<&str> = entry.split_whitespace().collect();
+        let (first, arguments) = words.split_first().unwrap_or((&"", &[]));
+        let sources = self.job_sources();
+        let mut known = BTreeSet::from_iter(sources.iter().map(|source| source.name.as_str()));
+        known.extend(self.commands().map(|(name, _)| name));
+        self.file
+            .check_name(path, "command or service", first, &Vec::from_iter(known))?;
+        let is_convertible = |process: &PlannedReleaseProcess| {
+            process.name == *first
+                && arguments.is_empty()
+                && !process.release.is_setup
+                && (process.is_service() || process.release.kind == kind)
+        };
+        let existing = self.processes.iter().position(is_convertible);
+        if existing.is_none() {
+            let command = self.commands().find(|(name, _)| name == first);
+            if let Some((command, info)) = command {
+                self.add_command_job(command, info, arguments, kind)?;
+            } else if let Some(service) = sources.into_iter().find(|source| source.name == *first) {
+                self.add_service_job(service, &parse()?)?;
+            }
+        }
+        Ok(self.convert(existing.unwrap_or(self.processes.len() - 1), kind))
+    }
+
+    /// Turns a process into a job or a scheduled command.
+    fn convert(&mut self, index: usize, kind: ReleaseProcessKind) -> &mut PlannedReleaseProcess<'a> {
+        let process = &mut self.processes[index];
+        process.release.kind = kind;
+        (process.info.ready, process.info.health) = (None, None);
+        process
+    }
+
+    fn add_command_job(
+        &mut self,
+        command: &'a str,
+        info: &ContainerCommandConfig,
+        arguments: &[&str],
+        kind: ReleaseProcessKind,
+    ) -> Result<(), VaggaError> {
+        let mut name = jobs::name(command, arguments);
+        // A scheduled command with only options must not displace the command that users run.
+        let is_taken = |name: &str| {
+            self.names(|_| true).contains(&name) || kind == ReleaseProcessKind::Command && name == command
+        };
+        if is_taken(&name) {
+            name = jobs::unique_name(&name, is_taken);
+        }
+        let mut process = PlannedReleaseProcess::new(&name, command, kind, info);
+        append_arguments(&mut process.info.run, arguments);
+        if kind == ReleaseProcessKind::Job {
+            process.release.after = self.add_prerequisites(&info.common.prerequisites)?;
+            let stores = self.names(|other| other.is_service() && servers::is_data_store(other));
+            process.release.after.extend(stores.into_iter().map(String::from));
+        }
+        self.add(process)
+    }
+
+    /// As with `docker compose run`, the arguments replace only the command of the service, not its entry point.
+    fn add_service_job(
+        &mut self,
+        mut job: PlannedReleaseProcess<'a>,
+        entry: &ServiceJobEntry,
+    ) -> Result<(), VaggaError> {
+        let arguments = &entry.command_words();
+        let is_taken = |name: &str| {
+            self.names(|_| true).contains(&name)
+                || self.config.commands.contains_key(name)
+                || !arguments.is_empty() && name == job.name
+        };
+        job.name = jobs::unique_name(&jobs::name(&job.name, arguments), is_taken);
+        match &mut job.info.run {
+            _ if arguments.is_empty() => {}
+            CommandScriptOrArgv::Image(image) => {
+                if entry.entrypoint.is_some() {
+                    image.entrypoint = Some(Vec::new());
+                }
+                image.command = Some(arguments.clone());
+            }
+            run => *run = CommandScriptOrArgv::Command(arguments.clone()),
+        }
+        (job.info.healthcheck, job.info.common.pass_tcp_socket) = (None, None);
+        (job.release.is_setup, job.release.schedule) = (false, None);
+        self.add(job)
+    }
+
+    fn add_jobs(&mut self) -> Result<(), VaggaError> {
+        let (config, mut previous) = (&self.file.config, None);
+        let lists = [
+            ("setup", &config.setup),
+            ("jobs", &config.jobs),
+            (LATE_SETUP_KEY, &config.setup_after_jobs),
+        ];
+        for (key, entries) in lists {
+            for (number, entry) in entries.iter().enumerate() {
+                let path = [key, &number.to_string()];
+                if key == LATE_SETUP_KEY && config.jobs.contains(entry) {
+                    let error = self
+                        .file
+                        .error(&path, "this entry already runs before each release");
+                    return Err(error.with_hint("remove it here or from `jobs`"));
+                }
+                let job = self.add_entry(&path, entry, ReleaseProcessKind::Job)?;
+                let name = job.name.clone();
+                job.release.is_setup = key != "jobs";
+                job.release.after.extend(
+                    previous
+                        .replace(name.clone())
+                        .filter(|previous| *previous != name),
+                );
+                if jobs::comes_after(&self.processes, &name, &name) {
+                    let error = self.file.error(
+                        &path,
+                        &format!("an earlier entry depends on {name}, so neither could start"),
+                    );
+                    return Err(error.with_hint(format!("list {name} before that entry")));
+                }
+                if key == LATE_SETUP_KEY {
+                    jobs::wait_for_unlisted_jobs(&mut self.processes, &name, entries);
+                }
             }
         }
         Ok(())
     }
 
+    /// Adds the entries of `schedule`, except for the plain command names, which `add_commands` handles.
+    fn add_scheduled_services(&mut self) -> Result<(), VaggaError> {
+        for (entry, schedule) in &self.file.config.schedule {
+            let path = ["schedule", entry];
+            job_schedule::validate(schedule).map_err(|e| self.file.error(&path, &e))?;
+            if self.commands().all(|(name, _)| name != entry)
+                || self.names(|_| true).contains(&entry.as_str())
+            {
+                let release = &mut self.add_entry(&path, entry, ReleaseProcessKind::Command)?.release;
+                (release.schedule, release.after) = (Some(schedule.clone()), Vec::new());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the Compose services that cannot run. `declarations` reports them with the reason.
+    fn skipped_services(&self) -> impl Iterator<Item = &'a str> + '_ {
+        let skipped = self
+            .project
+            .compose
+            .services
+            .iter()
+            .filter(|(_, service)| service.skip_reason.is_some() && self.rules != DeploymentRules::V0_11);
+        skipped.map(|(name, _)| name.as_str())
+    }
+
     fn apply_instances(&mut self) -> Result<(), VaggaError> {
         let (file, config) = (self.file, &self.file.config);
-        let services = self.names(|process| process.is_service());
+        let mut services = self.names(|process| process.is_service());
+        services.extend(self.skipped_services());
         for (name, count) in &config.instances {
             // A count of 0 can also leave out a job, or a Compose service that vagga cannot run.
             let mut known = self.names(|process| process.is_service() || *count == 0);
@@ -386,14 +613,15 @@ impl<'a> ReleasePlanner<'a, '_> {
                     .filter(|_| *count == 0)
                     .map(String::as_str),
             );
+            known.extend(self.skipped_services());
             file.check_name(&["instances", name], "service", name, &known)?;
         }
         for name in config.ports.keys() {
             file.check_name(&["ports", name], "service", name, &services)?;
         }
         if let Some(name) = &config.public {
-            let running =
-                self.names(|process| process.is_service() && config.instances.get(&process.name) != Some(&0));
+            let mut running = services.clone();
+            running.retain(|name| config.instances.get(*name) != Some(&0));
             file.check_name(&["public"], "service", name, &running)?;
         }
         for (index, name) in config.start_first.iter().enumerate() {
@@ -409,9 +637,10 @@ impl<'a> ReleasePlanner<'a, '_> {
         }
         for process in &mut self.processes {
             let declared = process.declared.filter(|_| self.rules != DeploymentRules::V0_11);
-            let replicas = declared
-                .and_then(|declared| declared.replicas)
-                .filter(|count| process.is_service() || *count == 0);
+            let replicas = declared.and_then(|declared| declared.replicas).filter(|count| {
+                process.is_service()
+                    || *count == 0 && !process.is_copy() && process.release.schedule.is_none()
+            });
             process.release.instances = config
                 .instances
                 .get(&process.name)
@@ -448,12 +677,6 @@ impl<'a> ReleasePlanner<'a, '_> {
             .commands()
             .filter(|(name, _)| !taken.contains(name))
             .collect();
-        for (name, schedule) in schedules {
-            let known: Vec<&str> = available.iter().map(|(name, _)| *name).collect();
-            self.file
-                .check_name(&["schedule", name], "command", name, &known)?;
-            job_schedule::validate(schedule).map_err(|e| self.file.error(&["schedule", name], &e))?;
-        }
         let containers: Vec<String> = self.processes.iter().map(|p| p.info.container.clone()).collect();
         for (name, info) in available {
             let mut process = PlannedReleaseProcess::new(name, name, ReleaseProcessKind::Command, info);
@@ -491,11 +714,14 @@ impl<'a> ReleasePlanner<'a, '_> {
             instances,
             run,
             memory,
+            extra_variables,
             // The earlier steps of the planner apply these keys.
             group: _,
             compose: _,
             rules: _,
+            setup: _,
             jobs: _,
+            setup_after_jobs: _,
             schedule: _,
             once: _,
             replicated: _,
@@ -506,6 +732,9 @@ impl<'a> ReleasePlanner<'a, '_> {
             public: _,
             ports: _,
             ignore: _,
+            // `readiness` and `export` apply these keys.
+            restart_unhealthy: _,
+            rollback_on_errors: _,
             // `production_values` applies these keys.
             environ: _,
             secrets: _,
@@ -519,14 +748,42 @@ impl<'a> ReleasePlanner<'a, '_> {
         } = &file.config;
         let mut known = self.names(|_| true);
         known.extend(instances.keys().map(String::as_str));
+        known.extend(self.skipped_services());
         let run_names = run.keys().map(|name| ("run", name));
         for (key, name) in run_names.chain(memory.keys().map(|name| ("memory", name))) {
             file.check_name(&[key, name], "service or command", name, &known)?;
         }
+        // A job has the variables of the service that it comes from.
+        let mut receivers = self.names(|process| !process.is_copy());
+        receivers.extend(
+            instances
+                .keys()
+                .chain(self.project.compose.services.keys())
+                .map(String::as_str),
+        );
+        let receivers = Vec::from_iter(BTreeSet::from_iter(receivers));
+        for (service, names) in extra_variables {
+            let path = ["extra-variables", service];
+            file.check_name(&path, "service or command", service, &receivers)?;
+            let has_value = |name: &String| {
+                file.config.environ.contains_key(name) || file.config.secrets.contains_key(name)
+            };
+            if let Some(name) = names.iter().find(|name| !has_value(name)) {
+                return Err(file
+                    .error(&path, &format!("{name} has no production value"))
+                    .with_hint(format!(
+                        "set it under `environ`, or run `{}`",
+                        file.secret_command(name)
+                    )));
+            }
+        }
         for process in &mut self.processes {
             process.settings.has_restart_backoff =
                 process.is_service() && self.rules != DeploymentRules::V0_11;
-            process.release.memory = memory.get(&process.name).copied();
+            process.release.memory = memory
+                .get(&process.name)
+                .or(memory.get(&process.original_name))
+                .copied();
             match (run.get(&process.name), &mut process.info.run) {
                 (None, _) => {}
                 // As in a Compose file, the image's entrypoint, user and working directory still apply.
@@ -549,7 +806,7 @@ impl<'a> ReleasePlanner<'a, '_> {
         originals.sort_by_key(|process| !process.is_service());
         let services = originals
             .iter()
-            .filter(|process| process.release.kind != ReleaseProcessKind::Command);
+            .filter(|process| process.release.kind != ReleaseProcessKind::Command && !process.is_copy());
         let by_service = services.map(|process| (&process.name, process));
         let by_container = originals.iter().map(|process| (&process.info.container, process));
         let project = self.project;
@@ -560,7 +817,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             let kind = ReleaseProcessKind::Command;
             let mut process = PlannedReleaseProcess::new(&name, original.command, kind, &original.info);
             (process.child, process.declared) = (original.child, original.declared);
-            process.original_name.clone_from(&original.name);
+            process.original_name.clone_from(&original.original_name);
             process.info.run = match original.info.run.clone() {
                 CommandScriptOrArgv::Image(image) => CommandScriptOrArgv::Image(ImageEntrypointOptions {
                     entrypoint: Some(vec!["env".into()]),

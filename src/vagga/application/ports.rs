@@ -5,6 +5,7 @@ use super::plan::PlannedReleaseProcess;
 use super::production::DeploymentContext;
 use super::servers;
 use crate::config::ProjectConfig;
+use crate::run::planning::service_defaults;
 use crate::storage::ImageStartupConfig;
 
 pub const COMMON_HTTP_PORTS: [u16; 5] = [80, 8000, 8080, 3000, 5000];
@@ -42,6 +43,18 @@ fn declared_ports(process: &PlannedReleaseProcess, config: &ApplicationDeployCon
     ports
 }
 
+/// Returns whether the project declares a port of a service. An image's `EXPOSE` and a guess do not count.
+pub fn has_declared_port(process: &PlannedReleaseProcess, config: &ApplicationDeployConfig) -> bool {
+    !declared_ports(process, config).is_empty()
+        || process.declared.is_some_and(|declared| {
+            !declared.exposed_ports.is_empty()
+                || process
+                    .release
+                    .port
+                    .is_some_and(|port| declared.proxy.ports.contains(&port))
+        })
+}
+
 /// Returns the container ports that a service publishes, with common HTTP ports first.
 pub fn published_ports(process: &PlannedReleaseProcess) -> Vec<u16> {
     http_ports_first(
@@ -66,6 +79,7 @@ fn exposed_ports(
     config: &ProjectConfig,
     process: &PlannedReleaseProcess,
     context: &DeploymentContext,
+    gets_requests: bool,
 ) -> Vec<u16> {
     if let Some(declared) = process
         .declared
@@ -73,10 +87,43 @@ fn exposed_ports(
     {
         return http_ports_first(&declared.exposed_ports);
     }
-    let applies = servers::runs_image_command(&process.info) || context.is_named_as_public(&process.name);
+    let applies = servers::runs_image_command(&process.info) || gets_requests;
     let image = context.images.get(&process.info.container).filter(|_| applies);
     let startup = image.and_then(|image| ImageStartupConfig::read_with_ports(config, image).ok());
     http_ports_first(startup.iter().flat_map(|startup| &startup.exposed_ports))
+}
+
+/// Returns the port of a URL such as `http://localhost:8000/health` in the health check of a service or its image.
+pub fn health_url_port(service: &PlannedReleaseProcess, context: &DeploymentContext) -> Option<u16> {
+    let image = context
+        .images
+        .get(&service.info.container)
+        .filter(|_| context.rules.is_at_least_0_14())?;
+    let command = service_defaults::apply(&service.info, image)
+        .ok()?
+        .healthcheck?
+        .command?;
+    servers::words(&command).into_iter().find_map(|word| {
+        let address = word.strip_prefix("http://")?.split('/').next()?;
+        let (host, port) = address.split_once(':').unwrap_or((address, "80"));
+        port_of(port).filter(|_| ["localhost", "127.0.0.1", "0.0.0.0"].contains(&host))
+    })
+}
+
+/// Returns the ports that a service has if it receives requests.
+pub fn for_requests(
+    config: &ProjectConfig,
+    service: &PlannedReleaseProcess,
+    context: &DeploymentContext,
+) -> Vec<u16> {
+    let mut ports = service.ports.clone();
+    if ports.is_empty() && context.follows_compose(service) {
+        ports = exposed_ports(config, service, context, true);
+    }
+    if ports.is_empty() {
+        ports.extend(health_url_port(service, context));
+    }
+    ports
 }
 
 /// Returns whether the options or variables of a service may move it away from its program's default port.
@@ -138,8 +185,15 @@ pub fn assign(config: &ProjectConfig, processes: &mut [PlannedReleaseProcess], c
         .collect();
     for service in &mut services {
         service.ports = declared_ports(service, &context.file.config);
+        let labels = context.proxy_labels(service);
+        if let Some(labels) = labels.filter(|_| !context.file.config.ports.contains_key(&service.name)) {
+            service.ports.retain(|port| !labels.ports.contains(port));
+            service.ports.splice(..0, labels.ports.iter().copied());
+        }
         if service.ports.is_empty() && context.follows_compose(service) {
-            service.ports = exposed_ports(config, service, context);
+            let gets_requests = context.is_named_as_public(&service.name)
+                || labels.is_some_and(|labels| !labels.routes.is_empty());
+            service.ports = exposed_ports(config, service, context, gets_requests);
         }
     }
     // Data stores guess first. A port of another service on a command line is then the address of a client.

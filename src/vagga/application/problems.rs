@@ -2,6 +2,7 @@
 
 use super::deploy_file::ApplicationDeployFile;
 use super::production_values::has_secret;
+use super::question::{AnswerStep, DeploymentQuestion, QuestionStage};
 use crate::failure::VaggaError;
 use crate::import::variables::UNSET_MARKER;
 
@@ -9,6 +10,7 @@ use crate::import::variables::UNSET_MARKER;
 #[derive(Default)]
 pub struct DeploymentProblems {
     descriptions: Vec<String>,
+    questions: Vec<DeploymentQuestion>,
 }
 
 impl DeploymentProblems {
@@ -25,6 +27,18 @@ impl DeploymentProblems {
         if !is_consequence && !self.descriptions.contains(&description) {
             self.descriptions.push(description);
         }
+    }
+
+    /// Adds a question for a terminal. Without one, only a problem stops the deployment.
+    pub fn ask(&mut self, stage: QuestionStage, text: impl Into<String>, step: AnswerStep) {
+        let text = text.into();
+        if !text.contains(UNSET_MARKER) && !has_secret(&text) {
+            self.questions.push(DeploymentQuestion { stage, text, step });
+        }
+    }
+
+    pub fn questions(&self) -> &[DeploymentQuestion] {
+        &self.questions
     }
 
     /// Adds the message and the hint of `error`.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use common::application::process::DeployedApplication;
 
 use super::deploy_file::ApplicationDeployFile;
+use super::notes::report_once;
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::project_files::DeployedProjectFiles;
@@ -12,6 +13,7 @@ use super::rules::DeploymentRules;
 use super::{declarations, loopback, mounts, ports, public_service, readiness, servers};
 use crate::config::{CommandScriptOrArgv, VaggaProject};
 use crate::failure::VaggaError;
+use crate::import::compose::traefik::ProxyLabels;
 use crate::run::planning::home::FALLBACK_HOME;
 use crate::storage::ContainerImage;
 
@@ -29,6 +31,14 @@ impl DeploymentContext<'_> {
     /// Returns whether `process` is deployed as its Compose file declares it, without rewritten addresses.
     pub fn follows_compose(&self, process: &PlannedReleaseProcess) -> bool {
         self.rules != DeploymentRules::V0_11 && process.is_from_compose()
+    }
+
+    /// Returns the labels of `process` if they select its port and the public service.
+    pub fn proxy_labels<'p>(&self, process: &PlannedReleaseProcess<'p>) -> Option<&'p ProxyLabels> {
+        process
+            .declared
+            .filter(|_| self.rules.is_at_least_0_14())
+            .map(|declared| &declared.proxy)
     }
 
     /// Returns whether the deploy file or a domain names `service` as a receiver of requests.
@@ -50,7 +60,8 @@ pub fn adapt(
     problems: &mut DeploymentProblems,
 ) -> Result<(), VaggaError> {
     ports::assign(&project.config, processes, context);
-    public_service::select(processes, context, problems);
+    super::jobs::add_dependencies(processes);
+    public_service::select(&project.config, processes, context, problems);
     super::docker_dns::warn(project, context, processes);
     loopback::rewrite(processes, |process| context.follows_compose(process));
     if context.rules != DeploymentRules::V0_11 {
@@ -59,7 +70,7 @@ pub fn adapt(
         processes.iter_mut().for_each(declarations::apply_limits);
     } else if context.file.config.rules.is_none() && processes.iter().any(|process| process.is_from_compose())
     {
-        common::report!(
+        report_once!(
             "{} keeps the rules of vagga 0.11; to apply the Compose file's replicas, limits, aliases and mounts, \
              add `rules: \"0.12\"` to {}", context.file.application, context.file.name
         );
@@ -81,6 +92,7 @@ pub fn adapt(
         }
         super::replicas::set_hostname(process);
         readiness::assign(process, context)?;
+        super::development_server::check(&project.config, process, context, problems);
         if !context.follows_compose(process) {
             servers::accept_connections(process, &context.file.name);
             servers::allow_postgres_clients(&mut project.config, process);
@@ -89,5 +101,7 @@ pub fn adapt(
             *socket = format!("*:{port}");
         }
     }
-    mounts::assign(project, context, processes, problems)
+    mounts::assign(project, context, processes, problems)?;
+    super::jobs::warn_about_discarded_files(processes, context, problems);
+    Ok(())
 }

@@ -60,7 +60,7 @@ impl<'a> ProductionValues<'a> {
             values: ValuesByName::new(),
             is_deployment: true,
             deployed_paths: Some(paths.cloned().collect()),
-            env_files: Vec::new(),
+            ..ProjectVariableSource::default()
         };
         let committed_host = source.host_inputs(&project.settings);
         let mut values = ProductionValues {
@@ -191,9 +191,6 @@ impl<'a> ProductionValues<'a> {
             .filter(|name| project.is_compose_group(name))
             .cloned()
             .collect();
-        if self.file.config.group.is_none() {
-            compose::remove_profile_groups(&mut project.config, &self.compose_groups);
-        }
         Ok(project)
     }
 
@@ -271,9 +268,27 @@ impl<'a> ProductionValues<'a> {
             .or_else(|| config.environ.get(name).cloned())
     }
 
+    /// Returns the names that `extra-variables` gives to `process`.
+    pub fn extra_names(&self, process: &PlannedReleaseProcess) -> &[String] {
+        let names = self.file.config.extra_variables.get(&process.original_name);
+        names.map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the Compose services that the deploy file does not leave out.
+    pub fn service_names(&self) -> Vec<String> {
+        let names = self.production.services.keys();
+        names
+            .filter(|name| self.file.config.instances.get(*name) != Some(&0))
+            .cloned()
+            .collect()
+    }
+
     /// Returns the entry of `environ` or `secrets` that replaces the environment variable `name` of `process`.
     pub fn replacement(&self, process: &PlannedReleaseProcess, name: &str) -> Option<String> {
         let value = self.listed(name)?;
+        if self.extra_names(process).iter().any(|extra| extra == name) {
+            return Some(value);
+        }
         let is_interpolated = self.has_current_rules() && self.production.uses_of(name).next().is_some();
         let Some(service) = self
             .service(&self.production, process)

@@ -8,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use serde_json::{Map, Value};
 
 use super::deploy_file::{self, ApplicationDeployFile};
+use super::notes::warn_once;
 use super::plan::PlannedReleaseProcess;
 use super::private_files::is_env_file;
 use super::servers;
@@ -26,7 +27,7 @@ const CLUSTER_DIR_ENTRIES: [&str; 2] = ["nodes.yaml", "sandboxes"];
 const PLACEHOLDER_FILES: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
 /// Returns the output of a git command, or `None` if git is missing or fails.
-fn git(project: &VaggaProject, arguments: &[&str]) -> Option<Vec<u8>> {
+pub fn git(project: &VaggaProject, arguments: &[&str]) -> Option<Vec<u8>> {
     let output = read_only_git(&project.root).args(arguments).output().ok()?;
     output.status.success().then_some(output.stdout)
 }
@@ -51,7 +52,7 @@ fn is_tool_configuration(root: &Path, path: &Path) -> bool {
     path == Path::new("vagga.yaml") || subdirectories.any(is_cluster_dir)
 }
 
-/// Returns the release variables `commit`, `dirty` and `author`.
+/// Returns the release variables that describe the commit and the deploying user.
 pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
     let text = |arguments: &[&str]| {
         Some(
@@ -64,12 +65,14 @@ pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
     if let Some(commit) = text(&["rev-parse", "--verify", "--quiet", "HEAD"]) {
         let changes = text(&["status", "--porcelain", "--untracked-files=no", "."]);
         variables.insert("commit".into(), commit.into());
-        let subject = text(&["log", "-1", "--no-show-signature", "--format=%s"]).unwrap_or_default();
-        let subject = subject
-            .chars()
-            .filter(|c| !c.is_control())
-            .take(MAX_SUBJECT_CHARS);
-        variables.insert("commit_subject".into(), String::from_iter(subject).into());
+        for (name, format) in [
+            ("commit_subject", "--format=%s"),
+            ("commit_author", "--format=%an"),
+        ] {
+            let value = text(&["log", "-1", "--no-show-signature", format]).unwrap_or_default();
+            let value = value.chars().filter(|c| !c.is_control()).take(MAX_SUBJECT_CHARS);
+            variables.insert(name.into(), String::from_iter(value).into());
+        }
         variables.insert("dirty".into(), (changes.as_deref() != Some("")).into());
     }
     let author = text(&["config", "user.name"]).or_else(|| std::env::var("USER").ok());
@@ -78,7 +81,7 @@ pub fn checkout_variables(project: &VaggaProject) -> Map<String, Value> {
 }
 
 /// The cluster reports the commit, and git must not take it for an option.
-fn is_commit_id(text: &str) -> bool {
+pub fn is_commit_id(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -103,26 +106,6 @@ pub fn modified_since(project: &VaggaProject, commit: &str, path: &Path) -> Vec<
         .unwrap_or_default();
     let names = output.split(|byte| *byte == 0).filter(|name| !name.is_empty());
     names.map(|name| PathBuf::from(OsStr::from_bytes(name))).collect()
-}
-
-/// Deploying an earlier commit is a valid way to roll back, so it causes only a warning.
-pub fn warn_if_behind(project: &VaggaProject, running_commit: &str) {
-    let count = |range: String| {
-        String::from_utf8(git(project, &["rev-list", "--count", &range])?)
-            .ok()?
-            .trim()
-            .parse::<u32>()
-            .ok()
-    };
-    let missing = is_commit_id(running_commit)
-        .then(|| count(format!("HEAD..{running_commit}")))
-        .flatten();
-    if missing.is_some_and(|missing| missing > 0) && count(format!("{running_commit}..HEAD")) == Some(0) {
-        log::warn!(
-            "this checkout is older than the running release (commit {running_commit:.8}), so this deployment \
-             reverts its changes; if you did not intend that, run `git pull` and deploy again"
-        );
-    }
 }
 
 /// The project files that a release may contain.
@@ -212,7 +195,7 @@ impl DeployedProjectFiles {
                 && !is_tool_configuration(&project.root, path)
         });
         if let Some(names) = summarize(&untracked) {
-            log::warn!("untracked files are not deployed: {names}; add them with `git add`");
+            warn_once!("untracked files are not deployed: {names}; add them with `git add`");
         }
     }
 
@@ -239,6 +222,8 @@ impl DeployedProjectFiles {
                 && !is_tool_configuration(&project.root, path)
                 && !is_env_file(path)
                 && !path.ends_with("__pycache__")
+                // An answer can create this file, which only builds read.
+                && !path.to_string_lossy().ends_with(".dockerignore")
         });
         untracked
     }

@@ -9,7 +9,7 @@ use common::config::document::normalize_relative;
 use super::deploy_file::{ApplicationDeployConfig, ApplicationDeployFile};
 use super::production_values::ValuesByName;
 use super::verwalter::VerwalterInvocation;
-use super::{ciphertext, deploy_file_edit, secret_input};
+use super::{ciphertext, deploy_file_edit, imported_urls, secret_input};
 use crate::config::VaggaProject;
 use crate::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::fetch::digest::hex;
@@ -21,11 +21,7 @@ pub fn set_variables(
     names: &[String],
     is_random: bool,
 ) -> Result<(), VaggaError> {
-    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
-    if names
-        .iter()
-        .any(|name| name.is_empty() || !name.chars().all(is_name_char))
-    {
+    if !names.iter().all(|name| is_variable_name(name)) {
         // The argument may be `NAME=VALUE`, so the message does not repeat it.
         return Err(VaggaError::new(
             "the name of a secret must consist of letters, digits, \"_\", \".\" and \"-\"",
@@ -33,7 +29,7 @@ pub fn set_variables(
         .with_exit(exit::USAGE)
         .with_hint("pass only the variable's name; vagga reads the value from a prompt or standard input"));
     }
-    let verwalter = VerwalterInvocation::new(&project.settings)?;
+    let verwalter = VerwalterInvocation::new(&project.root)?;
     let file = ApplicationDeployFile::load(project, application)?;
     if let Some(name) = names.iter().find(|name| file.config.environ.contains_key(*name)) {
         let error = file.error(
@@ -50,9 +46,20 @@ pub fn set_variables(
     };
     let plaintexts = names.iter().map(|name| (name.clone(), value.clone())).collect();
     let encrypted = encrypt(&verwalter, &file, &plaintexts, &file.config.secrets)?;
+    // The user may have edited the file during the prompt.
+    let file = ApplicationDeployFile::load(project, application)?;
+    let updated = imported_urls::with_password(project, &verwalter, &file, names, &value)?;
     store(project, application, &label, |config| {
+        *config = updated;
         config.secrets.extend(encrypted)
     })
+}
+
+pub(super) fn is_variable_name(name: &str) -> bool {
+    !name.is_empty()
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
 }
 
 /// Sets the production content of the mounted project file `path`.
@@ -63,7 +70,7 @@ pub fn set_file(
     is_random: bool,
 ) -> Result<(), VaggaError> {
     let path = normalize_path(path)?;
-    let verwalter = VerwalterInvocation::new(&project.settings)?;
+    let verwalter = VerwalterInvocation::new(&project.root)?;
     let file = ApplicationDeployFile::load(project, application)?;
     let content = if is_random {
         generate()?
@@ -91,7 +98,7 @@ pub(super) fn normalize_path(path: &str) -> Result<String, VaggaError> {
     })
 }
 
-fn generate() -> Result<String, VaggaError> {
+pub(super) fn generate() -> Result<String, VaggaError> {
     Ok(hex(&sys::random::bytes::<32>().with_action("generate a secret")?))
 }
 
@@ -148,9 +155,7 @@ pub(super) fn store(
     let mut config = file.config.clone();
     change(&mut config);
     deploy_file_edit::save(&file, &config)?;
-    common::report!(
-        "wrote {label} to {}; apply it with `vagga --on {application} _deploy`",
-        file.name
-    );
+    let deploy = crate::spelling::adapt(&format!("vagga --on {application} _deploy"));
+    common::report!("wrote {label} to {}; apply it with `{deploy}`", file.name);
     Ok(())
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use nix::sys::termios::{tcgetattr, tcsetattr, InputFlags, LocalFlags, SetArg, SpecialCharacterIndices};
 use sys::poll;
 
+use super::notes::report_once;
 use crate::failure::{IoErrorContextExt, VaggaError};
 
 /// The limit of `verwalter app encrypt`.
@@ -25,24 +26,57 @@ const INTERRUPTED_EXIT_CODE: u8 = 130;
 
 /// Reads the value for `label`. The final line ending is removed, unless the value is the content of a file.
 pub fn read(label: &str, is_file: bool) -> Result<String, VaggaError> {
-    let mut value = Vec::new();
-    let mut keeps_line_ending = is_file;
     if io::stdin().is_terminal() {
-        let entered = prompt(label).with_action("read the secret from the terminal")?;
-        value = entered.ok_or_else(|| VaggaError::new("interrupted").with_exit(INTERRUPTED_EXIT_CODE))?;
-        let line_count = value.trim_ascii_end().split(|byte| *byte == b'\n').count();
-        keeps_line_ending &= line_count > 1;
-        if line_count > 1 {
-            common::report!("read {line_count} lines");
-        }
-    } else {
-        io::stdin()
-            .take(MAX_INPUT_BYTES as u64)
-            .read_to_end(&mut value)
-            .with_action("read the secret from standard input")?;
+        explain_hash();
+        return decode(label, &read_terminal(label, is_file)?);
     }
-    let line = value.strip_suffix(b"\r\n").or(value.strip_suffix(b"\n"));
-    let value = line.filter(|_| !keeps_line_ending).unwrap_or(&value);
+    let mut value = Vec::new();
+    io::stdin()
+        .take(MAX_INPUT_BYTES as u64)
+        .read_to_end(&mut value)
+        .with_action("read the secret from standard input")?;
+    decode(
+        label,
+        if is_file {
+            &value
+        } else {
+            strip_line_ending(&value)
+        },
+    )
+}
+
+/// Precedes the first prompt for a value that will be encrypted. Nodes verify the hash, so it cannot be left out.
+pub fn explain_hash() {
+    report_once!(
+        "The encrypted value contains an unsalted hash, so readers of the deploy file can test guesses. Use a long, \
+         random value."
+    );
+}
+
+/// Reads a value at a hidden prompt. Only a file with several lines keeps its final line ending.
+pub fn read_terminal(label: &str, is_file: bool) -> Result<Vec<u8>, VaggaError> {
+    let entered = prompt(label).with_action("read the secret from the terminal")?;
+    let value = entered.ok_or_else(|| VaggaError::new("interrupted").with_exit(INTERRUPTED_EXIT_CODE))?;
+    let line_count = value.trim_ascii_end().split(|byte| *byte == b'\n').count();
+    if line_count > 1 {
+        common::report!("read {line_count} lines");
+    }
+    Ok(if is_file && line_count > 1 {
+        value
+    } else {
+        strip_line_ending(&value).into()
+    })
+}
+
+fn strip_line_ending(value: &[u8]) -> &[u8] {
+    value
+        .strip_suffix(b"\r\n")
+        .or(value.strip_suffix(b"\n"))
+        .unwrap_or(value)
+}
+
+/// Checks that `value` can be a secret.
+pub fn decode(label: &str, value: &[u8]) -> Result<String, VaggaError> {
     let (problem, hint) = match std::str::from_utf8(value) {
         _ if value.len() > MAX_SECRET_BYTES => ("is larger than 32 KiB", "split it into several secrets"),
         Ok("") => (

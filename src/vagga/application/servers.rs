@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::command_words::{self, SimpleCommandWord};
+use super::notes::warn_once;
 use super::plan::PlannedReleaseProcess;
 use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig};
 use crate::to_lithos::{persistent_volumes, shell_quote};
@@ -28,6 +29,14 @@ const LAUNCHER_WORDS: [&str; 24] = [
     "opentelemetry-instrument", "dumb-init",
 ];
 
+/// The framework of a server that is not meant for production.
+#[derive(Clone, Copy)]
+pub enum DevelopmentServer {
+    Django,
+    Flask,
+    Laravel,
+}
+
 /// A server that listens only on the loopback interface by default.
 struct LoopbackOnlyServer {
     /// The words of a command line that identify the server.
@@ -37,18 +46,18 @@ struct LoopbackOnlyServer {
     options: &'static [&'static str],
     /// The arguments that make the server listen on all addresses.
     arguments: &'static [&'static str],
-    is_for_development: bool,
+    development: Option<DevelopmentServer>,
 }
 
 #[rustfmt::skip]
 const LOOPBACK_ONLY_SERVERS: [LoopbackOnlyServer; 7] = [
-    server(&["postgres"], 5432, &["-h", "listen_addresses", "--listen_addresses", "-i"], &["-h", "0.0.0.0"], false),
-    server(&["gunicorn"], 8000, &["-b", "--bind", "-c", "--config"], &["--bind", "0.0.0.0:8000"], false),
-    server(&["uvicorn"], 8000, &["--host", "--fd", "--uds"], &["--host", "0.0.0.0"], false),
-    server(&["runserver"], 8000, &[], &["0.0.0.0:8000"], true),
-    server(&["flask", "run"], 5000, &["-h", "--host"], &["--host", "0.0.0.0"], true),
-    server(&["rails", "server"], 3000, &["-b", "--binding"], &["-b", "0.0.0.0"], false),
-    server(&["artisan", "serve"], 8000, &["--host"], &["--host", "0.0.0.0"], true),
+    server(&["postgres"], 5432, &["-h", "listen_addresses", "--listen_addresses", "-i"], &["-h", "0.0.0.0"], None),
+    server(&["gunicorn"], 8000, &["-b", "--bind", "-c", "--config"], &["--bind", "0.0.0.0:8000"], None),
+    server(&["uvicorn"], 8000, &["--host", "--fd", "--uds"], &["--host", "0.0.0.0"], None),
+    server(&["runserver"], 8000, &[], &["0.0.0.0:8000"], Some(DevelopmentServer::Django)),
+    server(&["flask", "run"], 5000, &["-h", "--host"], &["--host", "0.0.0.0"], Some(DevelopmentServer::Flask)),
+    server(&["rails", "server"], 3000, &["-b", "--binding"], &["-b", "0.0.0.0"], None),
+    server(&["artisan", "serve"], 8000, &["--host"], &["--host", "0.0.0.0"], Some(DevelopmentServer::Laravel)),
 ];
 
 const fn server(
@@ -56,14 +65,14 @@ const fn server(
     port: u16,
     options: &'static [&'static str],
     arguments: &'static [&'static str],
-    is_for_development: bool,
+    development: Option<DevelopmentServer>,
 ) -> LoopbackOnlyServer {
     LoopbackOnlyServer {
         words,
         port,
         options,
         arguments,
-        is_for_development,
+        development,
     }
 }
 
@@ -156,7 +165,7 @@ pub fn accept_connections(process: &mut PlannedReleaseProcess, deploy_file: &str
     let mut environ = process.info.environ.clone();
     environ.extend(process.release.environ.clone());
     for message in listen_on_all_addresses(&mut process.info.run, &environ, deploy_file) {
-        log::warn!("{}: {message}", process.name);
+        warn_once!("{}: {message}", process.name);
     }
 }
 
@@ -197,12 +206,12 @@ fn listen_on_all_addresses(
             "because Redis' protected mode refuses other containers; only this application can reach it",
         );
     }
-    if server.is_some_and(|server| server.is_for_development) {
-        messages.push(format!(
-            "runs a development server; set a production command with `run` in {deploy_file}"
-        ));
-    }
     messages
+}
+
+/// Returns the development server that a command line starts.
+pub fn development_server(run: &CommandScriptOrArgv) -> Option<DevelopmentServer> {
+    loopback_only_server(run)?.development
 }
 
 /// Arguments that a server needs in production.
@@ -339,7 +348,7 @@ pub fn allow_postgres_clients(config: &mut ProjectConfig, process: &PlannedRelea
                 "({script}\n) || exit\nfor file in {dir}/pg_hba.conf {dir}/*/pg_hba.conf; do [ ! -f \"$file\" ] || \
                  sed -i '/^host  *all /{{p;s,127.0.0.1/32,all,;t;d;}}' \"$file\" || exit; done"
             ));
-            log::warn!(
+            warn_once!(
                 "{}: pg_hba.conf treats this application's containers like loopback clients",
                 process.name
             );

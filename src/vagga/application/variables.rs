@@ -7,9 +7,11 @@ use common::config::suggest;
 
 use super::ciphertext;
 use super::deploy_file::ApplicationDeployFile;
+use super::notes::{report_once, warn_once};
 use super::plan::PlannedReleaseProcess;
 use super::problems::DeploymentProblems;
 use super::production_values::{has_secret, project_path, ProductionValues, ValuesByName};
+use super::question::{AnswerStep, QuestionStage};
 use crate::config::{ProjectCommandConfig, SetupStep, VaggaContainerConfig, VaggaProject};
 use crate::failure::{exit, VaggaError};
 use crate::import::compose::usage::{VariableNeed, VariableUse};
@@ -17,6 +19,9 @@ use crate::import::variables::UNSET_MARKER;
 use crate::secret_reference;
 use crate::storage::ContainerImage;
 use crate::to_lithos::{self, persistent_volumes};
+
+/// The `location` of a variable that an image defines.
+pub const IMAGE_LOCATION: &str = "the image";
 
 /// The source of a production value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -40,6 +45,8 @@ pub struct DeployedVariable {
     pub part_of: Option<String>,
     /// The name under which the deploy file can set the value.
     pub setting: String,
+    /// The name in `${NAME}`, if that reference is the whole value.
+    pub reference: Option<String>,
     /// The file of the definition, with its line if that is known.
     pub location: String,
     pub development: Option<String>,
@@ -98,9 +105,9 @@ impl DeployedContainerEnviron {
         let project_file = file.and_then(project_path);
         let image_file = file.filter(|_| project_file.is_none());
         match image {
-            Some(image) => environ.add(&to_lithos::base_environ(image, image_file)?, "the image"),
+            Some(image) => environ.add(&to_lithos::base_environ(image, image_file)?, IMAGE_LOCATION),
             None => {
-                environ.add(&[("PATH".into(), String::new())].into(), "the image");
+                environ.add(&[("PATH".into(), String::new())].into(), IMAGE_LOCATION);
                 environ.awaits_image =
                     image_file.is_some() || container.setup.iter().any(may_define_variables);
             }
@@ -199,6 +206,27 @@ fn defined_names<'a>(
     shared.chain(own).map(String::as_str).collect()
 }
 
+/// Returns the environment variables of the services with zero instances, which keep their production values.
+fn names_of_omitted_services<'a>(project: &'a VaggaProject, file: &ApplicationDeployFile) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    for command in project.config.commands.values() {
+        let ProjectCommandConfig::Supervise(group) = command else {
+            continue;
+        };
+        for (name, service) in &group.children {
+            if file.config.instances.get(name) == Some(&0) {
+                let info = service.info();
+                let container = project.config.containers.get(&info.container);
+                let shared = container
+                    .into_iter()
+                    .flat_map(|container| container.environ.keys());
+                names.extend(info.environ.keys().chain(shared).map(String::as_str));
+            }
+        }
+    }
+    names
+}
+
 /// Refuses entries of `secrets` that are not encrypted or that `environ` also has.
 pub fn check_secrets(file: &ApplicationDeployFile) -> Result<(), VaggaError> {
     let (config, application) = (&file.config, &file.application);
@@ -237,6 +265,8 @@ pub fn check_names(
     }
     let file = values.file;
     let mut known = defined_names(processes, containers);
+    known.extend(names_of_omitted_services(project, file));
+    known.extend(file.config.extra_variables.values().flatten().map(String::as_str));
     let filled = values
         .production
         .uses()
@@ -261,8 +291,19 @@ pub fn check_names(
             .map(|usage| usage.reference.name.as_str()),
     );
     let names = Vec::from_iter(unknown.iter().map(|(_, name)| name.as_str()));
-    let mut hint = String::new();
+    let (mut hint, services) = (String::new(), values.service_names());
     for name in &names {
+        if !known.contains(name) && !services.is_empty() {
+            problems.ask(
+                QuestionStage::Details,
+                format!("{} sets {name}, but no service defines that variable.", file.name),
+                AnswerStep::ChooseReceivers {
+                    name: name.to_string(),
+                    suggestion: suggest::closest(name, known.iter().copied()).map(String::from),
+                    services: services.clone(),
+                },
+            );
+        }
         if known.contains(name) {
             hint += &format!(
                 "To let the secret fill ${{{name}}}, set `rules: \"0.12\"` in {}.\n",
@@ -290,20 +331,16 @@ pub fn declaration_hint(values: &ProductionValues, names: &[&str]) -> String {
             "Add {names} with a development value to `environ` of a container or service in vagga.yaml."
         );
     }
-    let extra = format!("compose.{}.yaml", values.file.application);
-    let service = match Vec::from_iter(values.production.services.keys())[..] {
+    let services = values.service_names();
+    let service = match &services[..] {
         [only] => only,
         _ => "SERVICE",
     };
-    let mut hint = format!("To pass a variable to a service only in production, declare it in the file {extra}:\n  services: {{{service}: {{environment: [{names}]}}}}");
-    if !files.contains(&extra) {
-        hint += &format!(
-            "\nThen select that file in {}:\n  compose: {{files: [{}, {extra}]}}",
-            values.file.name,
-            files.join(", ")
-        );
-    }
-    hint
+    format!(
+        "To pass a value of `environ` or `secrets` to a service only in production, add this to {}:\n  \
+         extra-variables: {{{service}: [{names}]}}",
+        values.file.name
+    )
 }
 
 /// Returns the variables of all processes.
@@ -328,6 +365,10 @@ pub fn collect(
                 );
             }
         }
+        for name in values.extra_names(process) {
+            let unset = DeployedVariable::literal(name, UNSET_MARKER, &values.file.name);
+            environ.entry(name.clone()).or_insert(unset);
+        }
         for (name, value) in &process.info.environ {
             environ.insert(name.clone(), own_variable(values, process, name, value));
         }
@@ -347,7 +388,7 @@ pub fn collect(
                 && values.listed(name).is_some()
                 && !process.is_on_demand()
             {
-                common::report!(
+                report_once!(
                     "{}: keeps its own {name} from {}; the value in {} only fills ${{{name}}}",
                     process.name,
                     variable.location,
@@ -423,6 +464,9 @@ fn trace_reference(
         values.is_credential(&reference.name, "") && (values.has_current_rules() || part.is_incomplete());
     if let Some(variable) = variable {
         let is_whole = variable.production.as_deref().unwrap_or_default() == reference.text;
+        if is_whole {
+            variable.reference = Some(reference.name.clone());
+        }
         if part.origin == ValueOrigin::DeployFile || (is_settable && !is_whole) {
             variable.origin = ValueOrigin::DeployFile;
         }
@@ -476,7 +520,7 @@ pub fn apply(
         }
     }
     if !unset.is_empty() {
-        log::warn!(
+        warn_once!(
             "{}: not set in production, because neither a tracked file nor {} has a value",
             Vec::from_iter(unset).join(", "),
             values.file.name

@@ -13,7 +13,7 @@ use common::daemon::executable;
 use sys::process::{spawn, wait, ChildWaitOptions, ChildWaitStatus, ProcessSpawnOptions};
 
 use super::shared_connection::SharedSshConnection;
-use crate::config::VaggaSettings;
+use crate::config::settings_files;
 use crate::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::ids::ContainerIdMaps;
 use crate::sandbox;
@@ -28,8 +28,9 @@ pub struct VerwalterInvocation {
 }
 
 impl VerwalterInvocation {
-    /// Finds `verwalter` next to vagga or in `PATH`, and checks the settings `deploy-to` and `deploy-key`.
-    pub fn new(settings: &VaggaSettings) -> Result<VerwalterInvocation, VaggaError> {
+    /// Finds `verwalter` next to vagga or in `PATH`, and selects the cluster of the project in `root`.
+    pub fn new(root: &Path) -> Result<VerwalterInvocation, VaggaError> {
+        let settings = settings_files::read_cluster(root)?;
         let missing = |name: &str, example: &str| {
             VaggaError::new(format!("--on needs the setting {name}"))
                 .with_exit(exit::CONFIG)
@@ -37,19 +38,15 @@ impl VerwalterInvocation {
                     "add `{name}: {example}` to ~/.vagga.yaml, or create a cluster with `verwalter setup USER@HOST`"
                 ))
         };
-        if settings.deploy_to.is_empty() {
+        if settings.destinations.is_empty() {
             return Err(missing("deploy-to", "[ssh://NODE]"));
         }
-        let key = settings.deploy_key.as_ref();
+        let key = settings.key.as_ref();
         let key = key.ok_or_else(|| missing("deploy-key", "~/.ssh/id_ed25519"))?;
         std::fs::File::open(key).map_err(|e| {
             VaggaError::io("read the deploy key", key, &e).with_hint("check deploy-key in ~/.vagga.yaml")
         })?;
-        VerwalterInvocation::with_destinations(
-            &settings.deploy_to,
-            key,
-            settings.deploy_known_hosts.as_deref(),
-        )
+        VerwalterInvocation::with_destinations(&settings.destinations, key, settings.known_hosts.as_deref())
     }
 
     pub fn with_destinations(
@@ -57,15 +54,10 @@ impl VerwalterInvocation {
         key: &Path,
         known_hosts: Option<&Path>,
     ) -> Result<VerwalterInvocation, VaggaError> {
-        let program = executable::sibling("verwalter")
-            .ok()
-            .or_else(|| crate::host_program::find("verwalter"))
-            .ok_or_else(|| {
-                VaggaError::new(
-                    "--on needs the program verwalter, which is neither next to vagga nor in PATH",
-                )
+        let program = find_program().ok_or_else(|| {
+            VaggaError::new("--on needs the program verwalter, which is neither next to vagga nor in PATH")
                 .with_hint("install verwalter from the same release as vagga")
-            })?;
+        })?;
         let mut credentials = vec!["--key".into(), key.into()];
         credentials.extend(
             known_hosts
@@ -142,6 +134,27 @@ impl VerwalterInvocation {
             .args(self.options_for(&self.destinations));
         VaggaError::io("run", &self.program, &command.args(arguments).exec())
     }
+}
+
+fn find_program() -> Option<PathBuf> {
+    executable::sibling("verwalter")
+        .ok()
+        .or_else(|| crate::host_program::find("verwalter"))
+}
+
+/// Returns the applications in this workstation's cluster directory, for shell completion.
+pub fn known_applications() -> Vec<String> {
+    let output = find_program().and_then(|program| {
+        Command::new(program)
+            .args(["--complete", "applications"])
+            .output()
+            .ok()
+    });
+    let names = output.map(|output| output.stdout).unwrap_or_default();
+    String::from_utf8_lossy(&names)
+        .lines()
+        .map(String::from)
+        .collect()
 }
 
 /// Runs a program with the UID and GID maps of an image. The program can then read every exported file, and

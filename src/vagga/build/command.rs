@@ -43,6 +43,9 @@ pub struct InContainerBuildCommand {
     /// Whether the command runs without the project directory mounted at `/work`, as Dockerfile commands do.
     /// In that case, no mounts are needed to hide protected project files from the command.
     pub without_project: bool,
+    /// Whether the builder's `SOURCE_DATE_EPOCH` is unset, as in Docker. With that variable, Python writes
+    /// hash-based bytecode, which every later `compileall` compiles again.
+    pub omits_source_date_epoch: bool,
     /// Whether `fsync` and related calls are turned into no-ops. An interrupted build is discarded anyway, so
     /// package managers need not wait for the disk.
     pub skip_sync: bool,
@@ -69,6 +72,7 @@ impl InContainerBuildCommand {
             external_user_id: None,
             isolate_network: false,
             without_project: false,
+            omits_source_date_epoch: false,
             skip_sync: false,
             capture_stderr: false,
         }
@@ -156,6 +160,9 @@ impl ImageBuilder<'_> {
 
     fn command_environ(&self, c: &InContainerBuildCommand) -> BTreeMap<String, String> {
         let mut environ = self.environ.clone();
+        if c.omits_source_date_epoch {
+            environ.remove("SOURCE_DATE_EPOCH");
+        }
         environ.extend(c.environ.clone());
         environ
     }

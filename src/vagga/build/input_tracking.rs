@@ -114,7 +114,7 @@ impl ImageBuilder<'_> {
         self.step_digests.truncate(n + 1);
         let container = self.project.config.containers.get(&self.name);
         if let (Some(stack), Some(container)) = (self.stack.as_mut().filter(|s| s.cacheable), container) {
-            let key_context = (self.ids, &self.project.settings);
+            let key_context = (self.ids, self.project);
             stack.update_step_key(key_context, container, (n, step), &after);
         }
         self.step_digests.push(after);

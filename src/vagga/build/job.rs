@@ -22,7 +22,7 @@ use crate::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::ids::ContainerIdMaps;
 use crate::image;
 use crate::sandbox;
-use crate::storage::{metadata, ContainerImage, ProjectStorage};
+use crate::storage::{metadata, pulls, ContainerImage, ProjectStorage};
 use crate::version::ContainerVersionHasher;
 
 /// Exit code of the builder process if a step fails.
@@ -187,7 +187,9 @@ impl ContainerBuildJob<'_> {
         let has_non_root_owner = finish::finish(b, self.config)
             .and_then(|()| b.flatten_layers(self))
             .map_err(|e| with_context("cannot finalize the image", e))?;
+        let inherited_pulls = self.images.values().map(|image| pulls::read(&image.dir));
         metadata::write_environ(self.dir, &b.state.image_environ)
+            .and_then(|()| pulls::write(self.dir, inherited_pulls.chain([b.state.pulls.clone()])))
             .and_then(|()| b.state.startup.write(self.dir))
             .and_then(|()| metadata::write_preserved_time(self.dir, b.state.newest_preserved_time))
             .and_then(|()| self.update_file_times())

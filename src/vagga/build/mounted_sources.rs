@@ -70,10 +70,41 @@ const DEPENDENCY_SUFFIXES: &[&str] = &[
 ];
 
 /// The digest of the build inputs that matter to one service.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct ServiceInputs {
     container: String,
     digest: String,
+    /// Covers the metadata of the copied files that `digest` omits.
+    ignored_digest: String,
+}
+
+/// Ignored files, such as logs, may change during a build.
+impl PartialEq for ServiceInputs {
+    fn eq(&self, other: &ServiceInputs) -> bool {
+        (&self.container, &self.digest) == (&other.container, &other.digest)
+    }
+}
+
+/// Prints one line if the images of `services` lack changes in ignored files. `rebuilt` lists the up-to-date containers.
+pub fn report_skipped_rebuilds<'a>(
+    storage: &ProjectStorage,
+    services: impl Iterator<Item = &'a ServiceInputs>,
+    rebuilt: &[String],
+) {
+    let skipped = services.filter(|inputs| {
+        let lacks_changes = |(_, text, line): (_, String, String)| {
+            // The records of vagga 0.13 do not cover the ignored files.
+            text.contains(&format!("{line}ignored ")) && !text.contains(&inputs.full_entry(&line))
+        };
+        !rebuilt.contains(&inputs.container) && inputs.open_record(storage).is_ok_and(lacks_changes)
+    });
+    let names = BTreeSet::from_iter(skipped.map(|inputs| inputs.container.as_str()));
+    if !names.is_empty() {
+        common::report!(
+            "vagga: not rebuilding {} for changes in mounted files or logs; to rebuild, run `vagga up --build`",
+            Vec::from_iter(names).join(", ")
+        );
+    }
 }
 
 impl ServiceInputs {
@@ -113,6 +144,7 @@ impl ServiceInputs {
             mounted_paths,
             private_dirs: DockerignoreFile::without_defaults(&private_dirs),
             hasher: ContainerVersionHasher::new(),
+            ignored_hasher: ContainerVersionHasher::new(),
             visited_stages: 0,
         };
         scanner.hasher.item(
@@ -127,6 +159,7 @@ impl ServiceInputs {
         Some(ServiceInputs {
             container: service.container.clone(),
             digest: version.hex() + &extra.unwrap_or_default(),
+            ignored_digest: scanner.ignored_hasher.hashes().0.hex(),
         })
     }
 
@@ -138,12 +171,17 @@ impl ServiceInputs {
     /// Records that the container's current image was built from these inputs.
     pub fn record(&self, storage: &ProjectStorage) -> io::Result<()> {
         let (dir, text, line) = self.open_record(storage)?;
-        if text.contains(&line) {
+        let entry = self.full_entry(&line);
+        if text.contains(&entry) {
             return Ok(());
         }
         // A lost line only causes a normal version check.
         dir.create(DIGESTS_FILE, 0o644)?
-            .write_all((text + &line).as_bytes())
+            .write_all((text + &entry).as_bytes())
+    }
+
+    fn full_entry(&self, line: &str) -> String {
+        format!("{line}ignored {}\n", self.ignored_digest)
     }
 
     /// Returns the directory of the current image, its recorded lines, and the line for these inputs.
@@ -162,7 +200,7 @@ impl ServiceInputs {
 }
 
 /// Returns the mount point and the project path of each bind mount of `service`.
-fn project_mounts(service: &ContainerCommandConfig) -> impl Iterator<Item = (&Path, &Path)> {
+pub fn project_mounts(service: &ContainerCommandConfig) -> impl Iterator<Item = (&Path, &Path)> {
     service.volumes.iter().filter_map(|(point, volume)| match volume {
         VaggaVolumeConfig::BindRW(source) | VaggaVolumeConfig::BindRO(source) => {
             Some((point.as_path(), source.strip_prefix("/work").ok()?))
@@ -191,6 +229,7 @@ struct InputScanner<'a> {
     /// Mounted directories that a service has made unreadable, as databases do.
     private_dirs: DockerignoreFile,
     hasher: ContainerVersionHasher,
+    ignored_hasher: ContainerVersionHasher,
     visited_stages: u32,
 }
 
@@ -282,6 +321,8 @@ impl InputScanner<'_> {
                     let is_dependency = !later_words.is_empty()
                         && (is_named || later_words.contains(&*name) || is_dependency_file(&path));
                     if !is_named && is_log_file(&name) || is_hidden && !is_dependency {
+                        self.ignored_hasher
+                            .item(format!("{path:?} {} {:?}", stat.size, stat.mtime).as_bytes());
                         return Ok(());
                     }
                     self.add_file(&path, stat, is_named || is_dependency)

@@ -2,7 +2,8 @@
 //! time-dependent content.
 //!
 //! Timestamps follow the `SOURCE_DATE_EPOCH` specification (reproducible-builds.org). The variable is set for
-//! every build command, and later modification times are clamped to it. Earlier times are preserved.
+//! every build command outside Dockerfiles, and later modification times are clamped to it. Earlier times are
+//! preserved.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -102,6 +103,8 @@ pub type MtimeRewriteFn<'a> =
 /// mounts are skipped.
 pub fn change_times(root: &ConfinedRootDir, new_time: MtimeRewriteFn<'_>) -> io::Result<()> {
     let mut sources = HashMap::new();
+    // uv hard-links modules from its cache. Their time has already changed when the walk reaches the second link.
+    let mut linked_sources = HashMap::new();
     walk(root, &mut |visit| {
         let mut time = match visit.event {
             DirWalkEvent::EnterDir => None,
@@ -113,7 +116,15 @@ pub fn change_times(root: &ConfinedRootDir, new_time: MtimeRewriteFn<'_>) -> io:
         if visit.event == DirWalkEvent::Leaf {
             match (visit.path.extension().map(OsStr::as_bytes), time) {
                 (Some(b"py"), Some(time)) => {
-                    sources.insert(visit.path.to_path_buf(), (visit.stat.mtime.sec, time.sec));
+                    let times = (visit.stat.mtime.sec, time.sec);
+                    sources.insert(visit.path.to_path_buf(), times);
+                    if visit.stat.nlink > 1 {
+                        linked_sources.insert((visit.stat.dev, visit.stat.ino), times);
+                    }
+                }
+                (Some(b"py"), None) => {
+                    let times = linked_sources.get(&(visit.stat.dev, visit.stat.ino));
+                    sources.extend(times.map(|times| (visit.path.to_path_buf(), *times)));
                 }
                 (Some(b"pyc"), _) if update_pyc_timestamp(visit, &sources)? => {
                     time = time.or(Some(visit.stat.mtime));
@@ -161,14 +172,17 @@ fn update_pyc_timestamp(
         Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(false),
         read => read?,
     }
-    let [.., f0, f1, f2, f3, t0, t1, t2, t3] = header;
-    let is_timestamp_based = [f0, f1, f2, f3] == [0; 4];
-    // The header stores only the low 32 bits of the timestamp.
-    let was_valid = is_timestamp_based && [t0, t1, t2, t3] == (*old as u32).to_le_bytes();
+    let was_valid = pyc_source_time(header) == Some(*old as u32);
     if was_valid {
         file.write_all_at(&(*new as u32).to_le_bytes(), 8)?;
     }
     Ok(was_valid)
+}
+
+/// Returns the low 32 bits of the source's time from the header of a `.pyc` file, unless the file is hash-based.
+pub fn pyc_source_time(header: [u8; 12]) -> Option<u32> {
+    let [.., f0, f1, f2, f3, t0, t1, t2, t3] = header;
+    ([f0, f1, f2, f3] == [0; 4]).then_some(u32::from_le_bytes([t0, t1, t2, t3]))
 }
 
 /// Returns the source path of a bytecode file, for example `d/m.py` for `d/__pycache__/m.cpython-313.pyc`.

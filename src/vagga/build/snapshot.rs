@@ -17,6 +17,7 @@ use super::mounts::{BuildMountSource, BuildTimeMount};
 use super::state::{AccumulatedBuildSettings, DockerfileBuildTimeSettings, UsedPackageManagers};
 use super::step::python::pip::DetectedPipTool;
 use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
+use crate::config::project::ImagePulls;
 use crate::failure::VaggaError;
 use crate::storage::ImageStartupConfig;
 
@@ -38,6 +39,8 @@ pub(super) struct BuildStateSnapshot {
     #[serde(default)]
     sources: BTreeSet<PathBuf>,
     image_environ: BTreeMap<String, String>,
+    #[serde(default)]
+    pulls: ImagePulls,
     /// The image's settings for starting a container, such as its entry point and volumes. Snapshots from
     /// older vagga versions lack this field.
     #[serde(default)]
@@ -70,6 +73,7 @@ pub(super) fn take(b: &ImageBuilder) -> Option<serde_json::Value> {
         ensure,
         sources,
         image_environ,
+        pulls,
         startup,
         newest_preserved_time,
         docker,
@@ -95,6 +99,7 @@ pub(super) fn take(b: &ImageBuilder) -> Option<serde_json::Value> {
         ensure: ensure.clone(),
         sources: sources.clone(),
         image_environ: image_environ.clone(),
+        pulls: pulls.clone(),
         startup: startup.clone(),
         newest_preserved_time: *newest_preserved_time,
         docker: docker.clone(),
@@ -131,6 +136,7 @@ pub(super) fn restore(b: &mut ImageBuilder, snapshot: BuildStateSnapshot) -> Res
         ensure: snapshot.ensure,
         sources: snapshot.sources,
         image_environ: snapshot.image_environ,
+        pulls: snapshot.pulls,
         startup: snapshot.startup,
         newest_preserved_time: snapshot.newest_preserved_time,
         docker: snapshot.docker,

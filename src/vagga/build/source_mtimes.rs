@@ -39,6 +39,25 @@ const PACKAGE_CACHE_NAMES: [&str; 6] = [
     "yarn-cache",
 ];
 
+/// The ends of the default paths of such caches. uv also keeps the wheels of local projects there, but compares the
+/// change times of their files, which no build resets.
+const PACKAGE_CACHE_DIRS: [&str; 7] = [
+    ".cache/pip",
+    ".cache/uv",
+    ".npm",
+    "/var/cache/apk",
+    "/var/cache/apt",
+    "/var/lib/apt",
+    "/var/lib/apt/lists",
+];
+
+/// Returns whether a cache at `mount_point` belongs to a package manager that ignores the times of source files.
+///
+/// Fresh times are expensive: they need a walk of the whole image, and copy each source file into the step's layer.
+pub fn is_package_cache_dir(mount_point: &Path) -> bool {
+    PACKAGE_CACHE_DIRS.iter().any(|dir| mount_point.ends_with(dir))
+}
+
 /// Runs a build command from the project's configuration. If a persistent cache that may hold compiler output
 /// is mounted, source files get the current modification time while the command runs. Tools such as make then
 /// do not mistake the cached output for up to date.
@@ -79,8 +98,14 @@ pub fn with_fresh_source_mtimes(
         .and_then(|()| touch_sources(&b.root, &b.state.sources, now))
         .with_path("set timestamps in", "/")?;
     let result = call(b);
+    // All refreshed files of the image are now in the top layer, which is much smaller than the root with its caches.
     let restored = restore(&b.root, &old, now)
-        .and_then(|()| replace_mtime(&b.root, &changes.map(|(from, to)| (to, from))));
+        .and_then(|()| {
+            b.stack
+                .as_ref()
+                .map_or_else(|| b.root.try_clone(), |stack| stack.changes())
+        })
+        .and_then(|top| replace_mtime(&top, &changes.map(|(from, to)| (to, from))));
     result.and(restored.with_path("set timestamps in", "/"))
 }
 

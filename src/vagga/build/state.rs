@@ -9,6 +9,7 @@ use super::distro::{DistroPackageManager, RequiredDistroTool};
 use super::step::node::npm::DetectedNpmTool;
 use super::step::python::pip::DetectedPipTool;
 use super::step::{ComposerConfigStep, GemConfigStep, NpmConfigStep, PipConfigStep};
+use crate::config::project::ImagePulls;
 use crate::failure::VaggaError;
 use crate::storage::ImageStartupConfig;
 
@@ -31,6 +32,8 @@ pub struct AccumulatedBuildSettings {
     pub ensure: BTreeSet<PathBuf>,
     /// Environment variables from the base image (`!FromImage`), which apply to the container's commands.
     pub image_environ: BTreeMap<String, String>,
+    /// The registry images that the steps have downloaded.
+    pub pulls: ImagePulls,
     /// The image's settings for starting a container, such as its entry point and volumes. They come from a
     /// `!FromImage` or `!Dockerfile` step.
     pub startup: ImageStartupConfig,

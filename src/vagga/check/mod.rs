@@ -14,6 +14,7 @@ use std::collections::btree_map::Entry;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use common::application::cluster_settings::find_project_root;
 use common::config::problem::{ConfigDiagnostic, ConfigDiagnosticList, ConfigErrorStage};
 use common::config::source::FILE_START;
 use common::config::YamlDocument;
@@ -61,10 +62,16 @@ impl ProjectCheckReport {
 pub fn check_project(
     cwd: &Path,
     env: &dyn Fn(&str) -> Option<String>,
+    variables: &ProjectVariableSource,
 ) -> Result<ProjectCheckReport, VaggaError> {
-    let project_files = lookup::find(cwd)?;
+    let project_files = lookup::find(cwd, &variables.compose_files)?;
     let settings = settings_files::read(&project_files.root, env);
-    let mut report = check_files(&project_files, &settings.clone().unwrap_or_default(), true);
+    let mut report = check_files(
+        &project_files,
+        &settings.clone().unwrap_or_default(),
+        variables,
+        true,
+    );
     if let Err(failure) = settings {
         report.add_failure(&failure);
     }
@@ -80,13 +87,18 @@ pub fn check_file(path: &Path) -> ProjectCheckReport {
     };
     let dir = std::path::absolute(root).unwrap_or_else(|_| root.to_path_buf());
     let project_files = ProjectConfigFiles {
-        boundary_dir: lookup::find_project_root(&dir).unwrap_or(&dir).to_path_buf(),
+        boundary_dir: find_project_root(&dir).unwrap_or(&dir).to_path_buf(),
         root: root.to_path_buf(),
         main: Some(path.to_path_buf()),
         local: Vec::new(),
     };
     let settings = settings_files::read(&project_files.boundary_dir, &|name| std::env::var(name).ok());
-    check_files(&project_files, &settings.unwrap_or_default(), false)
+    check_files(
+        &project_files,
+        &settings.unwrap_or_default(),
+        &ProjectVariableSource::default(),
+        false,
+    )
 }
 
 /// Checks a set of configuration files. `is_complete` means that they are the whole configuration, so
@@ -94,15 +106,12 @@ pub fn check_file(path: &Path) -> ProjectCheckReport {
 fn check_files(
     project_files: &ProjectConfigFiles,
     settings: &VaggaSettings,
+    variables: &ProjectVariableSource,
     is_complete: bool,
 ) -> ProjectCheckReport {
     let mut report = ProjectCheckReport::default();
     let mut loaded = load::read_files(project_files, true);
-    if let Err(failure) = loaded.add_compose(
-        &project_files.boundary_dir,
-        &ProjectVariableSource::default(),
-        settings,
-    ) {
+    if let Err(failure) = loaded.add_compose(&project_files.boundary_dir, variables, settings) {
         report.add_failure(&failure);
     }
     let mut expanded = loaded.config.clone();

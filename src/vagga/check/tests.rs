@@ -14,7 +14,7 @@ fn check(files: &[(&str, &str)]) -> (ProjectCheckReport, Vec<String>) {
     for (name, text) in files {
         fs::write(dir.join(name), text).unwrap();
     }
-    let report = check_project(&dir, &|_| None);
+    let report = check_project(&dir, &|_| None, &Default::default());
     fs::remove_dir_all(&dir).unwrap();
     let report = report.unwrap();
     let prefix = format!("{}/", dir.display());

@@ -57,7 +57,14 @@ pub fn parse_arguments(
         ProjectCommandConfig::Command(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::CapsuleCommand(c) => forward_or_parse(&c.run, c.accepts_arguments),
         ProjectCommandConfig::Supervise(group) if group.keeps_running() => {
-            let mut action = parse_with_flags(name, command, KEEP_RUNNING, SERVICES, args)?;
+            let mut action =
+                parse_with_flags(name, command, KEEP_RUNNING, SERVICES, args).map_err(|failure| {
+                    if args.iter().any(|arg| arg == "--on") {
+                        failure.with_hint(compose_hints::DEPLOY)
+                    } else {
+                        failure
+                    }
+                })?;
             if let ProjectCommandCliAction::Run(arguments, mode) = &mut action {
                 select_with_dependencies(name, group, arguments)?;
                 check_up_options(group, arguments, *mode)

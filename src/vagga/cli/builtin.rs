@@ -4,17 +4,19 @@ use common::cli::{CliSubcommandSpec, PositionalArg};
 
 use super::arguments::usage_error;
 use super::commands;
-use super::dispatch;
 use super::output;
 use super::parser::{ParsedVaggaArgs, VaggaCliParseResult, VaggaCommandLineGrammar};
+use super::project;
 use super::table::{VaggaCliOptionId, VaggaCliOptionSpec};
 use crate::config::VaggaProject;
 use crate::failure::VaggaError;
 use crate::options::VaggaGlobalOptions;
+use crate::spelling;
 
 /// The built-in commands whose result depends on the variables of a Compose file.
-const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 6] = [
+const COMMANDS_WITH_COMPOSE_WARNINGS: [&str; 7] = [
     "_build",
+    "_pull",
     "_deploy",
     "_dump_config",
     "_restart",
@@ -30,7 +32,7 @@ pub enum BuiltinCommandHandler {
     /// A handler that requires a vagga project. Configuration errors are reported before command-line errors.
     Project(fn(&VaggaProject, &VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
     /// A handler that also works outside a vagga project.
-    Standalone(fn(&ParsedVaggaArgs) -> Result<u8, VaggaError>),
+    Standalone(fn(&VaggaGlobalOptions, &ParsedVaggaArgs) -> Result<u8, VaggaError>),
     /// A handler that parses its own arguments, including `--help`.
     RawArgs(fn(&VaggaGlobalOptions, &[String]) -> Result<u8, VaggaError>),
 }
@@ -43,6 +45,8 @@ pub struct BuiltinCommand {
     /// One-line summary, shown in the help and in command listings.
     pub about: &'static str,
     pub handler: BuiltinCommandHandler,
+    /// Preformatted paragraphs that follow the examples in the help.
+    pub details: &'static str,
     /// Example command lines, shown at the end of the help.
     pub examples: &'static [&'static str],
     /// The command's options, apart from `--help`.
@@ -72,6 +76,7 @@ impl BuiltinCommand {
             name,
             about,
             handler,
+            details: "",
             examples: &[],
             flags: &[],
             positionals: &[],
@@ -94,6 +99,10 @@ impl BuiltinCommand {
     /// Sets the command lines that the help shows as examples.
     pub const fn examples(self, examples: &'static [&'static str]) -> BuiltinCommand {
         BuiltinCommand { examples, ..self }
+    }
+
+    pub const fn details(self, details: &'static str) -> BuiltinCommand {
+        BuiltinCommand { details, ..self }
     }
 
     /// Sets the command's options.
@@ -135,6 +144,15 @@ impl BuiltinCommand {
         commands::ALL.iter().find(|b| b.name == name)
     }
 
+    /// Returns the command among `commands` that `name` means, with or without its underscore.
+    pub fn find_typed(commands: &'static [BuiltinCommand], name: &str) -> Option<&'static BuiltinCommand> {
+        commands.iter().find(|b| b.name == name || b.plain_name() == name)
+    }
+
+    pub fn plain_name(&self) -> &'static str {
+        self.name.trim_start_matches('_')
+    }
+
     /// Converts this built-in command to the subcommand description that the command-line parser shared by
     /// all tools uses.
     pub const fn command(&self) -> CliSubcommandSpec<VaggaCliOptionId> {
@@ -152,18 +170,18 @@ impl BuiltinCommand {
             (BuiltinCommandHandler::RawArgs(handler), _) => handler(globals, args),
             (_, VaggaCliParseResult::Help(text)) => output::out(&text),
             (BuiltinCommandHandler::Standalone(handler), VaggaCliParseResult::Success(parsed)) => {
-                handler(&parsed)
+                handler(globals, &parsed)
             }
             (BuiltinCommandHandler::Standalone(_), VaggaCliParseResult::UsageError(text)) => {
                 Err(usage_error(text))
             }
             (BuiltinCommandHandler::Project(handler), VaggaCliParseResult::Success(parsed)) => {
-                let project = if globals.application.is_none() && CONTROL_COMMANDS.contains(&self.name) {
-                    dispatch::project_to_control(globals)?
+                let project = if CONTROL_COMMANDS.contains(&self.name) {
+                    project::load_to_control(globals)?
                 } else if self.name == commands::down::COMMAND.name {
-                    dispatch::checked_project(globals).map_err(commands::down::suggest_stop)?
+                    project::load_checked(globals).map_err(commands::down::suggest_stop)?
                 } else {
-                    dispatch::checked_project(globals)?
+                    project::load_checked(globals)?
                 };
                 if globals.application.is_none() && COMMANDS_WITH_COMPOSE_WARNINGS.contains(&self.name) {
                     project.log_compose_warnings();
@@ -171,7 +189,7 @@ impl BuiltinCommand {
                 handler(&project, globals, &parsed)
             }
             (BuiltinCommandHandler::Project(_), VaggaCliParseResult::UsageError(text)) => {
-                dispatch::checked_project(globals).and(Err(usage_error(text)))
+                project::load_checked(globals).and(Err(usage_error(text)))
             }
         }
     }
@@ -193,7 +211,16 @@ impl BuiltinCommand {
     /// Returns the text of `--help`.
     pub fn help(&self) -> String {
         let examples: String = self.examples.iter().map(|line| format!("  {line}\n")).collect();
-        self.with_grammar(|grammar| grammar.help()) + "\nExamples:\n" + &examples
+        let mut text =
+            self.with_grammar(|grammar| grammar.help()) + "\nExamples:\n" + &examples + self.details;
+        let remote = BuiltinCommand::find_typed(commands::application::WITH_ON, self.name);
+        if remote.is_some_and(|remote| remote.about != self.about) {
+            text += &format!(
+                "\nFor a deployed application, see `vagga --on shop {} --help`.\n",
+                self.name
+            );
+        }
+        spelling::adapt(&text)
     }
 
     /// Returns a usage error for a problem that the argument parser cannot detect.
@@ -203,7 +230,7 @@ impl BuiltinCommand {
 
     fn with_grammar<T>(&self, f: impl FnOnce(&VaggaCommandLineGrammar<'_>) -> T) -> T {
         f(&VaggaCommandLineGrammar {
-            program: &format!("vagga {}", self.name),
+            program: &format!("vagga {}", spelling::command(self.name)),
             about: self.about,
             flags: self.flags,
             positionals: self.positionals,

@@ -2,7 +2,7 @@
 
 use super::parser::ParsedVaggaArgs;
 use super::table::{
-    CONTAINERS_ONLY, ENV, ENV_FILE, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD,
+    CONTAINERS_ONLY, ENV, ENV_FILE, FILE, IGNORE_OWNER_CHECK, ISOLATE_NETWORK, NO_BUILD, NO_IMAGE_DOWNLOAD,
     NO_PREREQUISITES, NO_VERSION_CHECK, ON, USE_ENV, VERBOSE,
 };
 use crate::options::{ContainerRebuildPolicy, VaggaGlobalOptions};
@@ -17,6 +17,8 @@ pub fn read(parsed: &ParsedVaggaArgs) -> VaggaGlobalOptions {
         environ: parsed.values(ENV.key).into_iter().map(pair).collect(),
         use_env: parsed.values(USE_ENV.key),
         env_files: parsed.values(ENV_FILE.key),
+        compose_files: parsed.values(FILE.key),
+        has_plain_name: false,
         ignore_owner_check: parsed.has(IGNORE_OWNER_CHECK.key),
         no_prerequisites: parsed.has(NO_PREREQUISITES.key),
         containers_only: parsed.has(CONTAINERS_ONLY.key),

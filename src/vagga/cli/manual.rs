@@ -11,10 +11,10 @@ use super::table::{KEEP_RUNNING, TOOL};
 pub const MANUAL: ManPageContent = ManPageContent {
     section: 1,
     description: &[
-        "A project is a directory with a vagga.yaml file. The file declares containers, which describe how to build a root file system, and commands, which run in those containers.",
+        "A project is a directory with a Compose file or a vagga.yaml. The latter declares containers, which describe how to build a root file system, and commands, which run in those containers.",
         "vagga COMMAND builds any missing or outdated containers that the command needs, and then runs the command. Without a command, vagga lists the project's commands on standard error and exits with code 127.",
-        "Options for vagga go before COMMAND. All arguments after COMMAND are passed to the command. The names of built-in commands start with an underscore.",
-        "vagga --on APP _deploy deploys the project's service group to a cluster, with the production settings in APP.deploy.yaml. With --on APP, the commands _ps, _logs, _run and _restart and the project's own commands act on that application. The settings deploy-to and deploy-key select the cluster.",
+        "Options for vagga go before COMMAND. All arguments after COMMAND are passed to the command. The underscore of a built-in command may be omitted, unless the project defines a command of that name.",
+        "vagga deploy --on APP deploys the project's service group to a cluster, with the production settings in APP.deploy.yaml. With --on APP, the commands ps, logs, run and restart and the project's own commands act on that application. The settings deploy-to and deploy-key select the cluster.",
     ],
     lists: &[("EXIT STATUS", EXIT_CODES), ("ENVIRONMENT", ENVIRONMENT)],
     see_also: &[],
@@ -89,7 +89,13 @@ pub fn reference(names: &str) -> String {
 
     use super::builtin::BuiltinCommand;
     use super::table::GLOBAL;
-    let rows = |name| BuiltinCommand::find(name).map(|builtin| rows(&builtin.command(), GLOBAL));
+    let rows = |name| {
+        let builtin = BuiltinCommand::find(name)?;
+        // An option can have the names of a global option and another meaning, such as `_pack_image -f`.
+        let is_shared = |global: &_| builtin.flags.contains(global);
+        let shared = Vec::from_iter(GLOBAL.iter().copied().filter(is_shared));
+        Some(rows(&builtin.command(), &shared))
+    };
     match names {
         "before" => GLOBAL.iter().map(option).collect(),
         names => names.split(' ').filter_map(rows).collect(),
@@ -102,6 +108,12 @@ mod tests {
 
     use super::super::table::GLOBAL;
     use super::*;
+
+    #[test]
+    fn reference_omits_only_the_options_that_equal_a_global_one() {
+        assert!(reference("_pack_image").contains("`--file FILE`"));
+        assert!(!reference("_run").contains("`--no-build`"));
+    }
 
     #[test]
     fn man_page_lists_every_option_and_builtin() {

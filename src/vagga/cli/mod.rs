@@ -8,6 +8,7 @@ pub mod completion;
 mod compose_hints;
 pub mod dispatch;
 pub mod globals;
+mod help;
 mod import;
 mod invocation;
 pub mod listing;
@@ -20,6 +21,8 @@ pub mod parser;
 pub mod prerequisites;
 #[cfg(test)]
 mod prerequisites_tests;
+mod project;
+mod resolve;
 mod run;
 pub mod table;
 mod task_images;

@@ -5,6 +5,7 @@ use common::config::suggest;
 use super::{commands, compose_hints};
 use crate::config::{ProjectCommandConfig, ProjectConfig};
 use crate::failure::VaggaError;
+use crate::options::VaggaGlobalOptions;
 
 /// Returns the aliases to list for a command. Omits hidden aliases and aliases that resolve to another
 /// command.
@@ -47,11 +48,36 @@ pub fn with_suggestion(failure: VaggaError, unknown_name: &str, config: &Project
     }
     let aliases = config.commands.values().flat_map(|c| &c.common().aliases);
     let commands = config.commands.keys().chain(aliases).map(String::as_str);
-    let candidates = commands.chain(commands::ALL.iter().map(|b| b.name));
+    let candidates = commands.chain(commands::ALL.iter().map(|b| crate::spelling::command(b.name)));
     match suggest::closest(unknown_name, candidates) {
         Some(suggestion) => failure.with_hint(format!("Did you mean {suggestion:?}?")),
-        None => failure.with_hint("run `vagga` without arguments to list the commands"),
+        None => {
+            failure.with_hint("run `vagga` to list the project's commands, or `vagga --help` for the others")
+        }
     }
+}
+
+/// Returns the group, the name and the container of each service.
+pub fn services(config: &ProjectConfig) -> impl Iterator<Item = (&str, &str, &str)> {
+    let groups = config
+        .commands
+        .iter()
+        .filter_map(|(name, command)| match command {
+            ProjectCommandConfig::Supervise(group) => Some((name.as_str(), &group.children)),
+            _ => None,
+        });
+    groups.flat_map(|(group, services)| {
+        services
+            .iter()
+            .map(move |(name, service)| (group, name.as_str(), service.info().container.as_str()))
+    })
+}
+
+/// Returns whether the argument `name` of `run`, `build` or `pull` means a service and not a container.
+pub fn means_service(config: &ProjectConfig, globals: &VaggaGlobalOptions, name: &str) -> bool {
+    (globals.has_plain_name || !config.containers.contains_key(name))
+        && services(config)
+            .any(|(group, service, _)| name == service || name.split_once('/') == Some((group, service)))
 }
 
 /// Checks that a container is defined. Otherwise, fails with exit code 121 and suggests the closest name.

@@ -37,7 +37,10 @@ pub fn run(
     one_off::run(project, &storage, globals, &service, command)
 }
 
-fn find_service<'a>(project: &'a VaggaProject, name: &'a str) -> Result<ConfiguredService<'a>, VaggaError> {
+pub fn find_service<'a>(
+    project: &'a VaggaProject,
+    name: &'a str,
+) -> Result<ConfiguredService<'a>, VaggaError> {
     let mut matches = project
         .config
         .commands

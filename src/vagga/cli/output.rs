@@ -13,8 +13,10 @@ pub fn out(text: &str) -> Result<u8, VaggaError> {
     output::print(text).map(|()| 0).map_err(fail)
 }
 
-/// Prints to stderr with a single write.
-pub use output::print_stderr as err;
+/// Prints a message to stderr with a single write.
+pub fn err(text: &str) {
+    output::print_stderr(&crate::spelling::adapt(text));
+}
 
 /// Prints a failure to stderr. Configuration and usage errors are printed verbatim. All others are prefixed
 /// with `vagga: `.

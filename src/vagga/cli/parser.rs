@@ -11,12 +11,12 @@ pub type VaggaCliParseResult = common::cli::CliParseResult<VaggaCliOptionId>;
 
 /// The grammar of the top-level `vagga` command line.
 pub const GLOBAL_GRAMMAR: VaggaCommandLineGrammar<'static> = VaggaCommandLineGrammar {
-        program: "vagga",
-        about: "Runs a project's commands in rootless containers, which it builds on demand. Without a command, vagga lists the commands in vagga.yaml. For options and examples of a built-in command, run `vagga COMMAND --help`.",
-        flags: GLOBAL,
-        positionals: GLOBAL_POSITIONALS,
-        stop_at_first_positional: true,
-        keep_double_dash: true,
+    program: "vagga",
+    about: "",
+    flags: GLOBAL,
+    positionals: GLOBAL_POSITIONALS,
+    stop_at_first_positional: true,
+    keep_double_dash: true,
 };
 
 #[cfg(test)]
@@ -98,12 +98,12 @@ mod tests {
             );
             assert!(text.contains(part), "{text}");
         }
-        let VaggaCliParseResult::UsageError(text) = builtin("_build", "a b") else {
+        let VaggaCliParseResult::UsageError(text) = builtin("_down", "a b") else {
             panic!()
         };
         assert_eq!(
             text,
-            "Usage:\n  vagga _build [OPTIONS] [CONTAINER]\nvagga _build: Unexpected argument b\n"
+            "Usage:\n  vagga _down [OPTIONS] [GROUP]\nvagga _down: Unexpected argument b\n"
         );
         let VaggaCliParseResult::UsageError(text) = builtin("_version_hash", "") else {
             panic!()

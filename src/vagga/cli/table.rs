@@ -19,6 +19,8 @@ pub const CONTAINERS: ShellCompletionKind = ShellCompletionKind::Dynamic("contai
 pub const RUNNABLE: ShellCompletionKind = ShellCompletionKind::Dynamic("container to run in");
 /// Completes the name of a command, service group or service.
 pub const RUNNING: ShellCompletionKind = ShellCompletionKind::Dynamic("group or child");
+/// Completes the name of a service.
+pub const SERVICES: ShellCompletionKind = ShellCompletionKind::Dynamic("service");
 /// Completes the name of a project command or built-in command.
 pub const COMMANDS: ShellCompletionKind = ShellCompletionKind::Dynamic("command");
 
@@ -132,6 +134,12 @@ pub const ENV_FILE: VaggaCliOptionSpec = flag(
 )
 .takes("FILE")
 .suggest_first(0);
+pub const FILE: VaggaCliOptionSpec = flag(
+    &["-f", "--file"],
+    "Use this Compose file instead of compose.yaml; may be repeated",
+)
+.takes("FILE")
+.suggest_first(0);
 pub const IGNORE_OWNER_CHECK: VaggaCliOptionSpec = flag(
     &["--ignore-owner-check"],
     "Allow a project directory that belongs to another user",
@@ -163,7 +171,7 @@ pub const RUN_MULTI: VaggaCliOptionSpec = flag(
 .suggest_first(0);
 pub const ON: VaggaCliOptionSpec = flag(
     &["--on"],
-    "Act on a deployed application: works with _deploy, _secret, _ps, _logs, _run, _exec, _stop, _start, _restart, _releases, _rollback, _cancel, _backup, _backups, _restore and project commands",
+    "Act on this deployed application instead of your workstation; may also follow a built-in command",
 )
 .takes("APP")
 .once()
@@ -172,6 +180,8 @@ pub const ON: VaggaCliOptionSpec = flag(
 /// The global options, which precede the command name.
 pub const GLOBAL: &[VaggaCliOptionSpec] = &[
     VERSION,
+    ON,
+    FILE,
     ENV,
     USE_ENV,
     IGNORE_OWNER_CHECK,
@@ -183,7 +193,6 @@ pub const GLOBAL: &[VaggaCliOptionSpec] = &[
     CONTAINERS_ONLY,
     VERBOSE,
     RUN_MULTI,
-    ON,
     ENV_FILE,
 ];
 

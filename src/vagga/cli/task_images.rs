@@ -2,7 +2,7 @@
 
 use super::prerequisites::{self, ProjectCommandInvocation};
 use super::run::ensure_containers;
-use crate::build::mounted_sources::ServiceInputs;
+use crate::build::mounted_sources::{report_skipped_rebuilds, ServiceInputs};
 use crate::config::{ProjectCommandConfig, VaggaProject};
 use crate::failure::VaggaError;
 use crate::options::ContainerRebuildPolicy;
@@ -49,6 +49,7 @@ pub fn ensure(
         .iter()
         .try_for_each(|name| super::names::check_container(&project.config, name).map(drop))?;
     ensure_containers(project, storage, &containers, mode)?;
+    report_skipped_rebuilds(storage, unrecorded.iter().map(|(.., inputs)| inputs), &containers);
     for (group, service, before) in unrecorded {
         // The image may lack an edit that was made during its build.
         if containers.contains(&service.container)

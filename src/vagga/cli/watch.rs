@@ -123,7 +123,7 @@ impl<'a> WatchSession<'a> {
         };
         // The changed file may be a Dockerfile, which is read with the project.
         run_commands(
-            &super::dispatch::checked_project(&globals)?,
+            &super::project::load_checked(&globals)?,
             globals,
             vec![RequestedProjectCommand {
                 name_or_alias: group.into(),

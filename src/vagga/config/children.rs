@@ -42,11 +42,20 @@ pub fn validate_services(group: &ServiceGroupConfig) -> Vec<ServiceConfigError> 
                 );
             }
         }
+        for other in &info.restart_with {
+            if !info.dependencies().any(|dependency| dependency == other) {
+                add_error(
+                    "restart-with",
+                    format!("{other:?} is not a dependency; add it to `after` or `after-start`"),
+                );
+            }
+        }
         for (key, is_set) in [
             ("healthcheck", info.healthcheck.is_some()),
             ("stop-signal", info.stop_signal.is_some()),
             ("stop-timeout", info.stop_timeout.is_some()),
             ("watch", !info.watch.is_empty()),
+            ("restart-with", !info.restart_with.is_empty()),
         ] {
             if is_set && !group.keeps_running() {
                 add_error(key, format!("`{key}` requires `mode: keep-running` on the group"));

@@ -212,6 +212,10 @@ keys! {
         /// Services that must have started before this one starts. They need not be ready or healthy.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         after_start: Vec<String>,
+        /// Services from `after` or `after-start`. If you restart or recreate one of them, this service restarts too.
+        /// Requires `mode: keep-running`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        restart_with: Vec<String>,
         /// Readiness check: one of `tcp`, `http`, `file` and `command`. Without a check, the service is ready as soon as it
         /// starts.
         ready: Option<Box<ServiceReadinessCheck>>,

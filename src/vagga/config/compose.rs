@@ -15,6 +15,7 @@ use crate::import::variables::{ComposeHostInputs, InterpolationContext};
 
 keys! {
     /// The Docker Compose files of a project.
+    #[derive(Default)]
     pub struct ComposeSourceConfig {
         /// Paths relative to the project directory. Later files override earlier ones. Defaults to the files that
         /// Docker Compose reads.
@@ -26,7 +27,7 @@ keys! {
     }
 }
 
-/// The origin of a project's variables, apart from its `.env` file.
+/// The origin of a project's variables and Compose files, apart from its own configuration.
 #[derive(Debug, Clone, Default)]
 pub struct ProjectVariableSource {
     /// The values of `-e` and `-E`, or of a deploy file.
@@ -37,6 +38,8 @@ pub struct ProjectVariableSource {
     pub deployed_paths: Option<Vec<PathBuf>>,
     /// The absolute paths of `--env-file`.
     pub env_files: Vec<PathBuf>,
+    /// The absolute paths of `-f`.
+    pub compose_files: Vec<PathBuf>,
 }
 
 impl ProjectVariableSource {
@@ -53,6 +56,11 @@ impl ProjectVariableSource {
             external_volumes: settings.external_volumes.clone(),
             home: std::env::var_os("HOME").map(PathBuf::from),
             is_deployment: self.is_deployment,
+            // A release must not depend on the workstation.
+            first_unprivileged_port: std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start")
+                .ok()
+                .filter(|_| !self.is_deployment)
+                .and_then(|text| text.trim().parse().ok()),
             deployed_paths: self.deployed_paths.clone(),
             ..ComposeHostInputs::default()
         };
@@ -116,7 +124,8 @@ impl VaggaProject {
         }
         if let count @ 1.. = self.compose.notes.len() {
             let noun = if count == 1 { "difference" } else { "differences" };
-            common::report!("this project has {count} {noun} from Docker Compose; see `vagga _check`");
+            let hint = crate::spelling::adapt("see `vagga _check`");
+            common::report!("this project has {count} {noun} from Docker Compose; {hint}");
         }
     }
 }

@@ -123,7 +123,10 @@ fn expand_dockerfile(
     })?;
     let dockerfile_dir = || path.parent().map(Path::to_path_buf).unwrap_or_default();
     let dir: PathBuf = step.context.clone().unwrap_or_else(dockerfile_dir);
-    let context = DockerBuildContext::open(&project, &dir, path, &step.secrets)?;
+    let context = DockerBuildContext {
+        ssh_ids: step.ssh.clone(),
+        ..DockerBuildContext::open(&project, &dir, path, &step.secrets)?
+    };
     let request = DockerfileBuildRequest {
         target: step.target.as_deref(),
         args: &step.args,

@@ -39,7 +39,7 @@ impl VaggaProject {
         compose_files: &[String],
         host: ComposeHostInputs,
     ) -> Result<VaggaProject, VaggaError> {
-        let mut loaded = read_all(&lookup::find(&self.root.join(&self.work_dir))?)?;
+        let mut loaded = read_all(&lookup::find(&self.root, &self.variable_source.compose_files)?)?;
         loaded.add_translation(&self.root, compose_files, host)?;
         references::check(&loaded.config)?;
         dockerfile_expansion::expand_all(&mut loaded.config, &self.root);
@@ -61,7 +61,7 @@ pub fn load_project_with(
     env: &dyn Fn(&str) -> Option<String>,
     variable_source: ProjectVariableSource,
 ) -> Result<VaggaProject, VaggaError> {
-    let files = lookup::find(cwd)?;
+    let files = lookup::find(cwd, &variable_source.compose_files)?;
     let mut loaded = read_all(&files)?;
     let settings = settings_files::read(&files.root, env)?;
     loaded.add_compose(&files.root, &variable_source, &settings)?;
@@ -79,6 +79,7 @@ pub fn load_project_with(
         settings,
         compose: loaded.compose,
         variable_source,
+        image_pins: Default::default(),
     })
 }
 
@@ -193,13 +194,28 @@ impl LoadedProjectConfig {
         all.compose = all.compose.take().or(config.compose);
     }
 
-    /// Adds the translation of the Compose file, if the configuration has the key `compose`.
+    /// Adds the translation of the Compose file, if the configuration has the key `compose` or `-f` is given.
     pub fn add_compose(
         &mut self,
         root: &Path,
         variables: &ProjectVariableSource,
         settings: &VaggaSettings,
     ) -> Result<(), VaggaError> {
+        if !variables.compose_files.is_empty() {
+            let relative = |file: &PathBuf| match file.strip_prefix(root) {
+                Ok(path) => Ok(path.display().to_string()),
+                Err(_) => Err(VaggaError::new(format!(
+                    "the Compose file {file:?} is outside the project {root:?}"
+                ))
+                .with_exit(exit::CONFIG)
+                .with_hint("copy the file into the project")),
+            };
+            self.config.compose.get_or_insert_default().files = variables
+                .compose_files
+                .iter()
+                .map(relative)
+                .collect::<Result<_, _>>()?;
+        }
         match self.config.compose.clone() {
             Some(source) => {
                 let host = ComposeHostInputs {
@@ -253,6 +269,7 @@ pub fn read_files(files: &ProjectConfigFiles, salvage: bool) -> LoadedProjectCon
         loaded: LoadedProjectConfig::default(),
         visited: BTreeSet::new(),
     };
+    merge.loaded.config.compose = files.is_compose_only().then(Default::default);
     for path in &files.local {
         if merge.visited.insert(path.clone()) {
             merge.add_mixin(path, read_document(files, path));

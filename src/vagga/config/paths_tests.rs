@@ -194,7 +194,9 @@ fn no_step_follows_symlinks_out_of_project() {
     }
     // `vagga _check` must report each key that refers to a file outside the project, and name the key's
     // container.
-    let text = crate::check::check_project(&project, &|_| None).unwrap().text;
+    let text = crate::check::check_project(&project, &|_| None, &Default::default())
+        .unwrap()
+        .text;
     let lines: Vec<&str> = text
         .lines()
         .filter(|line| line.contains("points outside"))
@@ -290,7 +292,9 @@ fn non_step_paths_are_container_paths_or_checked() {
     symlink("../outside", project.join("dir")).unwrap();
     symlink("../outside/file", project.join("file")).unwrap();
     fs::write(project.join("vagga.yaml"), SYMLINK_CONFIG).unwrap();
-    let text = crate::check::check_project(&project, &|_| None).unwrap().text;
+    let text = crate::check::check_project(&project, &|_| None, &Default::default())
+        .unwrap()
+        .text;
     assert_eq!(text.matches("points outside").count(), 5, "{text}");
 }
 

@@ -1,18 +1,33 @@
 //! The project in which vagga runs: its location, configuration and settings.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use common::application::pulled_images::ResolvedImage;
 use common::config::document::symlink_escape_message;
+use serde_derive::{Deserialize, Serialize};
 use sys::path::{is_escape_error, ConfinedRootDir};
 
 use super::compose::ProjectVariableSource;
-use super::{DefinitionFilesByName, ProjectConfig, VaggaSettings};
+use super::{DefinitionFilesByName, ProjectConfig, SetupStep, VaggaSettings};
 use crate::failure::{IoErrorContextExt, VaggaError};
 use crate::import::GeneratedVaggaConfig;
 
 /// Size limit for a project file that a build step reads. Lock files of large projects are a few megabytes.
 const MAX_FILE_BYTES: u64 = 256 << 20;
+
+/// The pulls by image reference.
+pub type ImagePulls = BTreeMap<String, ImagePull>;
+
+/// A registry image that a build has used, or that a deployment requires it to use.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImagePull {
+    pub image: ResolvedImage,
+    /// Whether the digest is part of the container's version. A deployment sets this if development uses another
+    /// digest, so that both keep their image.
+    pub is_versioned: bool,
+}
 
 /// A loaded project. It does not change during the rest of the vagga run.
 #[derive(Debug, Clone, Default)]
@@ -31,9 +46,26 @@ pub struct VaggaProject {
     /// The translation of the Compose file. It is empty if the project has none.
     pub compose: GeneratedVaggaConfig,
     pub variable_source: ProjectVariableSource,
+    /// The digests that a deployment requires. It is empty for other commands.
+    pub image_pins: ImagePulls,
 }
 
 impl VaggaProject {
+    /// Returns whether `container` is an image that is not built here. Compose's inline `configs` add `!Text` steps.
+    pub fn is_ready_made_image(&self, container: &str) -> bool {
+        match self
+            .config
+            .containers
+            .get(container)
+            .map(|config| config.setup.as_slice())
+        {
+            Some([SetupStep::FromImage(_), rest @ ..]) => {
+                rest.iter().all(|step| matches!(step, SetupStep::Text(_)))
+            }
+            _ => false,
+        }
+    }
+
     /// Resolves a path from the configuration to a host path. Symlinks may point anywhere inside the project.
     ///
     /// Fails with exit code 121 if the file does not exist or is outside the project.

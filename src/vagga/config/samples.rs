@@ -29,6 +29,7 @@ pub fn command() -> ContainerCommandConfig {
         ready: None,
         health: None,
         after_start: Vec::new(),
+        restart_with: Vec::new(),
         healthcheck: None,
         stop_signal: None,
         stop_timeout: None,

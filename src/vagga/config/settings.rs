@@ -90,6 +90,8 @@ keys! {
         /// Environment variables that a Compose file or a build secret can read from your shell. Patterns such as
         /// `APP_*` are allowed.
         allow_environ: Vec<String>,
+        /// Lets `RUN --mount=type=ssh` use your SSH agent if the build has the `ssh` key.
+        allow_build_ssh: bool,
         /// Passes proxy environment variables such as `https_proxy` to containers, in lower or upper case.
         proxy_env_vars: bool = true,
         /// Maximum unpacked size of one archive or image.
@@ -102,6 +104,7 @@ keys! {
         hard_link_between_projects: bool,
         /// Shell script that `_push_image` runs to upload an image.
         push_image_script: Option<String>,
+        // The next three keys are only validated here. `settings_files::read_cluster` selects their values.
         /// Cluster nodes for `--on` and `_deploy`, such as `ssh://alpha`. The first reachable one is used.
         deploy_to: Vec<String>,
         /// Private key that `_deploy` uses to sign releases.

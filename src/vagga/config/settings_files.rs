@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use common::application::cluster_settings::{ClusterSettings, SETTINGS_VARIABLE, USER_SETTINGS_FILES};
 use common::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
 use common::config::{ValidatedConfigValue, YamlDocument};
 
@@ -12,16 +13,8 @@ use super::settings::{MergedRawSettings, KEY_GROUPS, PROJECT_SETTINGS, USER_SETT
 use super::VaggaSettings;
 use crate::failure::{exit, VaggaError};
 
-/// The user's settings files, relative to `$HOME`.
-const USER_FILES: [&str; 3] = [
-    ".config/vagga/settings.yaml",
-    ".vagga/settings.yaml",
-    ".vagga.yaml",
-];
 /// The project's settings files, relative to the project root.
 const PROJECT_FILES: [&str; 2] = [".vagga.settings.yaml", ".vagga/settings.yaml"];
-/// Environment variable that contains settings in YAML.
-const SETTINGS_ENV_VAR: &str = "VAGGA_SETTINGS";
 
 /// Settings keys whose values from several sources are combined. For other keys, a later source replaces the
 /// value.
@@ -37,13 +30,32 @@ const ACCUMULATING_KEYS: [&str; 4] = [
 /// If a settings file or `VAGGA_SETTINGS` is invalid, the error has exit code 126 and lists all problems of
 /// the first invalid source.
 pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSettings, VaggaError> {
+    read_sources(root, env, &PROJECT_FILES)
+}
+
+/// Like [`read`], but reads no file of the project.
+pub fn read_user(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSettings, VaggaError> {
+    read_sources(root, env, &[])
+}
+
+/// Returns the cluster of the project in `root`, which verwalter selects with the same function.
+pub fn read_cluster(root: &Path) -> Result<ClusterSettings, VaggaError> {
+    ClusterSettings::select(root, &|name| std::env::var(name).ok())
+        .map_err(|problem| VaggaError::new(problem).with_exit(exit::CONFIG))
+}
+
+fn read_sources(
+    root: &Path,
+    env: &dyn Fn(&str) -> Option<String>,
+    project_files: &[&str],
+) -> Result<VaggaSettings, VaggaError> {
     let home = env("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
     let mut merged = MergedRawSettings::new();
     if let Some(home) = &home {
-        warn_about_yml_files(home, USER_FILES.get(2..).unwrap_or_default());
+        warn_about_yml_files(home, USER_SETTINGS_FILES.get(2..).unwrap_or_default());
     }
-    warn_about_yml_files(root, PROJECT_FILES.get(..1).unwrap_or_default());
-    for name in USER_FILES {
+    warn_about_yml_files(root, project_files.get(..1).unwrap_or_default());
+    for name in USER_SETTINGS_FILES {
         if let Some(path) = home
             .as_ref()
             .map(|home| home.join(name))
@@ -52,7 +64,7 @@ pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSe
             merge_user(&mut merged, YamlDocument::read(&path), root, home.as_deref())?;
         }
     }
-    if let Some(text) = env(SETTINGS_ENV_VAR).filter(|text| !text.is_empty()) {
+    if let Some(text) = env(SETTINGS_VARIABLE).filter(|text| !text.is_empty()) {
         merge_user(
             &mut merged,
             YamlDocument::parse("<env:VAGGA_SETTINGS>", &text),
@@ -62,7 +74,7 @@ pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSe
     }
     // The home directory can itself be a project. Skip files that were already read as user settings.
     let is_user_file = |path: &Path| home.is_some() && is_user_settings_file(home.as_deref(), path);
-    for name in PROJECT_FILES {
+    for name in project_files {
         let path = root.join(name);
         if path.exists() && !is_user_file(&path) {
             let value = YamlDocument::read(&path).check(&PROJECT_SETTINGS);
@@ -76,7 +88,9 @@ pub fn read(root: &Path, env: &dyn Fn(&str) -> Option<String>) -> Result<VaggaSe
 /// Returns `true` if `path` resolves to one of the user's settings files in `home`.
 fn is_user_settings_file(home: Option<&Path>, path: &Path) -> bool {
     let canonical = |path: &Path| std::fs::canonicalize(path).ok();
-    let user_files = USER_FILES.iter().filter_map(|name| canonical(&home?.join(name)));
+    let user_files = USER_SETTINGS_FILES
+        .iter()
+        .filter_map(|name| canonical(&home?.join(name)));
     user_files.into_iter().any(|file| Some(file) == canonical(path))
 }
 

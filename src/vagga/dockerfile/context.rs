@@ -36,6 +36,8 @@ pub struct DockerBuildContext {
     pub secrets: BTreeMap<String, BuildSecretSource>,
     /// Rules that exclude the files in `secrets`, relative to the project.
     pub secret_files: DockerignoreFile,
+    /// The IDs of the SSH mounts that get the user's agent.
+    pub ssh_ids: Vec<String>,
 }
 
 /// Reads a small text file from the project. Error messages do not include the path.
@@ -112,6 +114,7 @@ impl DockerBuildContext {
             ignored,
             ignore_file,
             secrets: secrets.clone(),
+            ssh_ids: Vec::new(),
             secret_files: DockerignoreFile::without_defaults(&secret_rules.collect::<String>()),
         })
     }

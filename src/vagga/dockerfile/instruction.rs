@@ -6,7 +6,7 @@ use serde_derive::{Deserialize, Serialize};
 
 use super::flag_value::DockerfileFlagValue;
 use super::lexer::{parse_heredoc_marker, DockerfileHeredoc, DockerfileLogicalLine, DockerfileSyntaxError};
-use super::mount::{parse_mount, DockerfileRunMount};
+use super::mount::{add_mount, DockerfileRunMount, DockerfileSshMount};
 use super::words;
 use crate::expansion::InputExpansionByteBudget;
 use crate::storage::ImageHealthCheck;
@@ -110,6 +110,9 @@ pub struct DockerfileRunInstruction {
     pub program: DockerfileCommandForm,
     /// The `--mount` flags, in the order written.
     pub mounts: Vec<DockerfileRunMount>,
+    /// SSH mounts provide no files, so they are not part of the version.
+    #[serde(skip)]
+    pub ssh_mounts: Vec<DockerfileSshMount>,
     /// Whether `--network=none` was specified.
     pub isolated: bool,
     /// A here-document that starts with `#!`. It is mounted at [`HEREDOC_SCRIPT_PATH`], which `program` runs.
@@ -365,6 +368,7 @@ fn parse_run(rest: &str, documents: &[DockerfileHeredoc]) -> Result<DockerfileRu
     let mut run = DockerfileRunInstruction {
         program: command_with_heredocs(rest, documents),
         mounts: Vec::new(),
+        ssh_mounts: Vec::new(),
         isolated: false,
         script: None,
     };
@@ -375,7 +379,7 @@ fn parse_run(rest: &str, documents: &[DockerfileHeredoc]) -> Result<DockerfileRu
     }
     for (name, value) in flags {
         match (name.as_str(), value.as_str()) {
-            ("mount", value) => run.mounts.extend(parse_mount(value)?),
+            ("mount", value) => add_mount(&mut run, value)?,
             ("network", "none") => run.isolated = true,
             ("network", "default" | "host") | ("security", "sandbox") => {}
             ("security", _) => {

@@ -4,6 +4,7 @@
 use serde_derive::{Deserialize, Serialize};
 
 use super::flag_value::DockerfileFlagValue;
+use super::instruction::DockerfileRunInstruction;
 
 /// A `--mount` flag of a Dockerfile `RUN` instruction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,7 +84,7 @@ pub struct DockerfileSecretMount {
     pub access: DockerfileMountAccess,
 }
 
-/// The owner and permissions of a cache directory or secret file.
+/// The owner and permissions of a cache directory, secret file or SSH socket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DockerfileMountAccess {
     pub uid: DockerfileFlagValue,
@@ -92,9 +93,17 @@ pub struct DockerfileMountAccess {
     pub mode: Option<DockerfileFlagValue>,
 }
 
-/// Parses a `--mount` value such as `type=cache,target=/x`. Returns `None` for an optional SSH mount, which
-/// Docker also omits if it is not provided.
-pub fn parse_mount(text: &str) -> Result<Option<DockerfileRunMount>, String> {
+/// The options of `RUN --mount=type=ssh`, with variables unexpanded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DockerfileSshMount {
+    pub id: String,
+    pub target: Option<String>,
+    pub required: bool,
+    pub access: DockerfileMountAccess,
+}
+
+/// Parses a `--mount` value such as `type=cache,target=/x`, and adds the mount to `run`.
+pub fn add_mount(run: &mut DockerfileRunInstruction, text: &str) -> Result<(), String> {
     let (mut kind, mut target, mut id, mut source, mut from) = ("bind", None, None, None, None);
     let (mut required, mut writable, mut env) = (false, false, None);
     let mut access = DockerfileMountAccess {
@@ -122,14 +131,15 @@ pub fn parse_mount(text: &str) -> Result<Option<DockerfileRunMount>, String> {
         }
     }
     let kind = match kind {
-        "ssh" if required => {
-            return Err(
-                "--mount=type=ssh,required is not supported; remove `required`, or pass a key with \
-                        type=secret"
-                    .into(),
-            )
+        "ssh" => {
+            run.ssh_mounts.push(DockerfileSshMount {
+                id: id.unwrap_or("default").into(),
+                target,
+                required,
+                access,
+            });
+            return Ok(());
         }
-        "ssh" => return Ok(None),
         "secret" => {
             let id = source.or(id).or_else(|| target.as_ref()?.rsplit('/').next());
             let id = id.ok_or("--mount: type=secret needs id= or target=")?.to_string();
@@ -158,15 +168,16 @@ pub fn parse_mount(text: &str) -> Result<Option<DockerfileRunMount>, String> {
         },
         kind => {
             return Err(format!(
-                "--mount: unsupported type={kind}; use bind, cache, secret or tmpfs"
+                "--mount: unsupported type={kind}; use bind, cache, secret, ssh or tmpfs"
             ))
         }
     };
     let target =
         target.ok_or("--mount: target= is missing; add the mount point, such as target=/var/cache")?;
-    Ok(Some(DockerfileRunMount {
+    run.mounts.push(DockerfileRunMount {
         kind,
         target,
         has_image_variables: false,
-    }))
+    });
+    Ok(())
 }

@@ -327,7 +327,7 @@ impl DownloadClient {
 }
 
 /// Returns the `Location` header if `response` is a redirect.
-fn redirect_location(response: &Response<Body>) -> Option<String> {
+pub(super) fn redirect_location(response: &Response<Body>) -> Option<String> {
     let location = response.headers().get(LOCATION)?;
     matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308)
         .then(|| String::from_utf8_lossy(location.as_bytes()).into_owned())

@@ -10,8 +10,9 @@ mod interpolate;
 pub mod language;
 mod procfile;
 pub mod variables;
-mod words;
+pub mod words;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::Path;
 
@@ -115,6 +116,62 @@ pub fn detect_source(dir: &Path) -> Option<ImportableProjectFile> {
     compose.or_else(procfile).or_else(language_marker)
 }
 
+/// Lists the files in `dir` and its direct subdirectories whose names suggest a Compose file.
+fn compose_file_candidates(dir: &Path) -> Vec<String> {
+    const MAX_CANDIDATES: usize = 10;
+    let names = |dir: &Path| {
+        let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+        BTreeSet::from_iter(entries.filter_map(|entry| entry.file_name().into_string().ok()))
+    };
+    let stem = |name: &str| {
+        Some(
+            name.strip_suffix(".yml")
+                .or(name.strip_suffix(".yaml"))?
+                .to_owned(),
+        )
+    };
+    let has_compose_name = |name: &String| stem(name).is_some_and(|stem| stem.contains("compose"));
+    let (mut candidates, mut nested) = (Vec::new(), Vec::new());
+    for name in names(dir) {
+        nested.extend(
+            names(&dir.join(&name))
+                .into_iter()
+                .filter(has_compose_name)
+                .map(|file| format!("{name}/{file}")),
+        );
+        if has_compose_name(&name)
+            || matches!(
+                stem(&name).as_deref(),
+                Some("local" | "production" | "docker-stack")
+            )
+        {
+            candidates.push(name);
+        }
+    }
+    candidates
+        .into_iter()
+        .chain(nested)
+        .take(MAX_CANDIDATES)
+        .collect()
+}
+
+/// Returns the next step for a user who runs vagga in `dir`, which belongs to no project.
+pub fn missing_project_hint(dir: &Path) -> String {
+    let candidates = compose_file_candidates(dir);
+    let (name, command) = match (candidates.first(), detect_source(dir)) {
+        (Some(first), _) => {
+            return format!(
+                "found {}; select a Compose file with -f, as in `vagga -f {first} up`",
+                candidates.join(", ")
+            )
+        }
+        (None, Some(ImportableProjectFile::Procfile(name))) => (name, "_import"),
+        (None, Some(ImportableProjectFile::Project(name))) => (name, "_init"),
+        _ => return "change to the project's directory; `vagga --help` lists the commands".into(),
+    };
+    format!("found {name}; run `vagga {command}` to generate a vagga.yaml from it")
+}
+
 /// Converts `files` in `dir`, or the detected Compose file or Procfile if `files` is empty.
 ///
 /// Fails with exit code 121 if there is nothing to import or a file cannot be read.
@@ -135,15 +192,15 @@ pub fn import(
             compose::translate(&project, files, host)
         }
         (_, Some(ImportableProjectFile::Procfile(name))) => procfile::translate(&project, name),
-        (_, Some(ImportableProjectFile::Project(name))) => {
-            let text = format!("no Compose file or Procfile found in {dir:?}");
-            return Err(
-                fail(text).with_hint(format!("run `vagga _init` to generate a vagga.yaml from {name}"))
-            );
-        }
-        (_, None) => {
-            let text = format!("no Compose file or Procfile found in {dir:?}");
-            return Err(fail(text).with_hint("specify the file: `vagga _import FILE`"));
+        (_, source) => {
+            let hint = match (compose_file_candidates(dir).join(", ").as_str(), source) {
+                ("", Some(ImportableProjectFile::Project(name))) => {
+                    format!("run `vagga _init` to generate a vagga.yaml from {name}")
+                }
+                ("", _) => "specify the file: `vagga _import FILE`".into(),
+                (names, _) => format!("found {names}; specify the file: `vagga _import FILE`"),
+            };
+            return Err(fail(format!("no Compose file or Procfile found in {dir:?}")).with_hint(hint));
         }
     };
     generated.map_err(fail)

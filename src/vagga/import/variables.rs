@@ -23,6 +23,8 @@ pub struct ComposeHostInputs {
     /// The setting `external-volumes`.
     pub external_volumes: BTreeMap<PathBuf, PathBuf>,
     pub home: Option<PathBuf>,
+    /// The lowest port that any user can bind, if it is known.
+    pub first_unprivileged_port: Option<u16>,
     /// The files that replace `.env`, either absolute or relative to the project.
     pub dotenv_files: Vec<PathBuf>,
     /// Whether the translation stays in memory. It then contains the values of every `env_file`, so that an

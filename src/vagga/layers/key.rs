@@ -11,6 +11,7 @@ use std::fmt;
 use blake2::{Blake2b512, Digest as _};
 use rustc_serialize::hex::ToHex;
 
+use crate::config::project::ImagePulls;
 use crate::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
 use crate::ids::ContainerIdMaps;
 use crate::version::ContainerVersionHasher;
@@ -57,6 +58,7 @@ pub struct CommonLayerKeyFields<'a> {
     /// The names of the images that build steps refer to, each with a string that identifies the specific
     /// build of that image.
     pub images: &'a [(String, String)],
+    pub image_pins: &'a ImagePulls,
 }
 
 /// The cache keys of all layers of one container.
@@ -173,8 +175,10 @@ fn step_key(
         // `after` covers the stage name, which would prevent stages from sharing their base image.
         if let Some((image, platform)) = instruction.registry_base_image() {
             let fields = [parent.as_str(), "FROM", image, platform, &revision.to_string()];
+            let pin = context.image_pins.get(image).filter(|pin| pin.is_versioned);
             return fields
-                .iter()
+                .into_iter()
+                .chain(pin.map(|pin| pin.image.digest.as_str()))
                 .fold(LayerCacheKeyHasher::default(), LayerCacheKeyHasher::field)
                 .finish();
         }
@@ -299,6 +303,7 @@ mod tests {
             ids,
             settings,
             images,
+            image_pins: &ImagePulls::new(),
         };
         LayerCacheKeyChain::new(context, "c", &container, &boundaries)
     }
@@ -352,6 +357,7 @@ mod tests {
             ids: &ids,
             settings: &settings,
             images: &[],
+            image_pins: &ImagePulls::new(),
         };
         let below = root_key(context, &ContainerVersionHasher::new());
         let step = |below: &BuildLayerCacheKey, revision| {

@@ -128,6 +128,7 @@ impl OciExportParams<'_> {
                 kind: "layers".into(),
                 diff_ids,
             },
+            created: None,
         };
         let manifest = OciManifest {
             schema_version: 2,

@@ -242,6 +242,9 @@ pub struct OciImageConfig {
     /// The digests of the uncompressed layers.
     #[serde(default)]
     pub rootfs: OciRootFs,
+    /// The time of the build, in the format of RFC 3339.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created: Option<String>,
 }
 
 /// An image's default settings for running a container.

@@ -15,6 +15,7 @@ mod host_config;
 mod image;
 mod layout;
 mod login;
+mod lookup;
 mod reference;
 mod registry;
 mod rootfs;
@@ -23,7 +24,8 @@ pub use digest::OciDigest;
 pub use host_config::HostRegistryConfig;
 pub use image::{LocalOciImage, OciDescriptor, OciImageConfig, OciImageIndex, OciLayerFile, OciPlatform};
 pub use layout::OciLayoutDir;
-pub use reference::{is_file, RegistryImageRef};
+pub use lookup::ImageLookup;
+pub use reference::{is_file, RegistryImageRef, DOCKER_HUB};
 pub use registry::OciRegistryClient;
 pub use rootfs::unpack;
 

@@ -17,6 +17,14 @@ use crate::fetch::{self, BatchFileDownloadRequest, DownloadClient, FallbackProxi
 /// System directories that contain one subdirectory of TLS certificates per registry.
 const CERTIFICATE_DIRS: [&str; 2] = ["/etc/containers/certs.d", "/etc/docker/certs.d"];
 
+/// An image whose layers have not been downloaded.
+pub struct RegistryImage {
+    /// The digest of the document that the reference names, which is an index for a multi-platform image.
+    pub digest: OciDigest,
+    pub manifest: OciManifest,
+    pub configuration: OciImageConfig,
+}
+
 /// A client for one repository of an image registry.
 pub struct OciRegistryClient<'a> {
     /// The HTTP client. It answers authentication challenges, including during layer downloads.
@@ -54,15 +62,19 @@ impl<'a> OciRegistryClient<'a> {
     ///
     /// Fails if the image is missing or unavailable for the platform, if access is denied, or if a digest is
     /// wrong. The error is one line that names the image.
-    pub fn resolve(&self, platform: &OciPlatform) -> Result<(OciManifest, OciImageConfig), VaggaError> {
-        let digest = self.name.digest.clone();
-        let mut bytes = self.manifest(&self.name.reference(), digest.as_ref())?;
+    pub fn resolve(&self, platform: &OciPlatform) -> Result<RegistryImage, VaggaError> {
+        let mut bytes = self.manifest(&self.name.reference(), self.name.digest.as_ref())?;
+        let digest = OciDigest::from_bytes(&bytes);
         // An index may refer to another index, but deeper nesting is very unlikely.
         for _ in 0..3 {
             match OciManifestOrIndex::parse(&bytes).map_err(|e| self.with_image_name(e))? {
                 OciManifestOrIndex::Manifest(manifest) => {
                     let configuration = self.configuration(&manifest.config)?;
-                    return Ok((manifest, configuration));
+                    return Ok(RegistryImage {
+                        digest,
+                        manifest,
+                        configuration,
+                    });
                 }
                 OciManifestOrIndex::Index(index) => {
                     let chosen = index.choose(platform).map_err(|e| self.with_image_name(e))?;
@@ -133,8 +145,13 @@ impl<'a> OciRegistryClient<'a> {
             401 | 403 => return Err(self.access_denied_error()),
             404 => {
                 return Err(VaggaError::new(format!(
-                    "image {} was not found in the registry; check the image name and tag",
+                    "image {}{} was not found in the registry; check the image name and tag",
+                    self.name,
                     self.name
+                        .digest
+                        .as_ref()
+                        .map(|digest| format!("@{digest}"))
+                        .unwrap_or_default()
                 )))
             }
             429 => return Err(self.rate_limit_error()),

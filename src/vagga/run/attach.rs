@@ -8,10 +8,10 @@ use sys::poll::{self, SignalReceiver};
 
 use super::keep_running::{check_start, last_lines};
 use super::setup::registry::RegisteredServiceGroup;
-use super::supervision::control::{self, ServiceGroupControlRequest};
+use super::supervision::control::{self, ServiceGroupControlRequest, ServiceStatusResponse};
 use super::supervision::line_prefix::ServiceLinePrefixer;
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
-use super::UpOptions;
+use super::{dependents, UpOptions};
 use crate::config::ServiceGroupConfig;
 use crate::failure::{IoErrorContextExt, VaggaError};
 
@@ -30,6 +30,8 @@ pub(super) struct AttachedServices<'a> {
     pub config: &'a ServiceGroupConfig,
     pub services: Vec<String>,
     pub options: &'a UpOptions,
+    /// The statuses from before this command changed the group.
+    pub initial_statuses: &'a [ServiceStatusResponse],
 }
 
 impl AttachedServices<'_> {
@@ -125,6 +127,12 @@ impl AttachedServices<'_> {
                             failure
                         }
                     })?;
+                    dependents::restart_after_update(
+                        group,
+                        self.config,
+                        &self.services,
+                        self.initial_statuses,
+                    )?;
                 } else {
                     let lines = response.unwrap_or_default().lines;
                     let Some(last) = lines.last() else { break };

@@ -15,7 +15,7 @@ use super::supervision::control::{
 };
 use super::supervision::log::{ServiceLogLine, ServiceLogQuery};
 use super::supervision::supervise::require_services;
-use super::{detach, outdated_volumes, run_with_control_socket, sharing, UserCommandArguments};
+use super::{dependents, detach, outdated_volumes, run_with_control_socket, sharing, UserCommandArguments};
 use crate::config::{ProjectCommandConfig, ServiceGroupConfig, VaggaProject};
 use crate::failure::{exit, VaggaError};
 use crate::options::VaggaGlobalOptions;
@@ -94,23 +94,31 @@ pub fn run(
             .ok()?
             .into_instance_of(&record)
     };
-    if let Some(group) = find() {
-        let project = &addresses::keep_assigned(project, name, Some(&group.record));
-        let desired = DesiredGroup {
-            project,
-            config: group_config(project, name)?,
-            record: &describe(project)?,
-            ..desired
+    let with_running =
+        |group: &RegisteredServiceGroup,
+         action: &mut dyn FnMut(&DesiredGroup<'_>) -> Result<(), VaggaError>| {
+            let project = &addresses::keep_assigned(project, name, Some(&group.record));
+            action(&DesiredGroup {
+                project,
+                config: group_config(project, name)?,
+                record: &describe(project)?,
+                ..desired
+            })
         };
-        if let Some(changed) = desired.find_incompatible(&group.record)? {
+    let mut initial_statuses = Vec::new();
+    if let Some(group) = find() {
+        with_running(&group, &mut |desired| {
+            let Some(reason) = desired.restart_reason(&group.record)? else {
+                initial_statuses = group.service_statuses()?;
+                return desired.apply(&group);
+            };
             services.extend(
-                stop_outdated_group(&group, &changed)?.filter(|child| info.children.contains_key(child)),
+                stop_outdated_group(&group, reason)?.filter(|child| info.children.contains_key(child)),
             );
             services.sort();
             services.dedup();
-        } else {
-            desired.apply(&group)?;
-        }
+            Ok(())
+        })?;
     }
     // A foreground group exits if the update has stopped its last service.
     let running = find();
@@ -142,30 +150,43 @@ pub fn run(
             (code, None) => return Ok(code.unwrap_or(exit::LAUNCHER)),
         },
     };
-    if !args.detach {
-        return AttachedServices {
-            group: &group,
-            config: info,
-            services,
-            options: &args.up,
-        }
-        .run(watcher);
+    if args.detach {
+        return start_detached(
+            &group,
+            info,
+            &services,
+            args,
+            was_running.then_some(&initial_statuses),
+        );
     }
-    start_detached(&group, &services, args, was_running)
+    let attached = AttachedServices {
+        group: &group,
+        config: info,
+        services,
+        options: &args.up,
+        initial_statuses: &initial_statuses,
+    };
+    let result = attached.run(watcher);
+    if let Some(group) = args.up.watch.then(find).flatten() {
+        with_running(&group, &mut |desired| desired.discard_watched_files(&group))?;
+    }
+    result
 }
 
-/// Starts `services` in the background and prints their status. A new supervisor has already begun to start them.
+/// Starts `services` in the background and prints their status. A new supervisor has already begun to start them,
+/// and has no `initial_statuses`.
 fn start_detached(
     group: &RegisteredServiceGroup,
+    config: &ServiceGroupConfig,
     services: &[String],
     args: &UserCommandArguments,
-    was_running: bool,
+    initial_statuses: Option<&[ServiceStatusResponse]>,
 ) -> Result<u8, VaggaError> {
     let before = group.service_statuses()?;
     let previous_pid = |name: &str| {
         before
             .iter()
-            .find(|status| was_running && status.name == name)?
+            .find(|status| initial_statuses.is_some() && status.name == name)?
             .pid
     };
     let stopped = Vec::from_iter(
@@ -183,6 +204,12 @@ fn start_detached(
         no_deps: args.up.no_deps,
     };
     let mut statuses = check_start(group, services, group.call(&request)?)?;
+    let restarted =
+        dependents::restart_after_update(group, config, services, initial_statuses.unwrap_or_default())?;
+    if !restarted.is_empty() {
+        statuses.retain(|status| !restarted.contains(&status.name));
+        statuses.extend(start_services(group, restarted, args.wait)?);
+    }
     if args.wait && statuses.iter().any(|status| !before.contains(status)) {
         statuses = check_start(group, services, detect_crashes(group, &statuses)?)?;
     }
@@ -222,15 +249,13 @@ fn detect_crashes(
         }))
 }
 
-/// Stops a detached group that cannot apply the settings of the service `changed`.
+/// Stops a detached group that cannot be updated while it runs.
 /// Returns the services that were running.
 fn stop_outdated_group(
     group: &RegisteredServiceGroup,
-    changed: &str,
+    reason: String,
 ) -> Result<impl Iterator<Item = String>, VaggaError> {
     let name = group.name();
-    let reason =
-        format!("the settings of service {changed:?} have changed, and need a new network for {name:?}");
     if !group.record.is_detached {
         return Err(VaggaError::new(reason).with_hint(format!(
             "stop the group with `vagga _stop {name}`, and start it again"

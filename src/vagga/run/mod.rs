@@ -8,6 +8,7 @@
 //!   groups and readiness checks.
 
 pub mod attach;
+pub mod dependents;
 mod detach;
 pub mod keep_running;
 pub mod one_off;
@@ -23,6 +24,8 @@ pub mod watch;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use common::cli::output::print_colored;
 
@@ -154,6 +157,7 @@ fn run_with_control_socket(
         command: Some(name),
         service: None,
         name_resolution: None,
+        one_off_volumes: None,
     };
     check_external_volumes(project)?;
     let register = || sharing::register_command(&storage, project, name);
@@ -214,6 +218,7 @@ pub fn run_in_container(
 ) -> Result<u8, VaggaError> {
     let caller_env: Vec<(OsString, OsString)> = std::env::vars_os().collect();
     let context = InvocationWideSettings {
+        one_off_volumes: None,
         project,
         storage,
         globals,
@@ -257,6 +262,7 @@ fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> Container
         ready: None,
         health: None,
         after_start: Vec::new(),
+        restart_with: Vec::new(),
         healthcheck: None,
         stop_signal: None,
         stop_timeout: None,
@@ -266,4 +272,9 @@ fn ad_hoc_command(container: &str, writable: bool, argv: &[String]) -> Container
         job: false,
         restart: ServiceRestartPolicy::never,
     }
+}
+
+/// Returns the device and inode numbers of `path`.
+fn inode_of(path: &Path) -> Option<(u64, u64)> {
+    path.metadata().ok().map(|file| (file.dev(), file.ino()))
 }

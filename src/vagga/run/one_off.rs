@@ -9,6 +9,7 @@ use super::running_groups::RunningServiceGroups;
 use super::session::{InteractiveDefaults, ServiceSettingOverrides};
 use super::setup::group_network::ServiceGroupNetwork;
 use super::setup::registry::RegisteredServiceGroup;
+use super::setup::transient::TransientRootfs;
 use super::supervision::background::{request_network, PrerequisiteServices};
 use super::supervision::service_starter::ServiceGroupPlanner;
 use super::supervision::single;
@@ -102,6 +103,14 @@ pub fn run(
         command: Some(service.group_name),
         service: None,
         name_resolution: None,
+        one_off_volumes: None,
+    };
+    let scratch =
+        TransientRootfs::create(&project.root, storage, &context.image(&service.config.container)?)?;
+    let volumes = scratch.dir();
+    let context = InvocationWideSettings {
+        one_off_volumes: Some(&volumes),
+        ..context
     };
     let groups = RunningServiceGroups::for_project(project)?;
     let running = service.running_group(&groups);

@@ -60,8 +60,19 @@ impl DesiredGroup<'_> {
         changes
     }
 
+    /// Returns the reason why the group must restart as a whole, if there is one.
+    pub fn restart_reason(&self, running: &ServiceGroupRecord) -> Result<Option<String>, VaggaError> {
+        if running.project != self.project.root {
+            return Ok(Some(format!("the project has moved from {:?}", running.project)));
+        }
+        let name = &running.command;
+        Ok(self.find_incompatible(running)?.map(|changed| {
+            format!("the settings of service {changed:?} have changed, and need a new network for {name:?}")
+        }))
+    }
+
     /// Returns a service whose new settings need a new network. Fails if the network settings are invalid.
-    pub fn find_incompatible(&self, running: &ServiceGroupRecord) -> Result<Option<String>, VaggaError> {
+    fn find_incompatible(&self, running: &ServiceGroupRecord) -> Result<Option<String>, VaggaError> {
         let changes = self.changes(running);
         if changes.is_empty() {
             return Ok(None);
@@ -111,6 +122,19 @@ impl DesiredGroup<'_> {
         }
         let renewal = self.renew_volumes();
         self.update(services, removed).send(group).and(renewal)
+    }
+
+    /// Makes the next start recreate the services into which `--watch` may have copied files.
+    pub fn discard_watched_files(&self, group: &RegisteredServiceGroup) -> Result<(), VaggaError> {
+        let watched = select_services(&self.config.children, &self.args.only, &self.args.exclude)
+            .into_iter()
+            .filter(|(name, _)| group.record.attachments.contains_key(*name))
+            .filter(|(_, service)| service.info().watch.iter().any(|rule| rule.target.is_some()));
+        let services = BTreeMap::from_iter(watched.map(|(name, _)| (name.to_string(), true)));
+        if services.is_empty() {
+            return Ok(());
+        }
+        self.update(services, Vec::new()).send(group)
     }
 
     /// Implements `--renew-anon-volumes` for stopped services.

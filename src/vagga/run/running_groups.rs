@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use common::config::suggest;
 
+use super::inode_of;
 use super::planning::conflicts::ServiceGroupRecord;
 use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use super::supervision::control::{
@@ -39,7 +40,12 @@ impl RunningServiceGroups {
     pub fn for_project(project: &VaggaProject) -> Result<RunningServiceGroups, VaggaError> {
         let registry = ServiceGroupRegistry::open(&ProjectStorage::open(project)?)?;
         let mut groups = registry.list()?;
-        groups.retain(|group| group.record.project == project.root);
+        let inode = inode_of(&project.root);
+        // A vagga in a container also has another path for the project, but its socket is not visible.
+        let has_moved = |group: &RegisteredServiceGroup| {
+            inode.is_some() && group.record.project_inode == inode && group.has_socket()
+        };
+        groups.retain(|group| group.record.project == project.root || has_moved(group));
         groups.sort_by(|a, b| {
             a.name()
                 .cmp(b.name())
@@ -54,9 +60,12 @@ impl RunningServiceGroups {
 
     /// Returns the running instance of the `keep-running` group `requested`.
     pub fn into_instance_of(self, requested: &ServiceGroupRecord) -> Option<RegisteredServiceGroup> {
-        self.0
-            .into_iter()
-            .find(|group| group.record.accepts_services_of(requested))
+        self.0.into_iter().find(|group| {
+            let record = &group.record;
+            record.keeps_running
+                && record.command == requested.command
+                && record.isolated == requested.isolated
+        })
     }
 
     /// Returns whether at least one service group is running. Single commands do not count.

@@ -12,7 +12,7 @@ use super::setup::registry::{RegisteredServiceGroup, ServiceGroupRegistry};
 use super::supervision::background::{self, BackgroundServicesStartResult, PrerequisiteServices};
 use super::supervision::control_socket::ServiceGroupControlSocket;
 use super::supervision::supervise::select_services;
-use super::UserCommandArguments;
+use super::{inode_of, UserCommandArguments};
 use crate::config::{CommandScriptOrArgv, ServiceGroupConfig, VaggaProject};
 use crate::failure::VaggaError;
 use crate::options::VaggaGlobalOptions;
@@ -63,6 +63,7 @@ pub fn group_record(
             .iter()
             .map(|group| group.launcher_pid())
             .collect(),
+        project_inode: inode_of(&project.root),
         ..ServiceGroupRecord::new(project, name, isolated, &children)
     };
     for (child, info) in children
@@ -146,6 +147,7 @@ pub fn register_command(
         command: name.into(),
         project: project.root.clone(),
         process: std::process::id(),
+        project_inode: inode_of(&project.root),
         single: true,
         ..ServiceGroupRecord::default()
     };

@@ -14,6 +14,7 @@ pub mod lock;
 mod marker_files;
 pub mod metadata;
 mod permissions;
+pub mod pulls;
 pub mod shared_cache;
 mod startup;
 mod subdir;

@@ -3,7 +3,6 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
 use super::ProjectStorage;
@@ -13,12 +12,9 @@ use crate::config::{SetupStep, VaggaProject};
 pub const GIT_MARKER: &str = ".git";
 const DOCKERIGNORE: &str = ".dockerignore";
 
-/// Protects the directory `volumes` if it has no volume yet. A failure is only logged.
-pub fn protect_new_dir(project: &VaggaProject, storage: &ProjectStorage, volumes: &ConfinedRootDir) {
-    let is_new = volumes
-        .read_dir("/")
-        .is_ok_and(|all| all.iter().all(|entry| entry.kind != FileKind::Dir));
-    if !is_new || storage.base != storage.vagga_dir {
+/// Protects the directory `volumes` unless it has the marker already. A failure is only logged.
+pub fn protect_dir(project: &VaggaProject, storage: &ProjectStorage, volumes: &ConfinedRootDir) {
+    if storage.base != storage.vagga_dir || volumes.exists(GIT_MARKER) {
         return;
     }
     if let Err(e) = create_git_marker(volumes) {

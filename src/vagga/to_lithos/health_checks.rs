@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use super::processes::LithosExportableCommand;
 use super::translate::{escape_variable_syntax, parse_address, ExportedProcessKind, ProcessExportedToLithos};
-use crate::config::command::{ContainerCommandConfig, ServiceHealthcheckConfig, ServiceReadinessCheck};
+use crate::config::command::{
+    ContainerCommandConfig, ServiceGroupConfig, ServiceHealthcheckConfig, ServiceReadinessCheck,
+};
 use crate::failure::VaggaError;
 use crate::run::planning::service_defaults;
 use crate::run::supervision::healthcheck::HealthcheckSchedule;
@@ -16,6 +18,9 @@ type LithosCheckKey = (&'static str, GeneratedYamlValue);
 
 const MIN_READY_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_READY_TIMEOUT: Duration = Duration::from_secs(3600);
+// lithos rejects larger values, which Compose allows.
+const MAX_HEALTH_PERIOD: Duration = Duration::from_secs(86_400);
+const MAX_HEALTH_FAILURES: u32 = 1000;
 
 /// Returns the settings of `command` with the image's stop signal, and with `ready` instead of `healthcheck`.
 pub fn with_service_defaults(
@@ -27,15 +32,22 @@ pub fn with_service_defaults(
         return Ok(command.info.clone());
     };
     let mut info = service_defaults::apply(command.info, image)?;
-    // A worker that shares the image of a web server never passes the image's check. That is harmless in
-    // development, so it must not fail a rollout.
-    let mut awaited = group.children.values().flat_map(|other| &other.info().after);
-    let is_intended =
-        command.info.healthcheck.is_some() || awaited.any(|name| Some(name.as_str()) == command.service);
+    let is_intended = is_healthcheck_requested(command.service.unwrap_or_default(), command.info, group);
     if let Some(check) = info.healthcheck.take().filter(|_| is_intended) {
         info.ready = Some(readiness_check(Some(&check), None));
     }
     Ok(info)
+}
+
+/// Returns whether the project itself declares or awaits the health check of `service`. A worker that shares the image
+/// of a web server never passes the image's check. That is harmless in development, so it must not fail a rollout.
+pub fn is_healthcheck_requested(
+    service: &str,
+    info: &ContainerCommandConfig,
+    group: &ServiceGroupConfig,
+) -> bool {
+    let mut awaited = group.children.values().flat_map(|other| &other.info().after);
+    group.keeps_running() && (info.healthcheck.is_some() || awaited.any(|name| name == service))
 }
 
 /// Returns a readiness check that requires both the command of `healthcheck` and a listener on `port`.
@@ -86,11 +98,17 @@ pub fn translate(process: &ProcessExportedToLithos, note: &mut impl FnMut(&str))
         add("ready", &ready.tcp, condition, settings);
     }
     if let Some(health) = &info.health {
-        let settings = vec![
-            ("interval", seconds(health.interval)),
-            ("timeout", seconds(health.timeout)),
-            ("failures", GeneratedYamlValue::number(health.failures.into())),
+        let mut settings = vec![
+            ("interval", seconds(health.interval.min(MAX_HEALTH_PERIOD))),
+            ("timeout", seconds(health.timeout.min(MAX_HEALTH_PERIOD))),
+            (
+                "failures",
+                GeneratedYamlValue::number(health.failures.min(MAX_HEALTH_FAILURES).into()),
+            ),
         ];
+        if process.settings.is_some_and(|settings| settings.reports_health) {
+            settings.push(("keep-running", GeneratedYamlValue::boolean(true)));
+        }
         add(
             "health",
             &health.tcp,

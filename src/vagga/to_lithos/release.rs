@@ -70,12 +70,18 @@ impl ReleaseImageExport<'_> {
         let root = ConfinedRootDir::open(image.root()).map_err(|e| path_error(&image.root(), &e))?;
         let mut resolved = Vec::new();
         for ReleaseExportProcess {
-            command, is_optional, ..
+            command,
+            is_optional,
+            settings,
+            ..
         } in &self.processes
         {
-            let info = super::health_checks::with_service_defaults(command, image)?;
+            let mut info = super::health_checks::with_service_defaults(command, image)?;
+            // A liveness check keeps s6-overlay from becoming PID 1, but one that stands for a `healthcheck` must not.
+            let reported_check = info.health.take_if(|_| settings.reports_health);
             let (mut info, _) =
                 image_command::resolve(&info, image, &ids, &[]).map_err(|e| e.with_context(&command.name))?;
+            info.health = info.health.or(reported_check);
             let warning = image_volumes::unrecorded_warning(command.info, image).filter(|_| !is_optional);
             notes.extend(warning.map(|text| format!("{}: {text}", command.name)));
             let work_dir = Path::new(PROJECT_DIR).join(info.work_dir.take().unwrap_or_default());

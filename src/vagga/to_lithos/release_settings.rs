@@ -29,6 +29,8 @@ pub struct ReleaseSettings {
     pub cpu_percent: Option<u64>,
     pub pids_limit: Option<u64>,
     pub has_restart_backoff: bool,
+    /// Whether a failed liveness check marks the instance as unhealthy instead of stopping it.
+    pub reports_health: bool,
     /// The soft and hard limit by name.
     pub ulimits: BTreeMap<String, [i64; 2]>,
 }

@@ -99,6 +99,7 @@ const SAMPLES: &[(&str, ConfigKeyExportEffect, &str, &str)] = &[
     ("!Command.stop_timeout", Translated, "#child", "stop-timeout: 1m"),
     ("!Command.tty", Reported, "#child", "tty: true"),
     ("!Command.stdin_open", Reported, "#child", "stdin-open: true"),
+    ("!Command.restart_with", DevelopmentOnly, "#child", "restart-with: [db]"),
     ("!Command.watch", DevelopmentOnly, "#child", "watch: [{ path: src, target: /src }]"),
     ("!Command.network", Reported, "#child", "network: { ip: 172.23.0.1 }"),
     ("!Command.write_mode", Reported, "#child", "write-mode: transient-hard-link-copy"),

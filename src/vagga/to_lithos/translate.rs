@@ -551,15 +551,15 @@ fn translate_volume(
                 ("mode", GeneratedYamlValue::octal(t.mode)),
             ];
             let is_writable = info.user_id == 0 || t.mode & 0o003 == 0o003;
-            let needs_shell = !(input.is_release || t.files.is_empty() && t.subdirs.is_empty());
-            if input.is_release && !t.subdirs.is_empty() {
+            let needs_shell = input.can_populate_tmpfs && !(t.files.is_empty() && t.subdirs.is_empty());
+            if !needs_shell && !t.subdirs.is_empty() {
                 let subdirs = t.subdirs.iter().map(|(path, subdir)| {
                     let mode = [("mode", GeneratedYamlValue::octal(subdir.mode))];
                     (path.display().to_string(), GeneratedYamlValue::map(mode))
                 });
                 keys.push(("subdirs", GeneratedYamlValue::map(subdirs)));
             }
-            if input.is_release && !t.files.is_empty() {
+            if !needs_shell && !t.files.is_empty() {
                 let files = t.files.iter().map(|(path, text)| {
                     (
                         path.display().to_string(),
@@ -568,9 +568,7 @@ fn translate_volume(
                 });
                 keys.push(("files", GeneratedYamlValue::pairs(files)));
             }
-            if needs_shell && !input.can_populate_tmpfs {
-                note("subdirs and files are not created, because the image has no /bin/sh or /bin/mkdir");
-            } else if needs_shell && !is_writable {
+            if needs_shell && !is_writable {
                 // The process creates the initial contents of the tmpfs itself, so it must own the tmpfs.
                 keys.push(("user", GeneratedYamlValue::number(info.user_id.into())));
             }

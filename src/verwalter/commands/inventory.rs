@@ -73,6 +73,13 @@ impl ClusterInventory {
         self.nodes.iter().map(|node| self.destination(node)).collect()
     }
 
+    /// Returns whether one of `destinations` names a node, by SSH or by its plain address.
+    pub fn has_any_of(&self, destinations: &[String]) -> bool {
+        self.nodes.iter().any(|node| {
+            destinations.contains(&ssh_destination(&node.ssh)) || destinations.contains(&node.address)
+        })
+    }
+
     /// Returns the destinations of the nodes at these plain addresses, or `None` if any address is unknown.
     pub fn destinations_of(&self, addresses: &[String]) -> Option<Vec<String>> {
         let node_at = |address: &String| self.nodes.iter().find(|node| node.address == *address);
@@ -110,7 +117,8 @@ impl ClusterInventory {
     pub fn load_owner_key(&self) -> Result<Ed25519PrivateKey, String> {
         file::load_user_key(&self.owner_key_path()?).map_err(|e| {
             format!(
-                "cannot use the owner key {}: {e}; to use another private key, pass --key FILE",
+                "cannot use the owner key {}: {e}; to use another private key, pass --key FILE. If it is lost, \
+                 run `verwalter setup --replace-owner-key`",
                 self.owner_key
             )
         })

@@ -4,6 +4,7 @@
 
 mod app;
 mod cluster_directory;
+mod completion;
 mod ctl;
 mod deploy;
 mod help;
@@ -14,6 +15,7 @@ mod plan;
 mod prompt;
 mod provision;
 mod render;
+mod session;
 mod simulate;
 mod transport;
 mod workstation;
@@ -36,6 +38,7 @@ pub fn reference() -> Vec<(&'static str, String)> {
         ("verwalter_recover", tables(&workstation::data::RECOVER)),
         ("verwalter_apply", tables(&workstation::apply::TOOL)),
         ("verwalter_apps", tables(&workstation::apps::TOOL)),
+        ("verwalter_ci", tables(&workstation::ci::TOOL)),
         ("verwalter_clusters", tables(&workstation::clusters::TOOL)),
         ("verwalter_domains", tables(&workstation::domains::TOOL)),
         ("verwalter_keys", tables(&workstation::keys::TOOL)),

@@ -4,10 +4,14 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use common::cli::subcommand::{requests_documentation, run_as, MulticallSubcommand};
-use common::cli::{CliOption, CliProgramSpec, OptionValueKind};
+use common::cli::{
+    output, CliOption, CliProgramSpec, OptionValueKind, PositionalArg, PositionalArgArity,
+    ShellCompletionKind,
+};
+use nix::unistd::{access, geteuid, AccessFlags};
 use verwalter_node::{daemon, render, scheduler};
 
-use crate::{app, ctl, help, on_node, plan, provision, simulate, workstation};
+use crate::{app, completion, ctl, help, on_node, plan, provision, simulate, workstation};
 
 const NAME: &str = "verwalter";
 /// `verwalter domains` means `verwalter domains list`.
@@ -87,6 +91,12 @@ const SUBCOMMANDS: &[MulticallSubcommand] = &[
         about: "List, add or revoke the keys of colleagues and CI",
         tool: || workstation::keys::TOOL.untyped(),
         main: workstation::keys::main,
+    },
+    MulticallSubcommand {
+        name: "ci",
+        about: "Create a deploy key and a GitHub Actions workflow that deploys each push",
+        tool: || workstation::ci::TOOL.untyped(),
+        main: workstation::ci::main,
     },
     MulticallSubcommand {
         name: "apply",
@@ -175,6 +185,9 @@ pub fn main() -> i32 {
     if program_name == verwalter_node::backups::worker::PROCESS_NAME {
         return app::backup_worker_main();
     }
+    if program_name == verwalter_node::backups::sftp_relay::PROCESS_NAME {
+        return verwalter_node::backups::sftp_relay::main();
+    }
     match Path::new(&program_name)
         .file_name()
         .and_then(|name| name.to_str())
@@ -192,11 +205,28 @@ fn dispatch(mut args: Vec<OsString>) -> i32 {
         return run_as(NAME, "verwalter daemon", &args[1..], daemon::main);
     }
     let overview = overview();
-    if args
-        .first()
-        .is_some_and(|first| first == "-h" || first == "--help")
-    {
-        return help::print(&overview.with_subcommands(SUBCOMMANDS));
+    let print =
+        |text: String| output::print(&text).map_or_else(|e| overview.fatal(&output::stdout_error(e)), |()| 0);
+    let words = Vec::from_iter(args.iter().map(|word| word.to_str().unwrap_or_default()));
+    match words[..] {
+        [] if !can_run_daemon() => {
+            output::print_stderr(&help::everyday());
+            return overview.usage_exit;
+        }
+        ["help" | "-h" | "--help", "--all"] => {
+            return print(help::all(&overview.with_subcommands(SUBCOMMANDS)))
+        }
+        ["help", command, ..] if !command.starts_with('-') => {
+            return dispatch([&args[1..], &["--help".into()]].concat())
+        }
+        ["help" | "-h" | "--help", ..] => return print(help::everyday()),
+        ["--complete", kind] => return completion::print(kind),
+        [name, ..] if help::VAGGA_COMMANDS.contains(&name) => {
+            return overview.usage_error(&format!(
+                "Unknown command {name:?}\nhint: for an application, run `vagga {name} --on APP`"
+            ));
+        }
+        _ => {}
     }
     if let Some(index) = command_index(&overview, &args) {
         // Move the subcommand to the front, because options that precede it belong to it, as in `verwalter
@@ -211,13 +241,41 @@ fn dispatch(mut args: Vec<OsString>) -> i32 {
     daemon::main()
 }
 
+/// Returns whether `verwalter` without arguments means the daemon, as it does in the service files of a node.
+fn can_run_daemon() -> bool {
+    let is_configured =
+        || std::fs::read_dir("/etc/verwalter").is_ok_and(|mut entries| entries.next().is_some());
+    access("/var/lib/verwalter", AccessFlags::W_OK).is_ok() || geteuid().is_root() && is_configured()
+}
+
+/// The arguments of `verwalter nodes`, whose verbs are separate subcommands.
+const NODES_ARGUMENTS: &[PositionalArg] = &[
+    PositionalArg {
+        name: "command",
+        arity: PositionalArgArity::Optional,
+        help: "One of add, remove, exclude",
+        completion: ShellCompletionKind::Words(&["add", "remove", "exclude"]),
+    },
+    PositionalArg {
+        name: "NODE",
+        arity: PositionalArgArity::Rest,
+        help: "Nodes to remove or exclude, or servers to add",
+        completion: completion::NODES,
+    },
+];
+
 /// Returns a command line definition that combines the daemon's options with all subcommands.
 fn overview() -> CliProgramSpec<()> {
     let ctl = ctl::flags::TOOL.untyped();
     let daemon = daemon::flags::TOOL.untyped();
+    let mut commands = ctl.commands.to_vec();
+    if let Some(nodes) = commands.iter_mut().find(|command| command.name == "nodes") {
+        nodes.positionals = NODES_ARGUMENTS;
+    }
     let overview = CliProgramSpec {
-        about: "schedules and deploys services on a cluster. Without a command, it runs the daemon",
-        commands: ctl.commands,
+        about:
+            "schedules and deploys services on a cluster. On a node and without a command, it runs the daemon",
+        commands: commands.leak(),
         value_completions: [daemon.value_completions, ctl.value_completions].concat().leak(),
         ..daemon
     };
@@ -279,7 +337,7 @@ fn run_command(overview: &CliProgramSpec<()>, args: &[OsString]) -> i32 {
             ..ctl::flags::TOOL
         };
         let _ = ctl.parse_args(vec![name.clone(), "--help".into()]);
-        let _ = common::cli::output::print("\n");
+        let _ = output::print("\n");
     }
     let find = |name: &str| SUBCOMMANDS.iter().find(|subcommand| subcommand.name == name);
     let name = name.to_string_lossy();

@@ -63,6 +63,9 @@ fn compreply_command(completion: ShellCompletionKind) -> String {
         ShellCompletionKind::Files => "compgen -f -- \"$cur\"".to_string(),
         ShellCompletionKind::Directories => "compgen -d -- \"$cur\"".to_string(),
         ShellCompletionKind::Words(words) => format!("compgen -W {} -- \"$cur\"", quote(&words.join(" "))),
+        ShellCompletionKind::OutputOf(command) => {
+            format!("compgen -W \"$({command} 2>/dev/null)\" -- \"$cur\"")
+        }
         ShellCompletionKind::NamesIn(dir, suffix) => format!(
             "cd {} 2>/dev/null && compgen -f -X {} -- \"$cur\" | sed s/{}\\$// | sort",
             quote(dir),

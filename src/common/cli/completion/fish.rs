@@ -84,6 +84,7 @@ fn completion_arguments(completion: ShellCompletionKind) -> Option<String> {
         ShellCompletionKind::Files => Some("-F".to_string()),
         ShellCompletionKind::Directories => Some("-a '(__fish_complete_directories)'".to_string()),
         ShellCompletionKind::Words(words) => Some(format!("-a {}", quote(&words.join(" ")))),
+        ShellCompletionKind::OutputOf(command) => Some(format!("-a '({command} 2>/dev/null)'")),
         ShellCompletionKind::NamesIn(dir, suffix) => Some(format!(
             "-a '(for f in {dir}/*{suffix}; basename $f {suffix}; end)'"
         )),

@@ -96,6 +96,7 @@ fn action(completion: ShellCompletionKind) -> String {
         ShellCompletionKind::Files => "_files".to_string(),
         ShellCompletionKind::Directories => "_files -/".to_string(),
         ShellCompletionKind::Words(words) => format!("({})", words.join(" ")),
+        ShellCompletionKind::OutputOf(command) => format!("($({command} 2>/dev/null))"),
         ShellCompletionKind::NamesIn(dir, suffix) => {
             format!("($(cd {dir} 2>/dev/null && print -rl -- *{suffix}(N:r)))")
         }

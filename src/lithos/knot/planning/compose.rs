@@ -348,6 +348,11 @@ fn supervision(
         })?,
         kill_timeout: Duration::from_millis(container.kill_timeout),
         drain_timeout: Duration::ZERO,
+        drains_requests: false,
+        reports_health: container
+            .health
+            .as_ref()
+            .is_some_and(|health| health.keep_running),
         restart_in_place: container.restart_process_only,
         restart_timeout: Duration::from_millis(container.restart_timeout),
         normal_exit_codes: container.normal_exit_codes.iter().copied().collect(),

@@ -147,6 +147,9 @@ impl LoadedContainerConfig {
             spec.supervision.ready = None;
         } else if let Some(seconds) = self.instance.drain_timeout_secs {
             spec.supervision.drain_timeout = Duration::from_secs(seconds.into());
+            // A key in the entry would restart the containers of existing applications.
+            spec.supervision.drains_requests =
+                self.sandbox.application.is_some() && self.sandbox.bridged_network.is_some();
         }
         Ok(spec)
     }
@@ -158,7 +161,7 @@ impl LoadedContainerConfig {
     }
 
     /// Returns a domain whose requests this instance receives. A route that names the service comes first. A
-    /// route without a service belongs to a web service, which verwalter gives a drain timeout.
+    /// route without a service may reach any service to which verwalter gives a drain timeout.
     fn public_domain(&self) -> Option<&str> {
         let routes = self.sandbox.application.as_ref()?.domains.iter();
         let is_web_service = self.instance.drain_timeout_secs.is_some();

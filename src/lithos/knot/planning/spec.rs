@@ -231,6 +231,9 @@ pub enum ContainerNetworkMode {
     Bridged(BridgeAttachmentSettings, Vec<String>),
 }
 
+/// Open requests delay the stop signal by at most this time.
+const MAX_REQUEST_DRAIN_TIME: Duration = Duration::from_secs(30);
+
 /// The stop, restart and health check settings of a container's process.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProcessSupervisionSpec {
@@ -240,6 +243,10 @@ pub struct ProcessSupervisionSpec {
     pub kill_timeout: Duration,
     /// Delay between a stop request and the stop signal.
     pub drain_timeout: Duration,
+    /// Whether the container's connections shorten or extend `drain_timeout`.
+    pub drains_requests: bool,
+    /// Whether a failed liveness check is reported instead of stopping the process.
+    pub reports_health: bool,
     /// Whether a failed process is restarted in the same container.
     pub restart_in_place: bool,
     /// Minimum interval between two starts of the process in the same container.
@@ -253,6 +260,15 @@ pub struct ProcessSupervisionSpec {
 }
 
 impl ProcessSupervisionSpec {
+    /// Returns the longest delay between a stop request and the stop signal.
+    pub fn max_drain_time(&self) -> Duration {
+        if self.drains_requests {
+            self.drain_timeout.max(MAX_REQUEST_DRAIN_TIME)
+        } else {
+            self.drain_timeout
+        }
+    }
+
     /// Returns the maximum interval between `WATCHDOG=1` messages, if the liveness check is a watchdog.
     pub fn watchdog(&self) -> Option<Duration> {
         let health = self.health.as_ref()?;
@@ -263,12 +279,10 @@ impl ProcessSupervisionSpec {
     /// kill timeout.
     pub fn initial_runtime_state(&self) -> RunningContainerStatusRecord {
         RunningContainerStatusRecord {
-            kill_timeout: self.drain_timeout + self.kill_timeout,
-            ready: None,
-            stops_until: None,
-            logs: None,
-            earlier_oom_kills: None,
-            exec_uid: None,
+            kill_timeout: self.max_drain_time() + self.kill_timeout,
+            reports_health: self.reports_health,
+            drains_requests: self.drains_requests,
+            ..RunningContainerStatusRecord::default()
         }
     }
 }

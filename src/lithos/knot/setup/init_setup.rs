@@ -105,7 +105,14 @@ impl ContainerInitSetup {
                 ));
             }
         }
-        SignalReceiver::new(&[libc::SIGTERM, libc::SIGINT, libc::SIGCHLD, RESUME_SIGNAL])
+        SignalReceiver::new(&[
+            libc::SIGTERM,
+            libc::SIGINT,
+            libc::SIGCHLD,
+            RESUME_SIGNAL,
+            message::RESTART_UNHEALTHY_SIGNAL,
+            message::UNROUTED_SIGNAL,
+        ])
     }
 
     /// Closes all descriptors that the init process no longer needs, including detached mounts and host

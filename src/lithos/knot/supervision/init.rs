@@ -12,6 +12,7 @@ use sys::poll::{self, SignalReceiver};
 use sys::process::{self, ChildProcess, ChildWaitOptions, ChildWaitStatus};
 use sys::{memory, proc, tty};
 
+use super::drain::RequestDrain;
 use super::exec_session::ContainerExecSession;
 use super::health::liveness::LivenessProblem;
 use super::health::{HealthCheckEvent, ServiceHealthMonitor};
@@ -21,7 +22,7 @@ use super::record::ExitRecordWriter;
 use super::relay::ServiceOutputRelay;
 use super::supervise::{MainProcessAction, MainProcessStateMachine};
 use crate::freeze::RESUME_SIGNAL;
-use crate::knot::message::{self, ContainerExecRequest, KnotStartChannelMessage};
+use crate::knot::message::{self, ContainerExecRequest, FailingCheck, KnotStartChannelMessage};
 use crate::knot::planning::spec::{ContainerProcessSpec, ContainerUidGidSettings, ProcessSupervisionSpec};
 use crate::knot::setup::service::{self, ServiceFileDescriptors, ServiceTerminalMode};
 use crate::log::reopen::{self, ReopenedLogFdReceiver};
@@ -107,14 +108,14 @@ impl ContainerInitProcess {
     /// Reports the result of the readiness check. The result is written to the container's `.exit` file and
     /// sent on the status socket to `lithos_tree` or `lithos_cmd`.
     ///
-    /// For a ready daemon that is not restarted inside its container, the socket is then closed, so that
+    /// For a ready daemon that has no in-place restarts or health to report, the socket is then closed, so that
     /// `lithos_tree` does not hold a descriptor for every running container. The daemon's exit status is
     /// later written to the `.exit` file. For a one-off command, the socket stays open, because `lithos_cmd`
     /// waits for the exit status on it.
     fn report_readiness(&mut self, is_ready: bool) {
         self.record.set_ready(is_ready);
         self.send_message(&KnotStartChannelMessage::Ready(is_ready));
-        if is_ready && self.daemon && !self.supervision.restart_in_place {
+        if is_ready && self.daemon && !self.supervision.restart_in_place && !self.supervision.reports_health {
             self.channel = None;
         }
     }
@@ -189,6 +190,7 @@ impl ContainerInitProcess {
         self.start_health_checks(&mut health);
         let mut trim_at = Some(Instant::now() + MEMORY_TRIM_DELAY);
         let mut has_unreaped = false;
+        let mut drain: Option<RequestDrain> = None;
         let mut woken_at = Instant::now();
         loop {
             let immediately = has_unreaped.then(Instant::now);
@@ -196,6 +198,7 @@ impl ContainerInitProcess {
             let deadlines = [
                 main.deadline(),
                 health.deadline(),
+                drain.as_ref().map(RequestDrain::deadline),
                 immediately,
                 trim_at,
                 oom_deadline,
@@ -229,7 +232,17 @@ impl ContainerInitProcess {
             received.extend(has_unreaped.then_some(libc::SIGCHLD));
             for signal in received {
                 let actions = match signal {
-                    libc::SIGTERM => main.stop(Instant::now()),
+                    libc::SIGTERM => {
+                        if self.supervision.drains_requests && !main.is_draining() {
+                            drain = Some(RequestDrain::start(self.supervision.drain_timeout, woken_at));
+                        }
+                        main.stop(Instant::now())
+                    }
+                    message::UNROUTED_SIGNAL => {
+                        drain.iter_mut().for_each(|drain| drain.mark_unrouted(woken_at));
+                        Vec::new()
+                    }
+                    message::RESTART_UNHEALTHY_SIGNAL if health.is_unhealthy() => main.on_unhealthy(woken_at),
                     libc::SIGINT => main.disable_restart(),
                     RESUME_SIGNAL => {
                         health.resume_after_freeze(previously_woken_at, Instant::now());
@@ -262,11 +275,51 @@ impl ContainerInitProcess {
                     actions.extend(main.on_unhealthy(now));
                 }
             }
+            drain.take_if(|drain| self.poll_drain(drain, &mut main, &health, now));
             actions.extend(main.deadline_passed(now));
             if let Some(code) = self.perform(actions, &mut main, &mut child, &mut health)? {
                 return Ok(code);
             }
         }
+    }
+
+    /// Schedules the stop signal once the open requests have ended. Returns `true` if `drain` needs no further polls.
+    fn poll_drain(
+        &self,
+        drain: &mut RequestDrain,
+        main: &mut MainProcessStateMachine,
+        health: &ServiceHealthMonitor,
+        now: Instant,
+    ) -> bool {
+        let fixed_end = now + self.supervision.drain_timeout;
+        // A service that hangs would never finish its requests.
+        if health.is_unhealthy() {
+            main.end_drain(fixed_end);
+        }
+        match drain.poll(now) {
+            Ok(false) => return !main.is_draining(),
+            Ok(true) => main.end_drain(now),
+            Err(e) => {
+                let text = format!(
+                    "{}: cannot wait for open requests: {e}; load the kernel module tcp_diag",
+                    self.name
+                );
+                self.report.log(Level::Warn, &text);
+                main.end_drain(fixed_end);
+            }
+        }
+        true
+    }
+
+    fn report_check(&mut self, check: Option<FailingCheck>) {
+        if let Some(check) = check.as_ref().filter(|check| check.is_unhealthy) {
+            self.report.log(
+                Level::Error,
+                &format!("{} is unhealthy: {}", self.name, check.reason),
+            );
+        }
+        self.record.set_check(check.clone());
+        self.send_message(&KnotStartChannelMessage::Check(check));
     }
 
     /// Starts the health checks for a service that has just started.
@@ -295,6 +348,7 @@ impl ContainerInitProcess {
                 self.report.log(Level::Error, &text);
                 return true;
             }
+            HealthCheckEvent::Check(check) => self.report_check(check),
             HealthCheckEvent::ExtendStopTimeout(_) => {}
         }
         false

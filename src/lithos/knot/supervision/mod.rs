@@ -1,6 +1,7 @@
 //! Supervises a container's running process: its exit, its output and its health checks.
 
 pub mod command_output;
+mod drain;
 pub mod exec_session;
 pub mod health;
 pub mod init;

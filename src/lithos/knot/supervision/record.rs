@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use sys::time::MonotonicTime;
 
-use crate::knot::message::{ContainerExitStatus, RunningContainerStatusRecord};
+use crate::knot::message::{ContainerExitStatus, FailingCheck, RunningContainerStatusRecord};
 
 /// Writes the exit record, a file that stores a container's state and exit status for `lithos_tree`.
 ///
@@ -51,6 +51,11 @@ impl ExitRecordWriter {
         self.write(&self.state.to_line());
     }
 
+    pub fn set_check(&mut self, check: Option<FailingCheck>) {
+        self.state.check = check;
+        self.write(&self.state.to_line());
+    }
+
     /// Records that the stopping process has `remaining` time left to exit.
     pub fn set_stop_deadline(&mut self, remaining: Duration) {
         self.state.stops_until = Some(MonotonicTime::now() + remaining);
@@ -62,7 +67,7 @@ impl ExitRecordWriter {
     pub fn record_exit(&mut self, outcome: &ContainerExitStatus) {
         let mut text = outcome.to_line();
         if outcome.restarts {
-            (self.state.ready, self.state.stops_until) = (None, None);
+            (self.state.ready, self.state.stops_until, self.state.check) = (None, None, None);
             text += &self.state.to_line();
         }
         self.write(&text);

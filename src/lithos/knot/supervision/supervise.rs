@@ -133,7 +133,7 @@ impl MainProcessStateMachine {
                 self.send_stop_signal(now)
             }
             MainProcessLifecyclePhase::Running => {
-                self.state = MainProcessLifecyclePhase::Draining(now + self.config.drain_timeout);
+                self.state = MainProcessLifecyclePhase::Draining(now + self.config.max_drain_time());
                 Vec::new()
             }
             MainProcessLifecyclePhase::Draining(_)
@@ -145,6 +145,17 @@ impl MainProcessStateMachine {
                 Vec::new()
             }
             MainProcessLifecyclePhase::AwaitingRestart(_) => vec![MainProcessAction::Exit(0)],
+        }
+    }
+
+    pub fn is_draining(&self) -> bool {
+        matches!(self.state, MainProcessLifecyclePhase::Draining(_))
+    }
+
+    /// Moves the stop signal of a draining process forward to `at`.
+    pub fn end_drain(&mut self, at: Instant) {
+        if let MainProcessLifecyclePhase::Draining(deadline) = &mut self.state {
+            *deadline = at.min(*deadline);
         }
     }
 

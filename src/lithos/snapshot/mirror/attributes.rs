@@ -37,7 +37,7 @@ pub fn update(
     }
     for (key, value) in &wanted_xattrs {
         if current_xattrs.get(key) != Some(value) {
-            reserve.allocate(value.len().next_multiple_of(super::content::BLOCK_BYTES) as u64)?;
+            reserve.allocate(value.len().next_multiple_of(super::digests::BLOCK_BYTES) as u64)?;
             xattr::set(copy, key, value)
                 .map_err(|e| io::Error::new(e.kind(), format!("extended attribute {key:?}: {e}")))?;
         }

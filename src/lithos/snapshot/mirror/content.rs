@@ -8,15 +8,18 @@ use std::os::unix::fs::FileExt;
 
 use sys::fs::{next_data_range, punch_hole};
 
+use super::digests::{BlockHasher, FileDigests, BLOCK_BYTES};
 use crate::snapshot::reserve::FreeSpaceReserve;
 
-pub const BLOCK_BYTES: usize = 4096;
 /// Two buffers of this size fit into the CPU's level 2 cache.
 pub const CHUNK_BYTES: usize = 128 << 10;
 
 pub struct ContentUpdate<'a> {
     pub source: &'a File,
     pub copy: &'a File,
+    /// Describes the copy. Without digests, the copy is read.
+    pub old_digests: Option<FileDigests>,
+    pub hasher: &'a BlockHasher,
     /// Two buffers of `CHUNK_BYTES`.
     pub buffers: &'a mut [Vec<u8>; 2],
     pub reserve: &'a mut FreeSpaceReserve,
@@ -24,49 +27,82 @@ pub struct ContentUpdate<'a> {
     pub check_cancelled: &'a mut dyn FnMut() -> io::Result<()>,
 }
 
+/// Fills a copy of `size` bytes with zeros, which an empty list of digests describes.
+pub fn erase(copy: &File, size: u64) -> io::Result<FileDigests> {
+    // After a truncation, ext4 would flush the file when it is closed.
+    if size > 0 && punch_hole(copy.as_fd(), 0, size.next_multiple_of(BLOCK_BYTES as u64)).is_err() {
+        copy.set_len(0)?;
+        copy.set_len(size)?;
+    }
+    Ok(FileDigests::new())
+}
+
 impl ContentUpdate<'_> {
-    /// Makes the copy, whose length is `copy_size`, equal to the first `size` bytes of the source.
-    pub fn run(&mut self, size: u64, copy_size: u64) -> io::Result<()> {
+    /// Makes the copy, whose length is `copy_size`, equal to the first `size` bytes of the source. Returns the digests
+    /// of the copy, or `None` if the source was truncated meanwhile. The next pass then compares the file again,
+    /// because its ctime has changed.
+    pub fn run(&mut self, size: u64, copy_size: u64) -> io::Result<Option<FileDigests>> {
         if copy_size != size {
             self.copy.set_len(size)?;
         }
-        let mut offset = 0;
+        let (mut offset, mut digests, block) = (0, FileDigests::new(), BLOCK_BYTES as u64);
         while offset < size {
             // This lookup also waits for a slow write that has already updated the ctime, because it locks the inode.
-            let data = next_data_range(self.source, offset, size)?.unwrap_or(size..size);
-            self.clear_range(offset..data.start.min(copy_size), copy_size)?;
+            let mut data = match next_data_range(self.source, offset, size)? {
+                // A file system may have smaller blocks than the digests.
+                Some(data) => data.start / block * block..data.end.next_multiple_of(block).min(size),
+                None => size..size,
+            };
+            if !self.clear_range(offset..data.start.min(copy_size))? {
+                data.start = offset;
+            }
             offset = data.end;
-            self.update_range(data, copy_size)?;
+            match self.update_range(data, &mut digests) {
+                Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+                result => result?,
+            }
         }
-        Ok(())
+        Ok(Some(digests))
     }
 
-    fn clear_range(&mut self, hole: Range<u64>, copy_size: u64) -> io::Result<()> {
+    /// Returns `false` if the file system cannot punch the hole.
+    fn clear_range(&mut self, hole: Range<u64>) -> io::Result<bool> {
         if hole.is_empty() || next_data_range(self.copy, hole.start, hole.end)?.is_none() {
-            return Ok(());
+            return Ok(true);
         }
         match punch_hole(self.copy.as_fd(), hole.start, hole.end - hole.start) {
-            Err(e) if e.kind() == io::ErrorKind::Unsupported => self.update_range(hole, copy_size),
-            result => result,
+            Err(e) if e.kind() == io::ErrorKind::Unsupported => Ok(false),
+            result => result.map(|()| true),
         }
     }
 
-    fn update_range(&mut self, range: Range<u64>, copy_size: u64) -> io::Result<()> {
+    fn update_range(&mut self, range: Range<u64>, digests: &mut FileDigests) -> io::Result<()> {
         for offset in range.clone().step_by(CHUNK_BYTES) {
             (self.check_cancelled)()?;
             let length = (range.end - offset).min(CHUNK_BYTES as u64) as usize;
             let [wanted, current] = self.buffers.each_mut().map(|buffer| &mut buffer[..length]);
-            match self.source.read_exact_at(wanted, offset) {
-                // The file was truncated. Its ctime has changed, so the next pass compares it again.
-                Err(e) if e.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-                result => result?,
-            }
-            if offset < copy_size {
+            self.source.read_exact_at(wanted, offset)?;
+            if self.old_digests.is_none() {
                 self.copy.read_exact_at(current, offset)?;
-            } else {
-                current.fill(0);
             }
-            for blocks in differing_blocks(wanted, current) {
+            let mut runs: Vec<Range<usize>> = Vec::new();
+            for start in (0..length).step_by(BLOCK_BYTES) {
+                let (block, position) = (start..length.min(start + BLOCK_BYTES), offset + start as u64);
+                let digest = self.hasher.digest(&wanted[block.clone()]);
+                if digest != 0 {
+                    digests.push((position, digest));
+                }
+                let is_equal = match &self.old_digests {
+                    Some(old) => digest == digest_at(old, position),
+                    None => wanted[block.clone()] == current[block.clone()],
+                };
+                match runs.last_mut() {
+                    _ if is_equal => {}
+                    Some(run) if run.end == start => run.end = block.end,
+                    _ => runs.push(block),
+                }
+            }
+            for blocks in runs {
                 self.reserve
                     .allocate(blocks.len().next_multiple_of(BLOCK_BYTES) as u64)?;
                 self.copy
@@ -77,35 +113,56 @@ impl ContentUpdate<'_> {
     }
 }
 
-/// Returns the byte ranges of the runs of adjacent blocks that differ.
-fn differing_blocks(wanted: &[u8], current: &[u8]) -> Vec<Range<usize>> {
-    let mut runs: Vec<Range<usize>> = Vec::new();
-    for start in (0..wanted.len()).step_by(BLOCK_BYTES) {
-        let end = wanted.len().min(start + BLOCK_BYTES);
-        match runs.last_mut() {
-            _ if wanted[start..end] == current[start..end] => {}
-            Some(run) if run.end == start => run.end = end,
-            _ => runs.push(start..end),
-        }
+fn digest_at(digests: &[(u64, u128)], offset: u64) -> u128 {
+    // In a file without zero blocks, the offset gives the index.
+    match digests.get((offset / BLOCK_BYTES as u64) as usize) {
+        Some((position, digest)) if *position == offset => *digest,
+        _ => digests
+            .binary_search_by_key(&offset, |(position, _)| *position)
+            .map_or(0, |index| digests[index].1),
     }
-    runs
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
+    use proptest::prelude::*;
+    use sys::testing::TestTempDir;
+
     use super::*;
 
-    #[test]
-    fn joins_adjacent_blocks_and_includes_a_partial_last_block() {
-        let current = vec![0u8; 4 * BLOCK_BYTES + 10];
-        let mut wanted = current.clone();
-        assert!(differing_blocks(&wanted, &current).is_empty());
-        for offset in [BLOCK_BYTES - 1, BLOCK_BYTES, 4 * BLOCK_BYTES + 9] {
-            wanted[offset] = 1;
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(40))]
+        #[test]
+        fn a_copy_that_cannot_be_read_follows_writes_holes_and_truncations(
+            changes in prop::collection::vec((0..5u8, 0..300_000u64, 1..20_000usize), 1..12)
+        ) {
+            let dir = TestTempDir::new();
+            let (source_path, copy_path) = (dir.0.join("source"), dir.0.join("copy"));
+            let source = File::options().create_new(true).read(true).write(true).open(&source_path).unwrap();
+            let (copy, hasher) = (File::create(&copy_path).unwrap(), BlockHasher::new().unwrap());
+            let mut digests = Some(FileDigests::new());
+            for (kind, offset, length) in changes {
+                let copy_size = copy.metadata().unwrap().len();
+                match kind {
+                    0 => source.set_len(offset).unwrap(),
+                    1 => punch_hole(source.as_fd(), offset / 2, 8 * length as u64).unwrap(),
+                    2 => digests = Some(erase(&copy, copy_size).unwrap()),
+                    _ => source.write_all_at(&vec![offset as u8 % 3; length], offset).unwrap(),
+                }
+                let mut update = ContentUpdate {
+                    source: &source,
+                    copy: &copy,
+                    old_digests: digests,
+                    hasher: &hasher,
+                    buffers: &mut [vec![0; CHUNK_BYTES], vec![0; CHUNK_BYTES]],
+                    reserve: &mut FreeSpaceReserve::new(&dir.0, 0),
+                    check_cancelled: &mut || Ok(()),
+                };
+                digests = update.run(source.metadata().unwrap().len(), copy_size).unwrap();
+                prop_assert!(fs::read(&source_path).unwrap() == fs::read(&copy_path).unwrap());
+            }
         }
-        assert_eq!(
-            differing_blocks(&wanted, &current),
-            [0..2 * BLOCK_BYTES, 4 * BLOCK_BYTES..wanted.len()]
-        );
     }
 }

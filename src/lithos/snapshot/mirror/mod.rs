@@ -2,9 +2,11 @@
 //!
 //! Most changes are copied while the containers run, and a final pass copies the rest while they are frozen. A file
 //! of the mirror is modified only where it differs, so that a backup program can skip it by its inode and ctime.
+//! The final pass does not read the contents of the mirror, which may not fit into the page cache beside the volumes.
 
 mod attributes;
 mod content;
+mod digests;
 mod index;
 mod pass;
 mod timestamps;
@@ -15,6 +17,7 @@ use std::time::Instant;
 
 use sys::fs::{replace, with_path_context};
 
+use self::digests::{BlockHasher, DigestCache};
 use self::index::MirrorIndex;
 use self::pass::MirrorPass;
 use self::timestamps::{TimestampValidator, MIN_CTIME_AGE};
@@ -26,6 +29,8 @@ pub struct VolumeMirror<'a> {
     destination: &'a SnapshotDestination,
     reserve: FreeSpaceReserve,
     index: MirrorIndex,
+    hasher: BlockHasher,
+    digests: DigestCache,
     timestamps: TimestampValidator,
     /// Whether the latest pass of this run was complete, so that the index describes the mirror exactly.
     is_verified: bool,
@@ -49,6 +54,8 @@ impl<'a> VolumeMirror<'a> {
             destination,
             reserve,
             index: MirrorIndex::decode(&stored).unwrap_or_default(),
+            hasher: BlockHasher::new()?,
+            digests: DigestCache::default(),
             timestamps: TimestampValidator::default(),
             is_verified: false,
             has_changes: false,

@@ -15,7 +15,8 @@ use nix::fcntl::OFlag;
 use sys::at;
 use sys::fs::{remove_at, with_path_context, DirTraversalStack, FileKind, FileStatMetadata};
 
-use super::content::{ContentUpdate, BLOCK_BYTES, CHUNK_BYTES};
+use super::content::{self, ContentUpdate, CHUNK_BYTES};
+use super::digests::BLOCK_BYTES;
 use super::{attributes, VolumeMirror};
 use crate::snapshot::destination::DATA;
 
@@ -302,14 +303,24 @@ impl MirrorPass<'_, '_> {
         let copy = File::from(at::open(dir, name, flags, 0)?);
         let reserve = &mut self.mirror.reserve;
         if is_regular {
+            let old = at::fstat(copy.as_fd())?;
+            // A new file may have the inode of a deleted one.
+            let mut old_digests = self.mirror.digests.take(old.ino).filter(|_| old.size > 0);
+            if old_digests.is_none() && (old.size == 0 || self.freeze.is_frozen.is_some()) {
+                old_digests = Some(content::erase(&copy, old.size)?);
+            }
             let mut update = ContentUpdate {
                 source,
                 copy: &copy,
+                old_digests,
+                hasher: &self.mirror.hasher,
                 buffers: &mut self.buffers,
                 reserve,
                 check_cancelled: &mut || self.freeze.check(),
             };
-            update.run(stat.size, reusable.map_or(0, |copy| copy.size))?;
+            if let Some(digests) = update.run(stat.size, old.size)? {
+                self.mirror.digests.insert(old.ino, digests, stat, is_reliable);
+            }
         }
         let copy = attributes::update((source.as_fd(), stat), copy.as_fd(), (dir, name), reserve)?;
         if is_reliable {

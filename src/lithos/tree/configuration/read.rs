@@ -384,6 +384,7 @@ impl ConfigFilesReader<'_> {
                 .map(build_instance)
                 .collect::<Result<_, String>>()?,
             keeps_surge: entry.keep_surge && surge > 0,
+            restarts_unhealthy: entry.restart_unhealthy,
             max_unavailable: rolling.then_some(entry.max_unavailable as usize),
             instances,
             ..without_instances(sandbox_name, entry)

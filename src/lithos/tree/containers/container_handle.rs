@@ -42,6 +42,8 @@ pub struct ContainerHandle {
     pub(super) readiness_pending: bool,
     /// Whether polling has already reported a readiness timeout.
     pub(super) has_polled_timeout: bool,
+    /// Whether the supervisor polls the status file of this adopted container for changes of its health.
+    pub(super) polls_health: bool,
 }
 
 impl ContainerHandle {
@@ -98,6 +100,15 @@ impl ContainerHandle {
         }
     }
 
+    /// Returns whether a supervisor that has since exited started the container.
+    pub(super) fn is_adopted(&self) -> bool {
+        self.pidfd.is_some() && self.channel.is_none()
+    }
+
+    pub(super) fn needs_polling(&self) -> bool {
+        self.readiness_pending || self.polls_health
+    }
+
     /// Returns a descriptor that becomes readable when `lithos_knot` sends a message.
     pub fn message_fd(&self) -> Option<BorrowedFd<'_>> {
         self.channel.as_ref().map(AsFd::as_fd)
@@ -151,6 +162,7 @@ impl ContainerHandle {
                 return Some(ContainerLifecycleEvent::Started(pid));
             }
             KnotStartChannelMessage::Started(_) => {}
+            KnotStartChannelMessage::Check(check) => return Some(ContainerLifecycleEvent::Check(check)),
             KnotStartChannelMessage::Origin(origin) => self.origin = Some(origin),
             KnotStartChannelMessage::Failed(reason) => self.failure = Some(reason),
             KnotStartChannelMessage::Ready(is_ready) => {

@@ -5,6 +5,7 @@
 
 pub mod cleanup;
 pub mod container_handle;
+mod draining;
 pub mod launcher;
 pub mod records;
 pub mod sockets;
@@ -12,6 +13,7 @@ pub mod sockets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::path::Path;
 use std::time::Duration;
 
 use common::daemon::journal::DaemonLogger;
@@ -21,6 +23,7 @@ use sys::time::MonotonicTime;
 
 use self::cleanup::ContainerCleaner;
 use self::container_handle::{container_exit, ContainerHandle};
+use self::draining::DrainingContainers;
 use self::launcher::LithosKnotLauncher;
 use self::records::ContainerRecordStore;
 use self::sockets::{ListenSocketKey, ListenSocketPool};
@@ -56,8 +59,9 @@ pub struct ContainerManager {
     sockets: ListenSocketPool,
     records: ContainerRecordStore,
     cleaner: ContainerCleaner,
+    draining: DrainingContainers,
     /// The time of the next readiness poll of adopted containers. `None` if no
-    /// adopted container has yet to report readiness.
+    /// adopted container has readiness or health to report.
     next_readiness_poll: Option<MonotonicTime>,
     /// The container name and reason of each failed start that has not yet been written to the output logs.
     start_failures: Vec<(String, String)>,
@@ -76,6 +80,7 @@ impl ContainerManager {
             sockets: ListenSocketPool::default(),
             records,
             cleaner,
+            draining: DrainingContainers::default(),
             next_readiness_poll: None,
             start_failures: Vec::new(),
         }
@@ -94,9 +99,12 @@ impl ContainerManager {
         })
     }
 
-    /// Returns the time at which to call `poll_adopted_readiness`.
+    /// Returns the time at which to call `poll_adopted_readiness` and `notify_unrouted`.
     pub fn deadline(&self) -> Option<MonotonicTime> {
         self.next_readiness_poll
+            .into_iter()
+            .chain(self.draining.deadline())
+            .min()
     }
 
     /// Returns whether no container is still being set up.
@@ -330,8 +338,7 @@ impl ContainerManager {
         events
     }
 
-    /// Polls the readiness of containers that this supervisor took over from a previous supervisor before
-    /// they had reported readiness.
+    /// Polls the readiness and health of containers that this supervisor took over from a previous supervisor.
     ///
     /// Such containers have no socket to this supervisor, so their status files are read instead. Polling
     /// continues after a readiness timeout, because a container can still become ready.
@@ -344,8 +351,12 @@ impl ContainerManager {
             return Vec::new();
         }
         let mut events = Vec::new();
-        for (name, live) in self.handles.iter_mut().filter(|(_, live)| live.readiness_pending) {
-            let readiness = self.records.knot_status(name).and_then(|living| living.ready);
+        for (name, live) in self.handles.iter_mut().filter(|(_, live)| live.needs_polling()) {
+            let Some(status) = self.records.knot_status(name) else {
+                continue;
+            };
+            events.push((name.clone(), ContainerLifecycleEvent::Check(status.check)));
+            let readiness = status.ready.filter(|_| live.readiness_pending);
             if let Some(is_ready) = readiness.filter(|is_ready| *is_ready || !live.has_polled_timeout) {
                 (live.readiness_pending, live.has_polled_timeout) = (!is_ready, !is_ready);
                 events.push((
@@ -362,7 +373,7 @@ impl ContainerManager {
         self.next_readiness_poll = self
             .handles
             .values()
-            .any(|live| live.readiness_pending)
+            .any(ContainerHandle::needs_polling)
             .then_some(at);
     }
 
@@ -372,7 +383,7 @@ impl ContainerManager {
     }
 
     /// Sends SIGTERM to a container and returns its kill timeout.
-    pub fn stop(&self, name: &str, journal: &DaemonLogger) -> Option<Duration> {
+    pub fn stop(&mut self, name: &str, journal: &DaemonLogger) -> Option<Duration> {
         let live = self.handles.get(name)?;
         journal.info(&format!("Stopping container {name:?}"));
         // Also send SIGCONT and thaw the cgroup. A stopped or frozen init process can neither handle SIGTERM
@@ -382,7 +393,30 @@ impl ContainerManager {
             .and_then(|()| live.signal(libc::SIGCONT));
         self.after_signal(name, sent, journal);
         let living = self.records.knot_status(name);
+        if living.as_ref().is_some_and(|living| living.drains_requests) {
+            self.draining.add(name, MonotonicTime::now());
+        }
         Some(living.map_or(FALLBACK_KILL_TIMEOUT, |living| living.kill_timeout))
+    }
+
+    /// Notifies the draining containers that the load balancer has removed.
+    pub fn notify_unrouted(&mut self, metrics_prefix: &Path, now: MonotonicTime) {
+        for name in self.draining.take_unrouted(metrics_prefix, now) {
+            // Without the signal, the container waits for its whole drain timeout.
+            let _ = self
+                .handles
+                .get(&name)
+                .map(|live| live.signal(message::UNROUTED_SIGNAL));
+        }
+    }
+
+    pub fn restart_unhealthy(&self, name: &str, journal: &DaemonLogger) {
+        journal.warn(&format!("Restarting the unhealthy container {name:?}"));
+        // The request is repeated while the container stays unhealthy. A frozen container must not be thawed for it.
+        let _ = self
+            .handles
+            .get(name)
+            .map(|live| live.signal(message::RESTART_UNHEALTHY_SIGNAL));
     }
 
     /// Sends SIGKILL to the init process of a container that has not exited in time, which kills the whole
@@ -499,10 +533,9 @@ impl ContainerManager {
         journal: &DaemonLogger,
     ) -> Vec<(String, i32)> {
         self.sockets.inherit(sockets);
-        let handles = handles.into_iter();
-        self.handles = handles
-            .map(|(name, life)| (name, ContainerHandle::inherited(life)))
-            .collect();
+        for (name, snapshot) in handles {
+            self.insert_running(name, ContainerHandle::inherited(snapshot));
+        }
         self.schedule_readiness_poll(MonotonicTime::now());
         let inits = self.handles.iter();
         let inits = inits.filter_map(|(name, live)| Some((name.clone(), live.init_pid?)));
@@ -519,9 +552,17 @@ impl ContainerManager {
         unrecorded
     }
 
+    fn insert_running(&mut self, name: String, mut live: ContainerHandle) {
+        live.polls_health = live.is_adopted()
+            && self
+                .knot_status(&name)
+                .is_some_and(|status| status.reports_health);
+        self.handles.insert(name, live);
+    }
+
     /// Starts supervising a container that was already running.
     pub fn adopt(&mut self, name: &str, live: ContainerHandle) {
-        self.handles.insert(name.to_string(), live);
+        self.insert_running(name.to_string(), live);
         self.schedule_readiness_poll(MonotonicTime::now());
     }
 
@@ -558,7 +599,7 @@ impl ContainerManager {
     }
 
     /// Returns the parent directory of the containers' state directories.
-    pub fn state_dir(&self) -> &std::path::Path {
+    pub fn state_dir(&self) -> &Path {
         &self.cleaner.state
     }
 }

@@ -89,6 +89,7 @@ impl ContainerSupervisionStateMachine {
             history: ContainerExitHistory::default(),
             is_job,
             is_restart_requested: false,
+            failure: None,
         };
         let slot_start = slot.started.unwrap_or(now);
         group.slots.insert(index, slot);

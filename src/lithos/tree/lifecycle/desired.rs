@@ -146,6 +146,8 @@ pub struct DesiredDaemonConfig {
     /// Whether a surge instance can take the place of a regular one (`keep-surge`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_surge: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restarts_unhealthy: bool,
     /// The number of instances that may be unavailable during a rolling update. `None` replaces all instances
     /// at once.
     #[serde(default)]

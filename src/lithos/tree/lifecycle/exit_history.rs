@@ -27,6 +27,8 @@ const MIN_UNDECLARED_RUN_TIME: Duration = Duration::from_secs(1);
 #[serde(default)]
 pub struct ContainerExitHistory {
     restarts: u32,
+    /// The number of recent restarts after a failed health check.
+    pub unhealthy_restarts: u32,
     cause: Option<InstanceExitCause>,
     /// The time of the last exit.
     #[serde(rename = "ended")]
@@ -58,6 +60,9 @@ impl ContainerExitHistory {
         *self = ContainerExitHistory {
             restarts: (self.restarts + 1).min(MAX_REPORTED_RESTARTS),
             cause: Some(cause),
+            unhealthy_restarts: self
+                .unhealthy_restarts
+                .saturating_add((cause == InstanceExitCause::Unhealthy).into()),
             last_exit_at: now,
             worker_ready_since: None,
             ..*self
@@ -108,7 +113,10 @@ impl SupervisedContainerInstance {
     /// Returns whether the instance is a process that exits and is restarted by design, its last run
     /// succeeded, and its current run has not failed.
     pub fn is_healthy_worker(&self) -> bool {
-        self.history.worker_ready_since.is_some() && !self.history.readiness_timed_out && !self.is_stopping()
+        self.history.worker_ready_since.is_some()
+            && !self.history.readiness_timed_out
+            && !self.is_stopping()
+            && !self.is_unhealthy()
     }
 
     /// Returns the instance's status and the time of its last start or exit.
@@ -120,9 +128,11 @@ impl SupervisedContainerInstance {
             exit_interval_secs: pace,
             readiness_timed_out: late,
             worker_ready_since,
+            unhealthy_restarts: _,
         } = self.history;
         let phase = match self.state {
             _ if self.is_stopping() => ServiceInstancePhase::Stopping,
+            _ if self.is_unhealthy() => ServiceInstancePhase::Unhealthy,
             _ if self.is_healthy_worker() => ServiceInstancePhase::Ready,
             ContainerLifecyclePhase::Waiting { .. } if restarts > 0 => ServiceInstancePhase::Restarting,
             ContainerLifecyclePhase::Waiting { .. } => ServiceInstancePhase::Waiting,

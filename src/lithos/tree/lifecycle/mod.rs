@@ -19,6 +19,7 @@ pub mod counters;
 mod dependencies;
 mod desired;
 mod exit_history;
+mod failing_checks;
 mod group;
 mod jobs;
 #[cfg(test)]
@@ -49,6 +50,8 @@ use slot::{ContainerLifecyclePhase, SupervisedContainerInstance};
 use sys::fs::InodeAndBirthTime;
 use sys::time::MonotonicTime;
 
+use crate::knot::message::FailingCheck;
+
 /// The minimum interval between start attempts that fail during setup, regardless of `restart-timeout`.
 /// Without it, such attempts could repeat in a tight loop.
 const MIN_START_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -66,6 +69,8 @@ pub enum ContainerLifecycleEvent {
     },
     /// The result of the container's readiness check.
     Ready(bool),
+    /// The check that the container is failing now.
+    Check(Option<FailingCheck>),
     /// The container has exited.
     Exited(ContainerExitDetails),
     /// The main process exited and was restarted inside the same container.
@@ -134,6 +139,8 @@ pub enum ContainerSupervisorAction {
     Stop(String),
     /// Kill the init process of a container that did not stop in time.
     Kill(String),
+    /// Make the container exit as failed if it is still unhealthy.
+    RestartUnhealthy(String),
     /// Remove the record and state directory of an exited container.
     Clean {
         /// The instance name, `SANDBOX/PROCESS.N`.
@@ -275,6 +282,7 @@ impl ContainerSupervisionStateMachine {
     /// starts and stops that were waiting for another container. The caller must call this after every event.
     pub fn tick(&mut self, now: MonotonicTime) -> Vec<ContainerSupervisorAction> {
         let mut actions = self.kill_overdue(now);
+        actions.extend(self.restart_unhealthy(now));
         let mut due = Vec::new();
         for (key, group) in &mut self.groups {
             let mut is_due = false;
@@ -338,7 +346,10 @@ impl ContainerSupervisionStateMachine {
     /// Returns the time at which to call `tick`, or `None` if no timer is pending.
     pub fn deadline(&self) -> Option<MonotonicTime> {
         let timers = |(_, _, slot): (_, _, &SupervisedContainerInstance)| {
-            slot.kill_at.into_iter().chain(slot.probation_end)
+            slot.kill_at
+                .into_iter()
+                .chain(slot.probation_end)
+                .chain(slot.failure.as_ref().and_then(|failure| failure.restart_at))
         };
         self.delayed_start_times()
             .chain(self.slots().flat_map(timers))
@@ -488,6 +499,10 @@ impl ContainerSupervisionStateMachine {
             ContainerLifecycleEvent::Ready(is_ready) => {
                 slot.set_ready(is_ready, probation_end);
                 slot.history.readiness_timed_out = !is_ready;
+                false
+            }
+            ContainerLifecycleEvent::Check(check) if running => {
+                slot.set_check(check, now);
                 false
             }
             ContainerLifecycleEvent::Restarted(end) if running => {

@@ -275,6 +275,7 @@ impl ContainerSupervisorSimulation {
                         tree.record_stop_request(&name, KILL_TIMEOUT, self.now);
                     }
                 }
+                ContainerSupervisorAction::RestartUnhealthy(name) => panic!("{name} has not failed a check"),
                 ContainerSupervisorAction::Kill(name) => {
                     let knot = self.containers.values_mut().find(|knot| knot.name == name);
                     let knot = knot.expect("kills only what lives");

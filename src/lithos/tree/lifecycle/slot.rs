@@ -10,6 +10,7 @@ use super::backoff;
 use super::claims::{ClaimedDirsAndAddress, StartBlockingContainer};
 use super::desired::DesiredContainerInstance;
 use super::exit_history::ContainerExitHistory;
+use super::failing_checks::CheckFailure;
 
 /// The supervisor's state for one numbered instance of a processes file entry, whether or not its container
 /// is running.
@@ -54,6 +55,8 @@ pub struct SupervisedContainerInstance {
     /// Whether `lithos restart` has selected the container, which makes it outdated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restart_requested: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<Box<CheckFailure>>,
 }
 
 /// The lifecycle state of one container instance.
@@ -100,6 +103,7 @@ impl SupervisedContainerInstance {
             history: ContainerExitHistory::default(),
             is_job: false,
             is_restart_requested: false,
+            failure: None,
         }
     }
 
@@ -145,16 +149,17 @@ impl SupervisedContainerInstance {
         self.probation_end.is_none() && self.is_serving() || self.is_healthy_worker()
     }
 
-    /// Returns whether the container is ready and has not been asked to stop.
+    /// Returns whether the container is ready and healthy, and has not been asked to stop.
     pub fn is_serving(&self) -> bool {
-        matches!(
-            self.state,
-            ContainerLifecyclePhase::Running {
-                ready: true,
-                stop: false,
-                ..
-            }
-        )
+        !self.is_unhealthy()
+            && matches!(
+                self.state,
+                ContainerLifecyclePhase::Running {
+                    ready: true,
+                    stop: false,
+                    ..
+                }
+            )
     }
 
     /// Returns whether the instance keeps running although its readiness check has timed out.
@@ -202,6 +207,7 @@ impl SupervisedContainerInstance {
     /// Records that the main process exited and is restarting inside the same container.
     pub fn record_in_place_restart(&mut self) {
         self.set_ready(false, None);
+        self.failure = None;
         self.rapid_exits = self.rapid_exits.max(1);
     }
 
@@ -236,7 +242,7 @@ impl SupervisedContainerInstance {
             }
         };
         self.state = ContainerLifecyclePhase::Waiting { until };
-        (self.kill_at, self.probation_end) = (None, None);
+        (self.kill_at, self.probation_end, self.failure) = (None, None, None);
         self.is_restart_requested = false;
         to_restart.is_some()
     }

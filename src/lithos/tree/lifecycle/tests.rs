@@ -71,6 +71,7 @@ pub(super) fn action_strings(actions: &[ContainerSupervisorAction]) -> Vec<Strin
         ContainerSupervisorAction::Start(instance) => format!("start {} {}", instance.name, instance.json),
         ContainerSupervisorAction::Stop(name) => format!("stop {name}"),
         ContainerSupervisorAction::Kill(name) => format!("kill {name}"),
+        ContainerSupervisorAction::RestartUnhealthy(name) => format!("restart {name}"),
         ContainerSupervisorAction::Clean { name, permanently } => {
             format!("clean {name}{}", if *permanently { " for good" } else { "" })
         }

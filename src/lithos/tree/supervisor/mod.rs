@@ -144,6 +144,7 @@ impl NodeContainerSupervisor {
         for (name, event) in self.containers.poll_adopted_readiness(now, &self.journal) {
             self.dispatch_events(&name, vec![event]);
         }
+        self.containers.notify_unrouted(self.publisher.prefix(), now);
         let actions = self.lifecycle.tick(MonotonicTime::now());
         self.execute_actions(actions);
         self.log_start_failures();
@@ -411,6 +412,9 @@ impl NodeContainerSupervisor {
                         self.lifecycle.record_stop_request(&name, left, now);
                     }
                 }
+                ContainerSupervisorAction::RestartUnhealthy(name) => {
+                    self.containers.restart_unhealthy(&name, &self.journal)
+                }
                 ContainerSupervisorAction::Clean { name, permanently } => {
                     self.containers.clean(&name, permanently, &self.journal)
                 }
@@ -565,6 +569,9 @@ impl NodeContainerSupervisor {
 
     fn publish_metrics(&mut self) {
         self.publish_jobs();
+        if let Err(e) = self.publisher.publish_checks(self.lifecycle.failing_checks()) {
+            self.journal.error(&e);
+        }
         self.lifecycle.counters.queue = self.lifecycle.delayed_start_count() as u64;
         let published = self.publisher.publish(
             &self.lifecycle.counters,

@@ -421,11 +421,8 @@ mod tests {
         let exit = t.0.join("knots/app/web.0.exit");
         let living = |ready| RunningContainerStatusRecord {
             kill_timeout: Duration::from_secs(5),
-            stops_until: None,
-            logs: None,
-            earlier_oom_kills: None,
-            exec_uid: None,
             ready,
+            ..RunningContainerStatusRecord::default()
         };
         for (text, ready) in [
             (living(None).to_line(), None),

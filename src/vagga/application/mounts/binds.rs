@@ -7,14 +7,17 @@ use std::path::{Path, PathBuf};
 
 use sys::fs::FileKind;
 
-use super::questions::{answer, MountQuestions};
+use super::questions::{choice, MountQuestions};
 use super::service::MountedService;
 use crate::application::deploy_file::MountPurpose;
+use crate::application::missing_values::containers_of_build;
+use crate::application::notes::warn_once;
 use crate::application::problems::DeploymentProblems;
 use crate::application::production::DeploymentContext;
 use crate::application::project_files::is_placeholder;
+use crate::application::question::{AnswerChoice, AnswerStep, QuestionStage};
 use crate::application::rules::DeploymentRules;
-use crate::config::{VaggaProject, VaggaVolumeConfig};
+use crate::config::{SetupStep, VaggaProject, VaggaVolumeConfig};
 use crate::import::compose::override_file_name;
 use crate::run::planning::volumes::PROJECT_MOUNT_POINT;
 use crate::to_lithos::release_mounts::{FileOwner, ProjectCopy, ReleaseMount, ReleaseVolume, VolumeSeed};
@@ -159,8 +162,10 @@ impl<'a> BindPlanner<'a> {
             let facts = inspect(project, context, source, &uses);
             let may_ask = context.rules != DeploymentRules::V0_11
                 && uses.iter().any(|(service, _)| !service.process.is_on_demand());
-            let purpose = answer(context, &source.to_string())
-                .map_or_else(|| planner.default_purpose(source, &facts, &uses, may_ask), Ok);
+            let (key, volume) = (source.to_string(), own_volume_name(source, &uses));
+            let purpose = questions.decide(context, (&key, &volume), || {
+                planner.default_purpose(source, &facts, &uses, &subject, may_ask)
+            });
             let decision = match purpose {
                 Ok(MountPurpose::omit) => continue,
                 Ok(MountPurpose::data) => planner.data(source, &uses, &subject, problems),
@@ -169,14 +174,27 @@ impl<'a> BindPlanner<'a> {
                     Some((reason, hint)) => {
                         if may_ask {
                             problems.add(format!("{subject}, {reason}."), hint);
+                            problems.ask(
+                                QuestionStage::Details,
+                                format!("{subject}, {reason}."),
+                                missing_files_choices(source, &facts),
+                            );
                         } else if !service.process.is_on_demand() {
-                            log::warn!("{subject}, {reason}, so it is missing in production");
+                            warn_once!("{subject}, {reason}, so it is missing in production");
                         }
                         continue;
                     }
                 },
                 Err(reason) => {
-                    questions.ask(&source.to_string(), format!("{subject}, writable, {reason}"));
+                    let access = if bind.is_writable { "writable" } else { "read-only" };
+                    questions.ask(&key, format!("{subject}, {access}, {reason}"));
+                    if !provides_secret_file(context, services, source)
+                        && uses
+                            .iter()
+                            .all(|bind_use| covers_copied_project(project, context, &facts, bind_use))
+                    {
+                        questions.recommend_omit(&key);
+                    }
                     BindDecision::Code
                 }
             };
@@ -191,8 +209,15 @@ impl<'a> BindPlanner<'a> {
         source: &BindSource,
         facts: &SourceFacts,
         uses: &[BindUse],
+        subject: &str,
         may_ask: bool,
     ) -> Result<MountPurpose, &'static str> {
+        let warn = |consequence: &str| {
+            if uses.iter().any(|(service, _)| !service.process.is_on_demand()) {
+                let file = &self.context.file.name;
+                warn_once!("{subject}, {consequence}; to choose, set \"{source}\" to `data`, `code` or `omit` under `mounts` in {file}");
+            }
+        };
         let ask = |reason, default| if may_ask { Err(reason) } else { Ok(default) };
         let is_writable = uses.iter().any(|(_, bind)| bind.is_writable);
         let is_image_volume = |(service, bind): &BindUse| {
@@ -220,11 +245,19 @@ impl<'a> BindPlanner<'a> {
             BindSource::Host(path) if path.starts_with(".") || path.starts_with("..") => {
                 ask("from outside the project", MountPurpose::code)
             }
+            // A volume would move all instances to the data node.
+            BindSource::Host(_)
+                if self.context.rules == DeploymentRules::V0_11 && !uses.iter().any(is_image_volume) =>
+            {
+                warn("which the rules of 0.11 leave out");
+                Ok(MountPurpose::omit)
+            }
             _ if facts.is_file && (is_database || facts.has_deployed_files && !facts.has_local_content) => {
                 ask("and the file is empty or a database", MountPurpose::code)
             }
             _ if facts.is_file => Ok(MountPurpose::code),
-            _ if facts.has_deployed_files => ask("and git tracks files there", MountPurpose::code),
+            _ if facts.has_deployed_files => ask("and git tracks files there", MountPurpose::code)
+                .inspect(|_| warn("so whatever it writes there is lost at a restart")),
             _ if facts.path.file_name().is_none() => Ok(MountPurpose::code),
             _ if facts.has_local_content && !uses.iter().any(is_image_volume) => ask(
                 "and its local files are not uploaded, because git does not track them",
@@ -384,6 +417,73 @@ impl<'a> BindPlanner<'a> {
             }),
         })
     }
+}
+
+/// Returns whether `source` contains an entry of `secret-files` that has no mount of its own.
+fn provides_secret_file(
+    context: &DeploymentContext,
+    services: &[MountedService],
+    source: &BindSource,
+) -> bool {
+    let binds = services.iter().flat_map(|service| &service.binds);
+    context.file.config.secret_files.keys().any(|path| {
+        let secret = BindSource::Project(path.trim_start_matches("./").into());
+        secret.relative_to(source).is_some() && binds.clone().all(|bind| bind.source != secret)
+    })
+}
+
+/// Returns whether a mount of the project or of a build context covers the image's copy of that directory.
+///
+/// Other directories do not count, because an image often has a copy of a directory that receives uploads.
+fn covers_copied_project(
+    project: &VaggaProject,
+    context: &DeploymentContext,
+    facts: &SourceFacts,
+    (service, bind): &BindUse,
+) -> bool {
+    let is_build_context = |step: &SetupStep| {
+        matches!(step, SetupStep::Instruction(instruction)
+            if Path::new(".").join(&instruction.context.dir) == Path::new(".").join(&facts.path))
+    };
+    let containers = containers_of_build(project, &service.process.info.container);
+    let mut steps = containers.iter().flat_map(|container| &container.setup);
+    if facts.path.file_name().is_some() && !steps.any(is_build_context) {
+        return false;
+    }
+    // The image shows the result of variables and build stages. `.dockerignore` may have excluded some files.
+    let tracked = context.files.selection.files.iter();
+    let (copied, missing): (Vec<_>, Vec<_>) = tracked
+        .filter_map(|path| path.strip_prefix(&facts.path).ok())
+        .partition(|path| service.image_entry(&bind.point.join(path)).is_some());
+    copied.len() > missing.len()
+}
+
+fn missing_files_choices(source: &BindSource, facts: &SourceFacts) -> AnswerStep {
+    let (key, mut choices) = (source.to_string(), Vec::new());
+    if let BindSource::Project(path) = source {
+        if facts.is_file {
+            choices.push(AnswerChoice::new(
+                "secret",
+                "store the file encrypted in the deploy file",
+                [AnswerStep::EnterSecretFile(path.display().to_string())],
+            ));
+        }
+        if facts.has_local_content {
+            choices.push(AnswerChoice::new(
+                "include",
+                "upload the local copy unencrypted with each release",
+                [AnswerStep::Include(vec![path.clone()])],
+            ));
+        }
+    }
+    if !(facts.is_file && facts.has_local_content) {
+        choices.push(choice(&key, MountPurpose::data, "mount a new, empty volume"));
+    }
+    choices.extend([
+        choice(&key, MountPurpose::omit, "mount nothing"),
+        AnswerChoice::stop(),
+    ]);
+    AnswerStep::Choose(choices)
 }
 
 fn inspect(

@@ -43,9 +43,10 @@ pub fn assign(
             .iter()
             .map(|service| service.plan(&binds, &mut questions)),
     );
+    let kinds = std::mem::take(&mut questions.kinds);
     questions.report(context, &services, problems);
     for (process, mounts) in processes.iter_mut().zip(planned) {
-        process.settings.mounts = mounts;
+        (process.settings.mounts, process.mount_kinds) = (mounts, kinds.clone());
         apply_snapshots(process);
         add_secret_files(process, context);
         record_volumes(process, context);
@@ -224,7 +225,10 @@ fn merge_project_dirs(processes: &mut [PlannedReleaseProcess]) {
 
 /// Prints the volumes that the running release lacks.
 pub fn report(context: &DeploymentContext, processes: &[PlannedReleaseProcess]) {
-    for process in processes.iter().filter(|process| !process.is_on_demand()) {
+    for process in processes
+        .iter()
+        .filter(|process| !process.is_on_demand() && !process.is_copy())
+    {
         let previous = context.deployed.processes.get(&process.name);
         for (point, volume) in &process.release.volumes {
             if previous.and_then(|previous| previous.volumes.get(point)) != Some(volume) {

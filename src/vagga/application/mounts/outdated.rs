@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::binds::{join, project_source};
+use crate::application::notes::warn_once;
 use crate::application::plan::PlannedReleaseProcess;
 use crate::application::problems::DeploymentProblems;
 use crate::application::production::DeploymentContext;
 use crate::application::project_files::{modified_since, summarize};
+use crate::application::question::{AnswerStep, QuestionStage};
 use crate::application::rules::DeploymentRules;
 use crate::config::VaggaProject;
 use crate::import::compose::override_file_name;
@@ -59,8 +61,17 @@ pub fn check_volumes(
             );
             // A release with uncommitted changes may already have the edited files.
             if context.rules == DeploymentRules::V0_11 || deployed.is_dirty {
-                log::warn!("{problem} {hint}");
+                warn_once!("{problem} {hint}");
             } else {
+                problems.ask(
+                    QuestionStage::Details,
+                    &problem,
+                    AnswerStep::confirm(
+                        "ignore",
+                        "keep the copies in volumes, also after later edits",
+                        AnswerStep::Ignore(IGNORE_ENTRY.into()),
+                    ),
+                );
                 problems.add(problem, hint);
             }
         }
@@ -103,7 +114,7 @@ pub fn report_secret_files(project: &VaggaProject, context: &DeploymentContext) 
         .keys()
         .filter(|path| modified_at(path) > modified_at(&file.name))
     {
-        log::warn!(
+        warn_once!(
             "{path} is newer than its encrypted copy in {}, which production uses; to replace the copy, run \
              `vagga --on {} _secret --file {path} < FILE`",
             file.name,

@@ -3,10 +3,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use common::application::process::MountKinds;
+
 use super::service::MountedService;
 use crate::application::deploy_file::MountPurpose;
 use crate::application::problems::DeploymentProblems;
 use crate::application::production::DeploymentContext;
+use crate::application::question::{AnswerChoice, AnswerStep, QuestionStage};
+
+const PURPOSES: [(MountPurpose, &str); 3] = [
+    (
+        MountPurpose::data,
+        "a volume keeps what the service writes; later releases do not update its files",
+    ),
+    (
+        MountPurpose::code,
+        "each release replaces the files; what the service writes is lost at a restart",
+    ),
+    (
+        MountPurpose::omit,
+        "nothing is mounted, so the service sees the files of its image",
+    ),
+];
+
+/// Returns the answer that sets the entry `key` of `mounts`.
+pub fn choice(key: &str, purpose: MountPurpose, description: &str) -> AnswerChoice {
+    AnswerChoice::new(
+        &format!("{purpose:?}"),
+        description,
+        [AnswerStep::SetMount(key.into(), purpose)],
+    )
+}
 
 /// Returns whether two keys of `mounts` name the same path, as `./data` and `data/` do.
 fn is_same_key(first: &str, second: &str) -> bool {
@@ -14,20 +41,54 @@ fn is_same_key(first: &str, second: &str) -> bool {
 }
 
 /// Returns the entry `key` of `mounts` in the deploy file.
-pub fn answer(context: &DeploymentContext, key: &str) -> Option<MountPurpose> {
+fn answer(context: &DeploymentContext, key: &str) -> Option<MountPurpose> {
     let mut entries = context.file.config.mounts.iter();
     entries
         .find(|(other, _)| is_same_key(key, other))
         .map(|(_, purpose)| *purpose)
 }
 
-/// The undecided mounts. Each has its key for `mounts`, and a description with its source location.
+/// The undecided mounts, by their key for `mounts`.
 #[derive(Default)]
-pub struct MountQuestions(BTreeMap<String, String>);
+pub struct MountQuestions {
+    /// The description of each mount, with its source location.
+    descriptions: BTreeMap<String, String>,
+    /// The mounts that cover the image's own copy of their files.
+    redundant: BTreeSet<String>,
+    /// The decisions for the next deployment to compare with. A release lists its volumes itself.
+    pub kinds: MountKinds,
+}
 
 impl MountQuestions {
+    /// Returns the purpose of the mount `key`, or the reason why the user must decide. Only the deploy file can change
+    /// the purpose that the running release has. `volume` is the name that the mount has as a volume.
+    pub fn decide(
+        &mut self,
+        context: &DeploymentContext,
+        (key, volume): (&str, &str),
+        default: impl FnOnce() -> Result<MountPurpose, &'static str>,
+    ) -> Result<MountPurpose, String> {
+        let purpose = match answer(context, key) {
+            Some(purpose) => purpose,
+            None => match (default()?, context.deployed.mount_kinds.get(volume)) {
+                (purpose, Some(running)) if *running != format!("{purpose:?}") => {
+                    return Err(format!("which would change from `{running}` to `{purpose:?}`"))
+                }
+                (purpose, _) => purpose,
+            },
+        };
+        if !matches!(purpose, MountPurpose::data) {
+            self.kinds.insert(volume.into(), format!("{purpose:?}"));
+        }
+        Ok(purpose)
+    }
+
     pub fn ask(&mut self, key: &str, description: String) {
-        self.0.entry(key.into()).or_insert(description);
+        self.descriptions.entry(key.into()).or_insert(description);
+    }
+
+    pub fn recommend_omit(&mut self, key: &str) {
+        self.redundant.insert(key.into());
     }
 
     /// Reports the undecided mounts as one problem, and each entry of `mounts` that matches nothing.
@@ -53,23 +114,43 @@ impl MountQuestions {
                 );
             }
         }
-        if self.0.is_empty() {
+        if self.descriptions.is_empty() {
             return;
         }
-        let descriptions: String = self.0.values().map(|text| format!("\n  {text}")).collect();
+        let advice = |key: &String| match self.redundant.contains(key) {
+            true => format!(
+                "\nFor {key:?}, `omit` is recommended: the image already has the code, and a mount hides the \
+                 files that the build has added."
+            ),
+            false => String::new(),
+        };
+        for (key, text) in &self.descriptions {
+            let choices = PURPOSES.map(|(purpose, description)| choice(key, purpose, description));
+            problems.ask(
+                QuestionStage::Details,
+                format!("{text}. Does it hold data or code?{}", advice(key)),
+                AnswerStep::Choose(choices.into()),
+            );
+        }
+        let purposes = PURPOSES
+            .map(|(purpose, description)| format!("\n  {purpose:?}   {description}"))
+            .concat();
+        let descriptions: String = self
+            .descriptions
+            .values()
+            .map(|text| format!("\n  {text}"))
+            .collect();
         let lines: String = self
-            .0
+            .descriptions
             .keys()
             .map(|key| format!("\n    {key:?}: CHOICE"))
             .collect();
         problems.add(
             format!("These mounts could hold either code or data:{descriptions}"),
             format!(
-                "Add this to {}:\n  mounts:{lines}\nReplace each CHOICE with one of:\n  \
-                 data   a volume keeps what the service writes; later releases do not update its files\n  \
-                 code   each release replaces the files; what the service writes is lost at a restart\n  \
-                 omit   nothing is mounted, so the service sees the files of its image",
-                file.name
+                "Add this to {}:\n  mounts:{lines}\nReplace each CHOICE with one of:{purposes}{}",
+                file.name,
+                String::from_iter(self.descriptions.keys().map(advice))
             ),
         );
     }

@@ -8,7 +8,7 @@ use sys::fs::FileKind;
 use sys::path::ConfinedRootDir;
 
 use super::binds::{project_source, BindMount, BindPlanner, BindSource};
-use super::questions::{answer, MountQuestions};
+use super::questions::MountQuestions;
 use crate::application::deploy_file::MountPurpose;
 use crate::application::plan::PlannedReleaseProcess;
 use crate::application::problems::DeploymentProblems;
@@ -270,7 +270,9 @@ impl<'a> MountedService<'a> {
         questions: &mut MountQuestions,
     ) -> Option<ReleaseMount> {
         let key = point.display().to_string();
-        match answer(self.context, &key).map_or_else(|| self.anonymous_purpose(point), Ok) {
+        match questions.decide(self.context, (&key, &volume.name), || {
+            self.anonymous_purpose(point)
+        }) {
             Ok(MountPurpose::data) => return Some(self.volume(point, volume)),
             Ok(MountPurpose::code) => return Some(self.image_files(point)),
             Ok(MountPurpose::omit) => {}

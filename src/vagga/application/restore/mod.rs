@@ -49,7 +49,7 @@ struct ListedBackup {
 
 pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), VaggaError> {
     let application = request.application;
-    let verwalter = VerwalterInvocation::new(&project.settings)?;
+    let verwalter = VerwalterInvocation::new(&project.root)?;
     let storage = ProjectStorage::open(project)?;
     drop(lock_idle_project(&storage)?);
     let _restore_lock = staging::lock(project, &storage)?;
@@ -72,7 +72,7 @@ pub fn run(project: &VaggaProject, request: &LocalRestoreRequest) -> Result<(), 
         confirm()?;
     }
     if let Ok(volumes) = targets::volumes_dir(project, &storage).open() {
-        volume_protection::protect_new_dir(project, &storage, &volumes);
+        volume_protection::protect_dir(project, &storage, &volumes);
     }
     let result = download(&verwalter, application, &backup, &targets).and_then(|()| {
         // A service may have started during the download.

@@ -13,6 +13,7 @@ use sys::mount::{self, MountFlags};
 use sys::path::ConfinedRootDir;
 
 use super::copy::{absolute_path, copy_selection, hash_source};
+use super::ssh_agent::{self, SshAgentRelay};
 use super::{secret, DockerVariableExpander};
 use crate::account::ImageUserAccount;
 use crate::build::builder::ImageBuilder;
@@ -26,12 +27,14 @@ use crate::dockerfile::mount::{
 };
 use crate::dockerfile::sources::{DockerSourceFinder, ResolvedDockerCopySource};
 use crate::failure::{IoErrorContextExt, VaggaError};
+use crate::host_integration::SSH_AGENT_VARIABLE;
 use crate::version::{VersionHashError, VersionHashInputEncoder};
 
 /// The subdirectory of vagga's cache that holds the directories for `RUN --mount=type=cache`.
 const MOUNT_CACHE_DIR: &str = "dockerfile";
 const DEFAULT_CACHE_MODE: u32 = 0o755;
 const DEFAULT_SECRET_MODE: u32 = 0o400;
+const DEFAULT_SSH_MODE: u32 = 0o600;
 /// Path of the mounted file or directory inside a temporary directory.
 const SCRATCH_ENTRY: &str = "/source";
 
@@ -71,6 +74,7 @@ pub fn run(
         supplementary_gids: account.groups,
         isolate_network: run.isolated,
         without_project: true,
+        omits_source_date_epoch: !b.state.image_environ.contains_key("SOURCE_DATE_EPOCH"),
         ..InContainerBuildCommand::new(argv)
     };
     if b.ids.is_single_id() {
@@ -92,8 +96,12 @@ pub fn run(
         .mounts
         .iter()
         .try_for_each(|mount| mounted.add(b, mount, context, expand_word, &mut command));
-    let is_cache = |mount: &DockerfileRunMount| matches!(mount.kind, DockerfileMountKind::Cache(_));
+    let may_hold_build_output = |mount: &DockerfileRunMount| {
+        matches!(mount.kind, DockerfileMountKind::Cache(_))
+            && !source_mtimes::is_package_cache_dir(Path::new(&mount.target))
+    };
     let run_result = mount_result.and_then(|()| {
+        mounted.add_ssh_agents(b, run, context, expand_word, &mut command)?;
         if let Some(script) = &run.script {
             let access = ResolvedMountAccess {
                 uid: 0,
@@ -102,7 +110,7 @@ pub fn run(
             };
             mounted.bind_from_memory(b, script.as_bytes(), access, Path::new(HEREDOC_SCRIPT_PATH))?;
         }
-        if run.mounts.iter().any(is_cache) {
+        if run.mounts.iter().any(may_hold_build_output) {
             source_mtimes::with_fresh_source_mtimes(b, |b| b.run(&command))
         } else {
             b.run(&command)
@@ -119,6 +127,7 @@ struct ActiveDockerfileRunMounts {
     created_mount_points: Vec<PathBuf>,
     /// Temporary copies of the sources of writable bind mounts.
     copies: Vec<LockedTempDir>,
+    ssh_sockets: Vec<(PathBuf, SshAgentRelay)>,
 }
 
 impl ActiveDockerfileRunMounts {
@@ -196,6 +205,39 @@ impl ActiveDockerfileRunMounts {
         Ok(())
     }
 
+    fn add_ssh_agents(
+        &mut self,
+        b: &mut ImageBuilder,
+        run: &DockerfileRunInstruction,
+        context: &DockerBuildContext,
+        expand_word: DockerVariableExpander,
+        command: &mut InContainerBuildCommand,
+    ) -> Result<(), VaggaError> {
+        for (number, mount) in run.ssh_mounts.iter().enumerate() {
+            let id = expand_word(b, &mount.id)?;
+            let Some(agent) = ssh_agent::find(b, mount, &id, context)? else {
+                continue;
+            };
+            let target = match &mount.target {
+                Some(target) => absolute_path(&b.state.startup.work_dir, &expand_word(b, target)?)?,
+                None => format!("/run/buildkit/ssh_agent.{number}").into(),
+            };
+            let access = ResolvedMountAccess::new(b, &mount.access, DEFAULT_SSH_MODE, expand_word)?;
+            self.make_dir(b, target.parent().unwrap_or(Path::new("/")))?;
+            let relay =
+                SshAgentRelay::start(&b.root, &target, &agent).with_path("create the socket", &target)?;
+            self.ssh_sockets.push((target.clone(), relay));
+            access
+                .apply(b, &b.root, &target)
+                .with_path("change the owner and mode of", &target)?;
+            if !b.state.image_environ.contains_key(SSH_AGENT_VARIABLE) {
+                let variable = command.environ.entry(SSH_AGENT_VARIABLE.into());
+                variable.or_insert(target.to_string_lossy().into());
+            }
+        }
+        Ok(())
+    }
+
     /// Mounts a read-only file at `target`. The file is on a tmpfs, so even a killed build leaves no copy on disk.
     fn bind_from_memory(
         &mut self,
@@ -266,6 +308,9 @@ impl ActiveDockerfileRunMounts {
     /// Unmounts the mounts of the `RUN` instruction and removes the mount points that were created for them.
     /// A created directory is kept if the command wrote other files into it.
     fn remove(mut self, b: &ImageBuilder) -> Result<(), VaggaError> {
+        for (socket, _relay) in self.ssh_sockets.drain(..) {
+            b.root.remove_all(&socket).with_path("remove", &socket)?;
+        }
         for target in self.targets.drain(..).rev() {
             mount::umount(&b.root, &target).with_path("unmount", &target)?;
         }

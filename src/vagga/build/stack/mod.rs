@@ -25,7 +25,7 @@ use super::job::ContainerBuildJob;
 use super::reproducibility;
 use super::snapshot::{self, BuildStateSnapshot};
 use super::step::repositories::tracked::is_tracked;
-use crate::config::{SetupStep, VaggaContainerConfig, VaggaSettings};
+use crate::config::{SetupStep, VaggaContainerConfig, VaggaProject};
 use crate::failure::{IoErrorContextExt, VaggaError};
 use crate::ids::ContainerIdMaps;
 use crate::layers::{
@@ -112,6 +112,7 @@ impl BuildOverlayLayerStack {
             ids: job.ids,
             settings: &job.project.settings,
             images: &images,
+            image_pins: &job.project.image_pins,
         };
         // Rebuild the layers if git tracks the layer cache directory, because layers that came with a
         // repository cannot be trusted.
@@ -362,7 +363,7 @@ impl BuildOverlayLayerStack {
     /// version hash up to that step, has become known or has changed.
     pub fn update_step_key(
         &mut self,
-        (ids, settings): (&ContainerIdMaps, &VaggaSettings),
+        (ids, project): (&ContainerIdMaps, &VaggaProject),
         container: &VaggaContainerConfig,
         (n, step): (usize, &SetupStep),
         after: &ContainerVersionHasher,
@@ -370,8 +371,9 @@ impl BuildOverlayLayerStack {
         self.chain.steps.truncate(n + 1);
         let context = CommonLayerKeyFields {
             ids,
-            settings,
+            settings: &project.settings,
             images: &self.images,
+            image_pins: &project.image_pins,
         };
         self.chain
             .extend(context, &self.container, container, step, after);

@@ -1,5 +1,7 @@
 //! The commands that act on a deployed application, which `--on APP` selects. Except for `_deploy` and
-//! `_secret`, they replace vagga with `verwalter app`.
+//! `_secret`, they replace vagga with `verwalter app`, and need no project.
+
+use std::path::Path;
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 
@@ -7,12 +9,14 @@ use super::{
     backup, deploy, exec, flag, logs, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs,
     VaggaCliOptionSpec, VaggaError, VaggaGlobalOptions, VaggaProject,
 };
+use crate::application::deploy_file::{self, ApplicationDeployFile};
 use crate::application::verwalter::VerwalterInvocation;
 use crate::application::{plan, release};
-use crate::cli::dispatch;
 use crate::cli::table::{CONTAINERS_ONLY, ENV, ENV_FILE, ISOLATE_NETWORK, RUN_MULTI, USE_ENV};
+use crate::cli::{project, table};
 use crate::config::ProjectCommandConfig;
 use crate::failure::exit;
+use crate::spelling;
 
 pub(super) const JSON: VaggaCliOptionSpec = flag(&["--json"], "Print JSON instead of a table");
 
@@ -25,10 +29,17 @@ pub(super) const fn optional(name: &'static str, help: &'static str) -> Position
     }
 }
 
+const fn service(name: &'static str, help: &'static str) -> PositionalArg {
+    PositionalArg {
+        completion: table::SERVICES,
+        ..optional(name, help)
+    }
+}
+
 pub const RELEASES: BuiltinCommand = BuiltinCommand::new(
     "_releases",
     "List the releases of an application (needs --on)",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&RELEASES, project, globals, parsed)),
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&RELEASES, globals, parsed)),
 )
 .examples(&["vagga --on shop _releases"])
 .flags(&[JSON])
@@ -38,14 +49,14 @@ pub const RELEASES: BuiltinCommand = BuiltinCommand::new(
 pub const ROLLBACK: BuiltinCommand = BuiltinCommand::new(
     "_rollback",
     "Roll an application back to an earlier release (needs --on)",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&ROLLBACK, project, globals, parsed)),
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&ROLLBACK, globals, parsed)),
 )
 .examples(&["vagga --on shop _rollback", "vagga --on shop _rollback v11"])
 .flags(&[
     WAIT,
     DETACH_VOLUME,
     flag(
-        &["--downgrade-data-stores"],
+        DOWNGRADE.names,
         "Also restore the older images of databases and other data stores",
     ),
     DRY_RUN,
@@ -68,13 +79,23 @@ const DETACH_VOLUME: VaggaCliOptionSpec = flag(
 )
 .takes("NAME");
 
+const DOWNGRADE: VaggaCliOptionSpec = flag(
+    &["--downgrade-data-stores"],
+    "Confirm that a database or another data store moves to an older image",
+);
+
+pub const PULL: VaggaCliOptionSpec = flag(
+    &["--pull"],
+    "Update registry images, including those in FROM, to the current images of their tags",
+);
+
 const DRY_RUN: VaggaCliOptionSpec = flag(&["--dry-run"], "Print the plan without changing the application");
 const PLAN_JSON: VaggaCliOptionSpec = flag(&["--json"], "With --dry-run, print the plan as JSON");
 
-const CANCEL: BuiltinCommand = BuiltinCommand::new(
+pub const CANCEL: BuiltinCommand = BuiltinCommand::new(
     "_cancel",
-    "Cancel the release in progress, or stop a running job",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&CANCEL, project, globals, parsed)),
+    "Cancel the release in progress, or stop a running job (needs --on)",
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&CANCEL, globals, parsed)),
 )
 .examples(&["vagga --on shop _cancel", "vagga --on shop _cancel report"])
 .flags(&[WAIT])
@@ -84,7 +105,7 @@ const CANCEL: BuiltinCommand = BuiltinCommand::new(
 const PS: BuiltinCommand = BuiltinCommand::new(
     "_ps",
     "List the services and jobs of an application with their state",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&PS, project, globals, parsed)),
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&PS, globals, parsed)),
 )
 .examples(&["vagga --on shop _ps"])
 .flags(&[JSON])
@@ -93,7 +114,7 @@ const PS: BuiltinCommand = BuiltinCommand::new(
 const LOGS: BuiltinCommand = BuiltinCommand::new(
     "_logs",
     "Show the output of an application's instances on all nodes",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&LOGS, project, globals, parsed)),
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&LOGS, globals, parsed)),
 )
 .examples(&[
     "vagga --on shop _logs -f web",
@@ -111,38 +132,38 @@ const LOGS: BuiltinCommand = BuiltinCommand::new(
     .takes("TIME")
     .once(),
 ])
-.positionals(&[optional("name", "Service, job or command (default: all)")])
+.positionals(&[service("name", "Service, job or command (default: all)")])
 .overridable();
 
 const RESTART: BuiltinCommand = BuiltinCommand::new(
     "_restart",
     "Restart an application's instances with a rolling update",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&RESTART, project, globals, parsed)),
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&RESTART, globals, parsed)),
 )
 .examples(&["vagga --on shop _restart web"])
 .flags(&[WAIT])
-.positionals(&[optional("service", "Service to restart (default: all)")])
+.positionals(&[service("service", "Service to restart (default: all)")])
 .overridable();
 
 const SERVICES: PositionalArg = PositionalArg {
     arity: PositionalArgArity::Rest,
-    ..optional("services", "Services (default: all)")
+    ..service("services", "Services (default: all)")
 };
 
 const STOP: BuiltinCommand = BuiltinCommand::new(
     "_stop",
     "Stop services, and keep their secrets, volumes and addresses",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&STOP, project, globals, parsed)),
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&STOP, globals, parsed)),
 )
 .examples(&["vagga --on shop _stop worker"])
 .flags(&[WAIT])
 .positionals(&[SERVICES])
 .overridable();
 
-const START: BuiltinCommand = BuiltinCommand::new(
+pub const START: BuiltinCommand = BuiltinCommand::new(
     "_start",
-    "Start the stopped services of an application",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&START, project, globals, parsed)),
+    "Start the stopped services of an application (needs --on)",
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&START, globals, parsed)),
 )
 .examples(&["vagga --on shop _start worker"])
 .flags(&[WAIT])
@@ -152,7 +173,7 @@ const START: BuiltinCommand = BuiltinCommand::new(
 const SERVICE_AND_PROGRAM: &[PositionalArg] = &[
     PositionalArg {
         arity: PositionalArgArity::Required,
-        ..optional("service", "Service of the running release")
+        ..service("service", "Service of the running release")
     },
     PositionalArg {
         arity: PositionalArgArity::Required,
@@ -167,9 +188,9 @@ const SERVICE_AND_PROGRAM: &[PositionalArg] = &[
 const EXEC: BuiltinCommand = BuiltinCommand::new(
     "_exec",
     "Run a program in a running instance of a service",
-    BuiltinCommandHandler::Project(|project, globals, parsed| {
+    BuiltinCommandHandler::Standalone(|globals, parsed| {
         let arguments = [&[application(globals, "_exec")?.into()], &parsed.positionals[..]].concat();
-        Err(VerwalterInvocation::new(&project.settings)?.exec_app("exec", &arguments))
+        Err(VerwalterInvocation::new(&project::cluster_root(globals)?)?.exec_app("exec", &arguments))
     }),
 )
 .examples(&["vagga --on shop _exec web sh"])
@@ -181,10 +202,10 @@ const EXEC: BuiltinCommand = BuiltinCommand::new(
 const RUN: BuiltinCommand = BuiltinCommand::new(
     "_run",
     "Run a program in a new container with the variables and volumes of a service",
-    BuiltinCommandHandler::Project(|project, globals, parsed| {
+    BuiltinCommandHandler::Standalone(|globals, parsed| {
         let command = plan::run_command_name(parsed.positional(0));
         run_remotely(
-            project,
+            &project::cluster_root(globals)?,
             application(globals, "_run")?,
             &command,
             parsed.positionals_from(1),
@@ -192,18 +213,22 @@ const RUN: BuiltinCommand = BuiltinCommand::new(
     }),
 )
 .examples(&["vagga --on shop _run web sh"])
+.flags(&[super::run::REMOVE, exec::STREAMS])
 .positionals(SERVICE_AND_PROGRAM)
 .stop_at_positional();
 
-const DEPLOY: BuiltinCommand = BuiltinCommand::new(
+pub const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     "_deploy",
-    "Deploy the project's service group with the settings of APP.deploy.yaml, and wait for the rollout",
+    "Deploy the project's services to the application that --on names, and wait for the rollout. \
+     Without --on, the project's only deploy file selects the application",
     BuiltinCommandHandler::Project(deploy_application),
 )
 .examples(&[
     "vagga --on shop _deploy",
     "vagga --on shop _deploy --version v1.4.0",
+    "vagga --on shop _deploy --pull db",
 ])
+.details(include_str!("deploy_help.txt"))
 .flags(&[
     deploy::VERSION,
     deploy::SIGN_KEY,
@@ -211,13 +236,23 @@ const DEPLOY: BuiltinCommand = BuiltinCommand::new(
     deploy::RATE,
     DETACH_VOLUME,
     flag(
+        &["--downgrade-rules"],
+        "Confirm that the deploy file has older `rules` than the running release",
+    ),
+    flag(
         &["--skip-jobs"],
         "Roll out without running the jobs, such as migrations",
     ),
-    flag(&["--no-backup"], "Run the jobs without a backup before them"),
+    flag(&["--no-backup"], "Deploy without a backup before the release"),
+    PULL,
+    DOWNGRADE,
     DRY_RUN,
     PLAN_JSON,
-]);
+])
+.positionals(&[PositionalArg {
+    help: "With --pull, the services whose images to update (default: all)",
+    ..SERVICES
+}]);
 
 /// The built-in commands as they work with `--on`.
 pub const WITH_ON: &[BuiltinCommand] = &[
@@ -238,14 +273,19 @@ pub const WITH_ON: &[BuiltinCommand] = &[
     backup::RESTORE,
 ];
 
-/// Runs a command line that has the option `--on`.
-pub fn run_on(
-    application: &str,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
-    let usage =
-        |message: String, hint: String| Err(VaggaError::new(message).with_exit(exit::USAGE).with_hint(hint));
+/// Returns a usage error that lists the commands that work with `--on`.
+pub fn unsupported(message: String) -> VaggaError {
+    let names = Vec::from_iter(WITH_ON.iter().map(|builtin| spelling::command(builtin.name))).join(", ");
+    VaggaError::new(message).with_exit(exit::USAGE).with_hint(format!(
+        "--on works with {names} and the project's !Command entries"
+    ))
+}
+
+/// Checks the global options of a command line, if it acts on an application.
+pub fn check_options(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<(), VaggaError> {
+    let Some(application) = &globals.application else {
+        return Ok(());
+    };
     check_application_name(application, "vagga --on APP COMMAND")?;
     let local_options = [
         ENV,
@@ -256,28 +296,99 @@ pub fn run_on(
         RUN_MULTI,
     ];
     if let Some(option) = local_options.iter().find(|option| parsed.has(option.key)) {
-        let hint = format!("remove the option; production settings belong in {application}.deploy.yaml");
-        return usage(format!("{} cannot be used with --on", option.names[0]), hint);
+        return Err(
+            VaggaError::new(format!("{} cannot be used with --on", option.names[0]))
+                .with_exit(exit::USAGE)
+                .with_hint(format!(
+                    "remove the option; production settings belong in {application}.deploy.yaml"
+                )),
+        );
     }
-    let supported = Vec::from_iter(WITH_ON.iter().map(|builtin| builtin.name)).join(", ");
-    let hint = format!("--on works with {supported} and the project's !Command entries");
-    let Some((name, args)) = parsed.positionals.split_first() else {
-        return usage(format!("--on {application} needs a command"), hint);
-    };
-    // Deployed commands cannot start with an underscore, so a project command never hides a built-in one.
-    if let Some(builtin) = WITH_ON.iter().find(|builtin| builtin.name == name) {
-        return builtin.run(globals, args);
+    if parsed.positionals.is_empty() {
+        return Err(unsupported(format!("--on {application} needs a command")));
     }
-    if BuiltinCommand::find(name).is_some() {
-        return usage(format!("{name} cannot be used with --on"), hint);
-    }
-    let project = dispatch::checked_project(globals)?;
+    Ok(())
+}
+
+pub fn run_project_command(
+    project: &VaggaProject,
+    application: &str,
+    name: &str,
+    args: &[String],
+) -> Result<u8, VaggaError> {
     match names::find(&project.config, name)? {
-        (name, ProjectCommandConfig::Command(_)) => run_remotely(&project, application, name, args),
-        (name, _) => usage(
-            format!("{name} cannot be used with --on, because it is not a !Command"),
-            hint,
-        ),
+        (name, ProjectCommandConfig::Command(_)) => run_remotely(&project.root, application, name, args),
+        (name, _) => Err(unsupported(format!(
+            "{name} cannot be used with --on, because it is not a !Command"
+        ))),
+    }
+}
+
+/// Returns the applications that have a deploy file in the project.
+pub fn project_applications(globals: &VaggaGlobalOptions) -> Result<Vec<String>, VaggaError> {
+    Ok(deploy_file::application_names(&VaggaProject {
+        root: project::root(globals)?,
+        ..VaggaProject::default()
+    }))
+}
+
+/// Returns the application that `deploy` means without `--on`.
+pub fn only_application(globals: &VaggaGlobalOptions) -> Result<String, VaggaError> {
+    let hint = match project_applications(globals)?.as_slice() {
+        [only] => {
+            common::report!("deploying to {only}, which has the project's only deploy file");
+            return Ok(only.clone());
+        }
+        [] => "`verwalter apps` lists the applications, and `verwalter new APP` creates one".into(),
+        names => format!("this project has deploy files for {}", names.join(", ")),
+    };
+    Err(
+        VaggaError::new("no application is selected; write `vagga --on APP _deploy`")
+            .with_exit(exit::USAGE)
+            .with_hint(hint),
+    )
+}
+
+/// Writes the files of `-f` to the deploy file. Otherwise, a forgotten `-f` would deploy the development setup.
+pub(super) fn record_compose_files(
+    project: &VaggaProject,
+    globals: &VaggaGlobalOptions,
+    application: &str,
+    is_dry_run: bool,
+) -> Result<(), VaggaError> {
+    if globals.compose_files.is_empty() {
+        return Ok(());
+    }
+    let file = ApplicationDeployFile::load(project, application)?;
+    let files = &project.compose.compose_files;
+    let setting = format!("compose: {{files: {files:?}}}");
+    let mut text = file.text.clone().unwrap_or_default();
+    if !text.is_empty() && !text.ends_with('\n') {
+        text.push('\n');
+    }
+    text += &format!("{setting}\n");
+    match &file.config.compose {
+        Some(selection)
+            if selection
+                .files
+                .iter()
+                .map(|file| file.trim_start_matches("./"))
+                .eq(files) =>
+        {
+            Ok(())
+        }
+        None if is_dry_run => Ok(()),
+        None if file.parse(text.as_bytes()).is_ok() => {
+            file.write(&text)?;
+            common::report!("wrote `{setting}` to {}; later deployments need no -f", file.name);
+            Ok(())
+        }
+        _ => Err(file
+            .error(
+                &["compose"],
+                "-f selects other Compose files than the deploy file",
+            )
+            .with_hint(format!("remove -f, or set `{setting}` in {}", file.name))),
     }
 }
 
@@ -296,9 +407,12 @@ pub(super) fn check_application_name(name: &str, usage: &str) -> Result<(), Vagg
 
 pub(super) fn application<'a>(globals: &'a VaggaGlobalOptions, command: &str) -> Result<&'a str, VaggaError> {
     globals.application.as_deref().ok_or_else(|| {
-        VaggaError::new(format!("{command} needs the name of an application"))
-            .with_exit(exit::USAGE)
-            .with_hint(format!("write `vagga --on APP {command}`"))
+        VaggaError::new(format!(
+            "{} needs the name of an application",
+            spelling::command(command)
+        ))
+        .with_exit(exit::USAGE)
+        .with_hint(format!("write `vagga --on APP {command}`"))
     })
 }
 
@@ -324,25 +438,19 @@ fn given_options(command: &BuiltinCommand, parsed: &ParsedVaggaArgs) -> Vec<Stri
 /// Executes the subcommand of `verwalter app` that has the name of `command`.
 pub(super) fn forward(
     command: &BuiltinCommand,
-    project: &VaggaProject,
     globals: &VaggaGlobalOptions,
     parsed: &ParsedVaggaArgs,
 ) -> Result<u8, VaggaError> {
     let mut arguments = given_options(command, parsed);
     arguments.push(application(globals, command.name)?.into());
     arguments.extend_from_slice(&parsed.positionals);
-    let subcommand = command.name.trim_start_matches('_');
-    Err(VerwalterInvocation::new(&project.settings)?.exec_app(subcommand, &arguments))
+    let subcommand = command.plain_name();
+    Err(VerwalterInvocation::new(&project::cluster_root(globals)?)?.exec_app(subcommand, &arguments))
 }
 
-fn run_remotely(
-    project: &VaggaProject,
-    application: &str,
-    command: &str,
-    args: &[String],
-) -> Result<u8, VaggaError> {
+fn run_remotely(root: &Path, application: &str, command: &str, args: &[String]) -> Result<u8, VaggaError> {
     let arguments = [&[application.into(), command.into()], args].concat();
-    Err(VerwalterInvocation::new(&project.settings)?.exec_app("run", &arguments))
+    Err(VerwalterInvocation::new(root)?.exec_app("run", &arguments))
 }
 
 fn deploy_application(
@@ -350,21 +458,29 @@ fn deploy_application(
     globals: &VaggaGlobalOptions,
     parsed: &ParsedVaggaArgs,
 ) -> Result<u8, VaggaError> {
+    if let Some(word) = parsed.positionals.first().filter(|_| !parsed.has(PULL.key)) {
+        return Err(DEPLOY.usage_failure(&format!(
+            "Unexpected argument {word}; a release has all services, and only --pull takes their names"
+        )));
+    }
     let application = application(globals, DEPLOY.name)?;
     if parsed.has(PLAN_JSON.key) && !parsed.has(DRY_RUN.key) {
         return Err(VaggaError::new("--json requires --dry-run")
             .with_exit(exit::USAGE)
             .with_hint("add --dry-run, or remove --json"));
     }
-    let verwalter = VerwalterInvocation::new(&project.settings)?;
+    let verwalter = VerwalterInvocation::new(&project.root)?;
+    record_compose_files(project, globals, application, parsed.has(DRY_RUN.key))?;
     let options = given_options(&DEPLOY, parsed)
         .into_iter()
+        .filter(|option| !PULL.names.contains(&option.as_str()))
         .map(Into::into)
         .collect();
     deploy::exit_code(release::deploy(
         project,
         application,
         globals.build_mode,
+        parsed.has(PULL.key).then_some(&parsed.positionals[..]),
         &verwalter,
         options,
     )?)

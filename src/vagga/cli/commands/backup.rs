@@ -3,7 +3,7 @@
 use super::application::{check_application_name, forward, optional, JSON};
 use super::{
     flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
-    VaggaGlobalOptions, VaggaProject,
+    VaggaGlobalOptions,
 };
 use crate::application::restore::{self, LocalRestoreRequest};
 use crate::failure::exit;
@@ -11,7 +11,7 @@ use crate::failure::exit;
 pub const BACKUP: BuiltinCommand = BuiltinCommand::new(
     "_backup",
     "Back up the volumes of an application (needs --on)",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&BACKUP, project, globals, parsed)),
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&BACKUP, globals, parsed)),
 )
 .examples(&["vagga --on shop _backup"])
 .flags(&[flag(
@@ -21,13 +21,27 @@ pub const BACKUP: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
+const DOWNLOAD: VaggaCliOptionSpec = flag(
+    &["--download"],
+    "Write this file of a backup to standard output, or this directory as a tar archive",
+)
+.takes("VOLUME/PATH")
+.once();
+
 pub const BACKUPS: BuiltinCommand = BuiltinCommand::new(
     "_backups",
     "List the backups of an application (needs --on)",
-    BuiltinCommandHandler::Project(|project, globals, parsed| forward(&BACKUPS, project, globals, parsed)),
+    BuiltinCommandHandler::Standalone(|globals, parsed| forward(&BACKUPS, globals, parsed)),
 )
-.examples(&["vagga --on shop _backups"])
-.flags(&[JSON])
+.examples(&[
+    "vagga --on shop _backups",
+    "vagga --on shop _backups --download uploads/logo.png > logo.png",
+])
+.flags(&[JSON, DOWNLOAD])
+.positionals(&[optional(
+    "id",
+    "With --download, the backup to read (default: the latest)",
+)])
 .uncommon()
 .overridable();
 
@@ -37,9 +51,18 @@ const FROM: VaggaCliOptionSpec = flag(
 )
 .takes("APP")
 .once();
+const VOLUME: VaggaCliOptionSpec = flag(
+    &["--volume"],
+    "With --on, replace only this volume; may be repeated",
+)
+.takes("NAME");
 const UNDO: VaggaCliOptionSpec = flag(
     &["--undo"],
     "With --on, return to the data from before the last restore",
+);
+const WITH_RELEASE: VaggaCliOptionSpec = flag(
+    &["--with-release"],
+    "With --on, also return to the release that wrote the data, without running jobs",
 );
 const YES: VaggaCliOptionSpec = flag(&["--yes"], "Replace the data without asking");
 const ALLOW_EMPTY_VOLUMES: VaggaCliOptionSpec = flag(
@@ -50,14 +73,14 @@ const ALLOW_EMPTY_VOLUMES: VaggaCliOptionSpec = flag(
 pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
     "_restore",
     "Replace volumes with a backup of an application",
-    BuiltinCommandHandler::Project(run_restore),
+    BuiltinCommandHandler::Standalone(run_restore),
 )
 .examples(&[
     "vagga --on shop _restore 51b7aa03",
     "vagga --on staging _restore --from shop",
     "vagga _restore --from shop",
 ])
-.flags(&[FROM, UNDO, YES, ALLOW_EMPTY_VOLUMES])
+.flags(&[FROM, VOLUME, UNDO, WITH_RELEASE, YES, ALLOW_EMPTY_VOLUMES])
 .positionals(&[optional(
     "id",
     "Backup to restore, or restore to undo (default: the latest)",
@@ -65,20 +88,16 @@ pub const RESTORE: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
-fn run_restore(
-    project: &VaggaProject,
-    globals: &VaggaGlobalOptions,
-    parsed: &ParsedVaggaArgs,
-) -> Result<u8, VaggaError> {
+fn run_restore(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     if globals.application.is_some() {
-        return forward(&RESTORE, project, globals, parsed);
+        return forward(&RESTORE, globals, parsed);
     }
     let usage = |message: &str| {
         VaggaError::new(message).with_exit(exit::USAGE).with_hint(
             "write `vagga --on APP _restore` for a deployed application, or `vagga _restore --from APP` for the development volumes",
         )
     };
-    if let Some(option) = [UNDO, ALLOW_EMPTY_VOLUMES]
+    if let Some(option) = [VOLUME, UNDO, WITH_RELEASE, ALLOW_EMPTY_VOLUMES]
         .iter()
         .find(|option| parsed.has(option.key))
     {
@@ -94,5 +113,5 @@ fn run_restore(
         is_confirmed: parsed.has(YES.key),
         build_mode: globals.build_mode,
     };
-    restore::run(project, &request).map(|()| 0)
+    restore::run(&crate::cli::project::load_checked(globals)?, &request).map(|()| 0)
 }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::build;
 use crate::build::step::repositories::tracked::with_untracked_cache;
-use crate::cli::{dispatch, run};
+use crate::cli::{project, run};
 use crate::failure::exit;
 use crate::fetch::{self, DownloadClient, FileFetchRequest, ProxySettingsSource};
 use crate::options::ContainerRebuildPolicy;
@@ -115,7 +115,7 @@ fn build(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError
     let [container] = rest else {
         return Err(usage("expected exactly one CONTAINER"));
     };
-    let project = dispatch::checked_project(globals)?;
+    let project = project::load_checked(globals)?;
     names::check_container(&project.config, container)?;
     let storage = ProjectStorage::open(&project)?;
     let image = build::ensure(
@@ -139,7 +139,7 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
     let Some((container, argv)) = args.split_first().filter(|(_, argv)| !argv.is_empty()) else {
         return Err(usage("expected CONTAINER and COMMAND"));
     };
-    let project = dispatch::checked_project(globals)?;
+    let project = project::load_checked(globals)?;
     run::in_container(&project, globals, container, false, argv, None)
 }
 
@@ -148,7 +148,7 @@ fn download(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaEr
     let [url] = rest else {
         return Err(usage("expected exactly one URL"));
     };
-    let project = dispatch::checked_project(globals)?;
+    let project = project::load_checked(globals)?;
     let path = fetch_cached(&project, url, &options)?;
     output::out(&format!("{}\n", path.display()))
 }
@@ -156,7 +156,7 @@ fn download(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaEr
 fn script(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     let (options, rest) = parse_options(args, &["--sha256", "--refresh"])?;
     let (url, arguments) = rest.split_first().ok_or_else(|| usage("expected a URL"))?;
-    let project = dispatch::checked_project(globals)?;
+    let project = project::load_checked(globals)?;
     let path = fetch_cached(&project, url, &options)?;
     let exec_error = |e: io::Error| VaggaError::new(format!("cannot run {}: {e}", path.display()));
     let mode = fs::metadata(&path).map_err(exec_error)?.permissions().mode();

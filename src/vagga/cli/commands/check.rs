@@ -7,9 +7,10 @@ use common::config::problem::sanitize_for_terminal;
 
 use super::{
     flag, output, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions,
 };
 use crate::check::{self, ProjectCheckReport};
-use crate::cli::dispatch;
+use crate::cli::{dispatch, project};
 use crate::failure::exit;
 
 const STRICT: VaggaCliOptionSpec = flag(&["--strict"], "Treat warnings as errors");
@@ -30,10 +31,17 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon();
 
 /// Prints the problems to stdout and the summary to stderr.
-fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let report = match parsed.positionals.first() {
         Some(file) => check::check_file(Path::new(file)),
-        None => check::check_project(&dispatch::current_dir()?, &dispatch::env_var)?,
+        None => {
+            let dir = dispatch::current_dir()?;
+            check::check_project(
+                &dir,
+                &dispatch::env_var,
+                &project::variable_source(globals, &dir)?,
+            )?
+        }
     };
     let ProjectCheckReport { errors, warnings, .. } = report;
     if errors + warnings > 0 {

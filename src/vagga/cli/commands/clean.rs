@@ -7,8 +7,8 @@ use super::{
     VaggaGlobalOptions, VaggaProject,
 };
 use crate::clean::{self, StorageCleanupCategory, StorageCleanupOptions};
-use crate::cli::dispatch;
 use crate::cli::parser::VaggaCliParseResult;
+use crate::cli::project;
 
 const TMP: VaggaCliOptionSpec = flag(
     &["--tmp", "--tmp-folders"],
@@ -107,7 +107,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> {
     match COMMAND.parse(args) {
         VaggaCliParseResult::Success(parsed) if parsed.has(EVERYTHING.key) && !parsed.has(GLOBAL.key) => {
-            clean(&dispatch::project_to_remove(globals)?, globals, &parsed)
+            clean(&project::load_to_remove(globals)?, globals, &parsed)
         }
         _ => {
             let work = BuiltinCommandHandler::Project(clean);

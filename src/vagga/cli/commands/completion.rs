@@ -8,7 +8,7 @@ use crate::cli::completion;
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_completion",
     "Print a shell completion script",
-    BuiltinCommandHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )
 .examples(&["vagga _completion bash > ~/.local/share/bash-completion/completions/vagga"])
 .positionals(&[PositionalArg {

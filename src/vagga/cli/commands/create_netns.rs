@@ -20,7 +20,7 @@ pub const FLAGS: &[VaggaCliOptionSpec] = &[DRY_RUN, NO_IPTABLES, HOST_PART];
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_create_netns",
     "Create the gateway network namespace (uses sudo)",
-    BuiltinCommandHandler::Standalone(|parsed| gateway::create(&options(parsed))),
+    BuiltinCommandHandler::Standalone(|_, parsed| gateway::create(&options(parsed))),
 )
 .examples(&["vagga _create_netns --dry-run"])
 .flags(FLAGS);

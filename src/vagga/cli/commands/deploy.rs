@@ -18,6 +18,7 @@ use super::{
 use crate::application::cross_build;
 use crate::application::verwalter::{run_with_image_ids, VerwalterInvocation};
 use crate::clean::remove_trees;
+use crate::config::settings_files;
 use crate::storage::lock::lock_path;
 use crate::to_lithos::{self, LithosExportResult};
 
@@ -156,26 +157,23 @@ fn select_cluster(
     project: &VaggaProject,
     parsed: &ParsedVaggaArgs,
 ) -> Result<VerwalterInvocation, VaggaError> {
-    let settings = &project.settings;
+    let settings = settings_files::read_cluster(&project.root)?;
     let destinations = if parsed.has(TO.key) {
         parsed.values(TO.key)
     } else {
-        settings.deploy_to.clone()
+        settings.destinations.clone()
     };
     if destinations.is_empty() {
         return Err(
             COMMAND.usage_failure("no cluster address; pass --to ADDRESS or set deploy-to in ~/.vagga.yaml")
         );
     }
-    let key = parsed
-        .last(KEY.key)
-        .map(Path::new)
-        .or(settings.deploy_key.as_deref());
+    let key = parsed.last(KEY.key).map(Path::new).or(settings.key.as_deref());
     let key = key.ok_or_else(|| {
         COMMAND.usage_failure("no deploy key; pass --key FILE or set deploy-key in ~/.vagga.yaml")
     })?;
     std::fs::File::open(key).map_err(|e| VaggaError::io("read", key, &e))?;
-    VerwalterInvocation::with_destinations(&destinations, key, settings.deploy_known_hosts.as_deref())
+    VerwalterInvocation::with_destinations(&destinations, key, settings.known_hosts.as_deref())
 }
 
 /// Warns that the one-shot `jobs` are not started on the cluster and must be run manually from the image. The

@@ -8,7 +8,7 @@ use crate::network::gateway;
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_destroy_netns",
     "Remove the gateway network namespace (uses sudo)",
-    BuiltinCommandHandler::Standalone(|parsed| gateway::destroy(&options(parsed))),
+    BuiltinCommandHandler::Standalone(|_, parsed| gateway::destroy(&options(parsed))),
 )
 .examples(&["vagga _destroy_netns --dry-run"])
 .flags(FLAGS);

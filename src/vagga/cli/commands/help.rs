@@ -3,21 +3,27 @@
 use common::cli::{PositionalArg, PositionalArgArity};
 use common::config::problem::sanitize_for_terminal;
 
-use super::{names, output, BuiltinCommand, BuiltinCommandHandler, VaggaError, VaggaGlobalOptions};
+use super::{
+    flag, names, output, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec, VaggaError,
+    VaggaGlobalOptions,
+};
 use crate::cli::parser::VaggaCliParseResult;
 use crate::cli::table::COMMANDS;
-use crate::cli::{arguments, dispatch};
+use crate::cli::{arguments, dispatch, help, project, resolve};
+
+const ALL: VaggaCliOptionSpec = flag(&["--all"], "List all built-in commands");
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_help",
     "Show the help of a project command or built-in command",
     BuiltinCommandHandler::RawArgs(run),
 )
-.examples(&["vagga _help test", "vagga _help _run"])
+.examples(&["vagga _help test", "vagga _help _run", "vagga _help --all"])
+.flags(&[ALL])
 .positionals(&[PositionalArg {
     name: "name",
     arity: PositionalArgArity::Optional,
-    help: "Name of the command (default: list the project's commands)",
+    help: "Name of the command (default: list the commands)",
     completion: COMMANDS,
 }])
 .uncommon();
@@ -32,13 +38,20 @@ fn run(globals: &VaggaGlobalOptions, args: &[String]) -> Result<u8, VaggaError> 
         VaggaCliParseResult::UsageError(text) => return Err(arguments::usage_error(text)),
         VaggaCliParseResult::Success(parsed) => parsed,
     };
+    if parsed.has(ALL.key) {
+        return output::out(super::help_sections().trim_start());
+    }
     let Some(name) = parsed.positionals.first() else {
-        return dispatch::overview(&dispatch::checked_project(globals)?);
+        if globals.has_plain_name {
+            return output::out(&help::first_screen());
+        }
+        return dispatch::overview(&project::load_checked(globals)?);
     };
-    if let Some(builtin) = BuiltinCommand::find(name) {
+    let resolved = resolve::builtin(name, &mut vec!["--help".into()], &mut globals.clone())?;
+    if let Some(builtin) = BuiltinCommand::find(name).or(resolved) {
         return output::out(&builtin.help());
     }
-    let project = dispatch::checked_project(globals)?;
+    let project = project::load_checked(globals)?;
     match project.config.commands.get(name) {
         Some(command) => output::out(&sanitize_for_terminal(&arguments::help(name, command)?)),
         None => {

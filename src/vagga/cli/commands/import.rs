@@ -2,7 +2,7 @@
 
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 
-use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
+use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions};
 use crate::cli::dispatch;
 use crate::cli::import::{write_or_print, STDOUT};
 use crate::config::compose::ProjectVariableSource;
@@ -25,14 +25,19 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
-fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+pub(super) fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let dir = dispatch::current_dir()?;
     let settings = settings_files::read(&dir, &dispatch::env_var)?;
     let host = ProjectVariableSource::default().host_inputs(&settings);
     // vagga.yaml must work in every checkout, so it gets relative paths.
     let prefix = format!("{}/", dir.display());
     let relative = |file: &String| file.strip_prefix(&prefix).unwrap_or(file).to_string();
-    let files: Vec<String> = parsed.positionals.iter().map(relative).collect();
+    let files: Vec<String> = globals
+        .compose_files
+        .iter()
+        .chain(&parsed.positionals)
+        .map(relative)
+        .collect();
     let mut generated = import::import(&dir, &files, host)?;
     if parsed.has(STDOUT.key) {
         for warning in generated

@@ -1,6 +1,6 @@
 //! The `vagga _init` command, which creates a starter `vagga.yaml`.
 
-use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError};
+use super::{BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaError, VaggaGlobalOptions};
 use crate::cli::dispatch;
 use crate::cli::import::{write_or_print, STDOUT};
 use crate::import;
@@ -15,7 +15,15 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
 .uncommon()
 .overridable();
 
-fn run(parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
+fn run(globals: &VaggaGlobalOptions, parsed: &ParsedVaggaArgs) -> Result<u8, VaggaError> {
     let dir = dispatch::current_dir()?;
+    // A vagga.yaml without the key `compose` would hide the project's services.
+    let has_compose_file = matches!(
+        import::detect_source(&dir),
+        Some(import::ImportableProjectFile::Compose(_))
+    );
+    if globals.has_plain_name && has_compose_file || !globals.compose_files.is_empty() {
+        return super::import::run(globals, parsed);
+    }
     write_or_print(&dir, &import::init_config(&dir)?, parsed)
 }

@@ -8,7 +8,7 @@ use crate::cli::{manual, manual_config};
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_man",
     "Print a manual page in roff format",
-    BuiltinCommandHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )
 .examples(&["vagga _man | man -l -", "vagga _man vagga.yaml | man -l -"])
 .positionals(&[PositionalArg {

@@ -29,7 +29,7 @@ mod clean;
 mod compgen;
 mod completion;
 mod create_netns;
-mod deploy;
+pub mod deploy;
 mod destroy_netns;
 mod doctor;
 pub mod down;
@@ -85,6 +85,7 @@ pub const ALL: &[BuiltinCommand] = &[
     restart::COMMAND,
     stop::COMMAND,
     down::COMMAND,
+    build::PULL,
     help::COMMAND,
     doctor::COMMAND,
     dump_config::COMMAND,
@@ -111,7 +112,7 @@ pub const ALL: &[BuiltinCommand] = &[
     man::COMMAND,
 ];
 
-/// The sections of `vagga --help`, with the most common tasks first.
+/// The sections of `vagga help --all`, with the most common tasks first.
 pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
     (
         "Commands for everyday use",
@@ -120,6 +121,7 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             import::COMMAND,
             run::COMMAND,
             build::COMMAND,
+            build::PULL,
             list::COMMAND,
             clean::COMMAND,
             check::COMMAND,
@@ -145,6 +147,8 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
             secret::COMMAND,
             application::RELEASES,
             application::ROLLBACK,
+            application::CANCEL,
+            application::START,
             backup::BACKUP,
             backup::BACKUPS,
             backup::RESTORE,
@@ -191,12 +195,14 @@ pub const HELP_SECTIONS: &[(&str, &[BuiltinCommand])] = &[
     ),
 ];
 
-/// Returns the sections of `vagga --help` that list the built-in commands.
+/// Returns the sections of `vagga help --all` that list the built-in commands.
 pub fn help_sections() -> String {
     let sections = HELP_SECTIONS.iter().map(|(title, builtins)| {
         help_section(
             title,
-            builtins.iter().map(|builtin| (builtin.name, builtin.about)),
+            builtins
+                .iter()
+                .map(|builtin| (crate::spelling::command(builtin.name), builtin.about)),
         )
     });
     sections.collect()

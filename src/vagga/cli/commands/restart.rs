@@ -9,11 +9,12 @@ use crate::cli::prerequisites::{self, ProjectCommandInvocation};
 use crate::cli::table::RUNNING;
 use crate::cli::task_images;
 use crate::config::ProjectCommandConfig;
+use crate::run::keep_running::group_config;
 use crate::run::planning::addresses;
 use crate::run::running_groups::RunningServiceGroups;
 use crate::run::setup::registry::RegisteredServiceGroup;
 use crate::run::supervision::control::ServiceGroupControlRequest;
-use crate::run::UserCommandArguments;
+use crate::run::{dependents, UserCommandArguments};
 use crate::storage::ProjectStorage;
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
@@ -40,7 +41,7 @@ fn run(
     let groups = RunningServiceGroups::for_project(project)?;
     for target in groups.targets(&parsed.positionals)? {
         let statuses = target.group.service_statuses()?;
-        let children: Vec<&str> = match target.child {
+        let mut children: Vec<&str> = match target.child {
             Some(child) => vec![child],
             // A command that is not a service group cannot be restarted. Send the request anyway, so that the
             // command's supervisor reports the error.
@@ -51,9 +52,24 @@ fn run(
                 .map(|status| status.name.as_str())
                 .collect(),
         };
+        if target.group.record.project != project.root {
+            return Err(VaggaError::new(format!(
+                "cannot restart services: the project has moved from {:?}; start them again with `vagga {}`",
+                target.group.record.project,
+                target.group.name()
+            )));
+        }
         if target.group.record.keeps_running {
             rebuild(project, globals, target.group, &children)?;
         }
+        let running = statuses
+            .iter()
+            .filter(|status| status.pid.is_some())
+            .map(|status| status.name.as_str());
+        let dependents = group_config(project, target.group.name())
+            .map(|config| dependents::find(config, &children, running.collect()))
+            .unwrap_or_default();
+        children.retain(|child| !dependents.iter().any(|dependent| dependent == child));
         for child in children {
             let response = target
                 .group
@@ -69,6 +85,7 @@ fn run(
                  in the group's terminal"
             )));
         }
+        dependents::restart(target.group, dependents)?;
     }
     Ok(0)
 }

@@ -1,10 +1,12 @@
 //! The `vagga _run` command, which runs a program in a container.
 
+use std::io::IsTerminal;
+
 use common::cli::{PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 use super::exec::{self, ENV, STREAMS, USER, WORK_DIR};
 use super::{
-    flag, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
+    flag, names, BuiltinCommand, BuiltinCommandHandler, ParsedVaggaArgs, VaggaCliOptionSpec, VaggaError,
     VaggaGlobalOptions, VaggaProject, CONTAINER,
 };
 use crate::cli::table::{NO_BUILD, NO_IMAGE_DOWNLOAD, NO_VERSION_CHECK, RUNNABLE};
@@ -16,15 +18,15 @@ const WRITABLE: VaggaCliOptionSpec = flag(
     "Use a writable copy of the container, which is discarded on exit",
 )
 .suggest_first(2);
-const REMOVE: VaggaCliOptionSpec = flag(
+pub(super) const REMOVE: VaggaCliOptionSpec = flag(
     &["--rm"],
     "Accepted for Compose compatibility: the container is always removed",
 )
 .suggest_first(0);
 const SERVICE: VaggaCliOptionSpec = flag(
     &["--service"],
-    "Treat CONTAINER as [GROUP/]SERVICE: use that service's settings and start its dependencies. The \
-     following options require this one",
+    "Prefer a service to a container of the same name, as `run` without the underscore does. The \
+     following options need a service",
 )
 .suggest_first(0);
 const NO_DEPS: VaggaCliOptionSpec =
@@ -36,7 +38,7 @@ const ENTRYPOINT: VaggaCliOptionSpec =
 
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_run",
-    "Run a program in a container",
+    "Run a program in a new container, with the settings of a service if one is named",
     BuiltinCommandHandler::Project(run),
 )
 .examples(&[
@@ -82,10 +84,13 @@ pub const POSITIONALS: &[PositionalArg] = &[
 ];
 
 const RUN_POSITIONALS: &[PositionalArg] = &[
-    POSITIONALS[0],
+    PositionalArg {
+        help: "A service, whose dependencies start too, or a container",
+        ..POSITIONALS[0]
+    },
     PositionalArg {
         arity: PositionalArgArity::Optional,
-        help: "Program to run; optional with --service",
+        help: "Program to run; optional for a service",
         ..POSITIONALS[1]
     },
     POSITIONALS[2],
@@ -98,7 +103,8 @@ fn run(
 ) -> Result<u8, VaggaError> {
     let mut globals = globals::with_build_mode(globals, parsed);
     let writable = parsed.has(WRITABLE.key);
-    if parsed.has(SERVICE.key) {
+    let name = parsed.positional(0);
+    if parsed.has(SERVICE.key) || names::means_service(&project.config, &globals, name) {
         globals.no_prerequisites |= parsed.has(NO_DEPS.key);
         let command = OneOffCommand {
             entrypoint: parsed.last(ENTRYPOINT.key),
@@ -106,7 +112,13 @@ fn run(
             writable,
             overrides: exec::overrides(parsed),
         };
-        return one_off::run(project, &globals, parsed.positional(0), &command);
+        return one_off::run(project, &globals, name, &command);
+    }
+    if globals.has_plain_name {
+        names::check_container(&project.config, name)?;
+    }
+    if project.compose.services.contains_key(name) && std::io::stderr().is_terminal() {
+        log::warn!("using only the image of {name}; for its variables and volumes, run `vagga _run --service {name}`");
     }
     let service_options = [NO_DEPS, ENTRYPOINT, USER, ENV, WORK_DIR, STREAMS];
     if let Some(option) = service_options.iter().find(|option| parsed.has(option.key)) {
@@ -118,7 +130,7 @@ fn run(
     run::in_container(
         project,
         &globals,
-        parsed.positional(0),
+        name,
         writable,
         parsed.positionals_from(1),
         None,

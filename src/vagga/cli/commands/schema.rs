@@ -9,7 +9,7 @@ use crate::config::schema::{CONFIG, USER_SETTINGS};
 pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "_schema",
     "Print a JSON Schema for editor validation and completion",
-    BuiltinCommandHandler::Standalone(run),
+    BuiltinCommandHandler::Standalone(|_, parsed| run(parsed)),
 )
 .examples(&["vagga _schema > vagga.schema.json"])
 .positionals(&[PositionalArg {

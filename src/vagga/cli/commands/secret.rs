@@ -2,7 +2,7 @@
 
 use common::cli::{PositionalArg, PositionalArgArity};
 
-use super::application::{application, optional};
+use super::application::{application, optional, record_compose_files};
 use super::{flag, BuiltinCommand, BuiltinCommandHandler, VaggaCliOptionSpec};
 use crate::application::{env_file_import, secret};
 use crate::failure::{exit, VaggaError};
@@ -29,6 +29,7 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "Encrypt a secret and store it in the deploy file (needs --on)",
     BuiltinCommandHandler::Project(|project, globals, parsed| {
         let application = application(globals, "_secret")?;
+        record_compose_files(project, globals, application, false)?;
         let (names, is_random) = (parsed.positionals_from(0), parsed.has(RANDOM.key));
         let result = match (names, [ENV_FILE, AS, FILE].map(|option| parsed.last(option.key))) {
             ([_, ..], [None, None, None]) => secret::set_variables(project, application, names, is_random),
@@ -53,6 +54,12 @@ pub const COMMAND: BuiltinCommand = BuiltinCommand::new(
     "vagga --on shop _secret --env-file .env.production",
     "vagga --on shop _secret --file db/password.txt --random",
 ])
+.details(
+    "
+A secret fills ${NAME} in the Compose file, and reaches the services that declare
+the variable. Add a new variable to the service's `environment` before you deploy.
+",
+)
 .flags(&[RANDOM, ENV_FILE, AS, FILE])
 .positionals(&[PositionalArg {
     arity: PositionalArgArity::Rest,

@@ -3,18 +3,21 @@
 #[cfg(test)]
 mod tests;
 
-use common::cli::{OptionValueKind, PositionalArg, ShellCompletionKind};
+use std::collections::BTreeSet;
+
+use common::cli::{OptionValueKind, PositionalArg, PositionalArgArity, ShellCompletionKind};
 
 use super::builtin::BuiltinCommand;
-use super::commands::{self, application::WITH_ON};
-use super::names;
+use super::commands::application::{project_applications, WITH_ON};
 use super::table::{
-    VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, GLOBAL, KEEP_RUNNING, ON, RUNNABLE, RUNNING,
-    SUPERVISE,
+    VaggaCliOptionId, VaggaCliOptionSpec, COMMANDS, CONTAINERS, FILE, GLOBAL, KEEP_RUNNING, ON, RUNNABLE,
+    RUNNING, SERVICES, SUPERVISE,
 };
-use crate::application::deploy_file::application_names;
-use crate::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig, VaggaProject};
+use super::{commands, help, names, project};
+use crate::application::verwalter;
+use crate::config::{ProjectCommandConfig, ProjectConfig, ServiceGroupConfig};
 use crate::docopt::DocoptSpec;
+use crate::options::VaggaGlobalOptions;
 
 /// Returns the completion script for `shell`, or `None` if the shell is not supported.
 pub fn script(shell: &str) -> Option<&'static str> {
@@ -38,32 +41,52 @@ pub fn candidates(config: &ProjectConfig, args: &[String]) -> String {
                 let summary = description(config, words, &name);
                 format!("{name}\t{}\n", summary.replace(['\t', '\n'], " "))
             };
-            matching_candidates(config, args).into_iter().map(line).collect()
+            matching_candidates(config, args, true)
+                .into_iter()
+                .map(line)
+                .collect()
         }
-        args => matching_candidates(config, args)
+        args => matching_candidates(config, args, false)
             .into_iter()
             .map(|c| c + "\n")
             .collect(),
     }
 }
 
-/// Returns the project's applications, one per line, if the word being typed is the value of `--on`.
-pub fn application_candidates(project: &VaggaProject, args: &[String]) -> Option<String> {
+/// Like [`candidates`], but loads the project that the typed words select, and also completes the value of `--on`.
+pub fn complete(args: &[String]) -> String {
     let (words, current) = split(args);
     let mut scan = CompletionOptionScanner::new();
-    let is_global = words.iter().all(|word| scan.consume(GLOBAL, word));
-    (is_global && scan.open_flag?.key == ON.key).then(|| {
-        let names = application_names(project).into_iter();
-        names
+    let mut globals = VaggaGlobalOptions::default();
+    for word in words {
+        if scan.open_flag.is_some_and(|flag| flag.key == FILE.key) {
+            globals.compose_files.push(word.clone());
+        }
+        if !scan.consume(GLOBAL, word) {
+            break;
+        }
+    }
+    if words.last().is_some_and(|word| word == "--on") {
+        let mut names = BTreeSet::from_iter(project_applications(&globals).unwrap_or_default());
+        names.extend(verwalter::known_applications());
+        return names
+            .into_iter()
             .filter(|name| name.starts_with(current))
             .map(|name| name + "\n")
-            .collect()
-    })
+            .collect();
+    }
+    candidates(&project::load(&globals).unwrap_or_default().config, args)
 }
 
-fn matching_candidates(config: &ProjectConfig, args: &[String]) -> Vec<String> {
+fn matching_candidates(config: &ProjectConfig, args: &[String], is_described: bool) -> Vec<String> {
     let (words, current) = split(args);
-    let all_candidates = CommandLineCompleter { config, current }.candidates_after(words);
+    let offers_everyday_commands = is_described || config.compose.is_some() || config.commands.is_empty();
+    let all_candidates = CommandLineCompleter {
+        config,
+        current,
+        offers_everyday_commands,
+    }
+    .candidates_after(words);
     let mut unique: Vec<String> = Vec::new();
     for candidate in all_candidates {
         if candidate.starts_with(current) && !unique.contains(&candidate) {
@@ -73,15 +96,21 @@ fn matching_candidates(config: &ProjectConfig, args: &[String]) -> Vec<String> {
     unique
 }
 
+fn find_builtin(config: &ProjectConfig, name: &str) -> Option<&'static BuiltinCommand> {
+    let builtin =
+        BuiltinCommand::find_typed(commands::ALL, name).or(BuiltinCommand::find_typed(WITH_ON, name));
+    builtin.filter(|builtin| builtin.name == name || config.command(name).is_none())
+}
+
 /// Returns a one-line description of the candidate `name`, or an empty string if there is none.
 fn description(config: &ProjectConfig, words: &[String], name: &str) -> String {
-    let builtin = words.iter().find_map(|word| BuiltinCommand::find(word));
+    let builtin = words.iter().find_map(|word| find_builtin(config, word));
     let builtin_flags = builtin.map_or(&[][..], |b| b.flags);
     let flag = |flags: &[VaggaCliOptionSpec]| flags.iter().find(|f| f.names.contains(&name)).map(|f| f.help);
     if let Some(help) = [builtin_flags, KEEP_RUNNING, GLOBAL].into_iter().find_map(flag) {
         return help.to_string();
     }
-    if let Some(builtin) = BuiltinCommand::find(name) {
+    if let Some(builtin) = find_builtin(config, name) {
         return builtin.about.to_string();
     }
     let takes_container = |p: &PositionalArg| matches!(p.completion, CONTAINERS | RUNNABLE);
@@ -173,6 +202,8 @@ impl<'a> CompletionOptionScanner<'a> {
 struct CommandLineCompleter<'a> {
     config: &'a ProjectConfig,
     current: &'a str,
+    /// False for a plain `_compgen` in a project without a Compose file. Scripts use that to list its commands.
+    offers_everyday_commands: bool,
 }
 
 impl<'a> CommandLineCompleter<'a> {
@@ -185,11 +216,12 @@ impl<'a> CommandLineCompleter<'a> {
             if scan.consume(GLOBAL, word) {
                 continue;
             }
-            let remote = WITH_ON
+            let has_on = words
                 .iter()
-                .find(|b| b.name == word && scan.seen_flags.contains(&ON.key));
-            if let Some(builtin) = remote.or(BuiltinCommand::find(word)) {
-                return self.complete_builtin(builtin, rest);
+                .any(|word| word == "--on" || word.starts_with("--on="));
+            let remote = BuiltinCommand::find_typed(WITH_ON, word).filter(|_| has_on || word == "deploy");
+            if let Some(builtin) = find_builtin(self.config, word) {
+                return self.complete_builtin(remote.unwrap_or(builtin), word != builtin.name, rest);
             }
             if let Some((name, command)) = self.config.command(word) {
                 return self.complete_command(name, command, rest);
@@ -200,8 +232,8 @@ impl<'a> CommandLineCompleter<'a> {
         }
         let mut matches = self.commands();
         if scan.seen_flags.contains(&ON.key) {
-            matches.extend(WITH_ON.iter().map(|builtin| builtin.name.to_string()));
-        } else if scan.open_flag.is_none() && self.current.starts_with('_') {
+            matches.extend(WITH_ON.iter().map(|builtin| self.spell(builtin.name)));
+        } else if scan.open_flag.is_none() {
             matches.extend(self.builtins());
         }
         if self.current.starts_with('-') {
@@ -222,10 +254,29 @@ impl<'a> CommandLineCompleter<'a> {
         matches
     }
 
+    /// Returns the spelling of the built-in command `name` that works in this project and fits the typed prefix.
+    fn spell(&self, name: &str) -> String {
+        let plain = name.trim_start_matches('_');
+        let needs_underscore = self.current.starts_with('_') || self.config.command(plain).is_some();
+        String::from(if needs_underscore { name } else { plain })
+    }
+
     fn builtins(&self) -> Vec<String> {
-        let bare = self.current == "_";
-        let offered = commands::ALL.iter().filter(|b| b.is_common || !bare);
-        offered.map(|b| b.name.to_string()).collect()
+        let is_bare = matches!(self.current, "" | "_");
+        if self.offers_everyday_commands && is_bare {
+            return help::everyday_names().map(|name| self.spell(name)).collect();
+        }
+        if !self.offers_everyday_commands && !self.current.starts_with('_') {
+            return Vec::new();
+        }
+        let offered = commands::ALL.iter().filter(|b| b.is_common || !is_bare);
+        offered.map(|b| self.spell(b.name)).collect()
+    }
+
+    fn services(&self) -> Vec<String> {
+        names::services(self.config)
+            .map(|(_, name, _)| name.into())
+            .collect()
     }
 
     /// Returns the names of the options in `flags` that can still be used. An option can have several names.
@@ -251,13 +302,19 @@ impl<'a> CommandLineCompleter<'a> {
     fn complete_builtin(
         &self,
         builtin: &'a BuiltinCommand,
+        has_plain_name: bool,
         words: impl Iterator<Item = &'a str>,
     ) -> Vec<String> {
+        let mut flags = builtin.flags.to_vec();
+        flags.extend(
+            BuiltinCommand::find_typed(WITH_ON, builtin.name)
+                .map(|_| ON.suggest_first(has_plain_name.into())),
+        );
         let mut scan = CompletionOptionScanner::new();
         let mut positionals = 0;
         for word in words {
             let literal = builtin.stops_at_positional && positionals > 0;
-            if literal || !scan.consume(builtin.flags, word) {
+            if literal || !scan.consume(&flags, word) {
                 positionals += 1;
             }
         }
@@ -265,12 +322,20 @@ impl<'a> CommandLineCompleter<'a> {
         if scan.expects_single_value() {
             Vec::new()
         } else if self.current.starts_with('-') && !literal && !builtin.ignores_arguments {
-            self.flags(builtin.flags, &scan.seen_flags)
+            self.flags(&flags, &scan.seen_flags)
         } else {
-            builtin
+            let list = builtin
                 .positionals
-                .get(positionals)
-                .map_or_else(Vec::new, |p| self.positional(p))
+                .last()
+                .filter(|p| p.arity == PositionalArgArity::Rest);
+            let takes_services = has_plain_name && ["_run", "_build", "_pull"].contains(&builtin.name);
+            match builtin.positionals.get(positionals).or(list) {
+                Some(p) if takes_services && matches!(p.completion, CONTAINERS | RUNNABLE) => {
+                    [self.services(), self.positional(p)].concat()
+                }
+                Some(p) => self.positional(p),
+                None => Vec::new(),
+            }
         }
     }
 
@@ -283,6 +348,7 @@ impl<'a> CommandLineCompleter<'a> {
                 runnable.map(|(n, _)| n.clone()).collect()
             }
             ShellCompletionKind::Words(words) => words.iter().map(ToString::to_string).collect(),
+            SERVICES => self.services(),
             RUNNING => {
                 let mut matches = Vec::new();
                 for (name, command) in &self.config.commands {
@@ -293,13 +359,7 @@ impl<'a> CommandLineCompleter<'a> {
                 }
                 matches
             }
-            COMMANDS => {
-                let mut matches = self.commands();
-                if self.current.starts_with('_') {
-                    matches.extend(self.builtins());
-                }
-                matches
-            }
+            COMMANDS => [self.commands(), self.builtins()].concat(),
             _ => Vec::new(),
         }
     }

@@ -180,7 +180,7 @@ fn descriptions_come_from_the_table_and_the_project() {
         args.extend(words.iter().map(ToString::to_string));
         candidates(&c, &args)
     };
-    assert_eq!(described(&["--", ""]), "yes\tSays yes\n");
+    assert_eq!(described(&["--", "y"]), "yes\tSays yes\n");
     assert!(described(&["_build", "--", "--f"]).starts_with("--force\tRebuild even if"));
     assert!(described(&["_build", "--", "u"]).starts_with("ubuntu\tcontainer\n"));
     assert!(described(&["--", "_bu"]).contains("_build\tBuild a container"));

@@ -13,9 +13,9 @@ _vagga() {
         : | =) kept=$current ;;
     esac
     COMPREPLY=()
-    while IFS= read -r word; do
+    while IFS=$'\t' read -r word _; do
         COMPREPLY+=("${word#"$kept"}")
-    done < <("${typed[0]-vagga}" _compgen "${typed[@]:1}" -- "$current" 2>/dev/null)
+    done < <("${typed[0]-vagga}" _compgen --describe "${typed[@]:1}" -- "$current" 2>/dev/null)
 }
 # Without candidates bash offers file names.
 complete -o bashdefault -o default -F _vagga vagga

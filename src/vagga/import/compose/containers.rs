@@ -1,7 +1,8 @@
 //! Converts the `image` and `build` keys of Compose services into vagga containers. Services with identical
 //! definitions share a container.
 
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use sys::path::ConfinedRootDir;
 
@@ -11,6 +12,7 @@ use super::tree::{ComposeYamlNode, ComposeYamlValue};
 use super::volumes::project_relative;
 use crate::import::variables::InterpolationScope;
 use crate::import::{auto_clean, read_project_file, ConfigImportWarning};
+use crate::oci::{RegistryImageRef, DOCKER_HUB};
 use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 /// A generated container definition, shared by one or more services.
@@ -96,10 +98,7 @@ impl<'a> ComposeContainerSet<'a> {
         item: &ComposeYamlNode,
         notes: &mut Vec<ConfigImportWarning>,
     ) -> Option<GeneratedYamlValue> {
-        if let Some(build) = item
-            .get("build")
-            .filter(|build| build.value != ComposeYamlValue::Null)
-        {
+        if let Some(build) = self.effective_build(item) {
             return self.dockerfile_step(build, notes);
         }
         let Some(image) = item.get_text("image") else {
@@ -119,13 +118,21 @@ impl<'a> ComposeContainerSet<'a> {
         // If another Compose service builds an image with the name that this service uses, reuse that
         // service's build.
         let built = self.services.entries().iter().find_map(|(_, other)| {
-            let build = other
-                .get("build")
-                .filter(|build| build.value != ComposeYamlValue::Null)?;
-            (other.get_text("image") == Some(image)).then_some(build)
+            other
+                .get_text("image")
+                .filter(|name| is_same_image(name, image))?;
+            self.effective_build(other)
         });
         if let Some(build) = built {
             return self.dockerfile_step(build, notes);
+        }
+        if let Some(build) = build_key(item) {
+            let text = format!(
+                "build: the context {} is not in this project, so the image {image} is pulled instead; to build it, \
+                 use a project directory that contains the context",
+                build_context(build)
+            );
+            notes.push(ConfigImportWarning::new(&build.location, text));
         }
         let step = match item.get_text("platform") {
             Some(platform) => GeneratedYamlValue::pairs([
@@ -135,6 +142,15 @@ impl<'a> ComposeContainerSet<'a> {
             None => GeneratedYamlValue::text(image),
         };
         Some(GeneratedYamlValue::tagged("FromImage", step))
+    }
+
+    /// Returns the `build` of a service, unless its context is unavailable and its `image` may be pulled instead.
+    fn effective_build<'b>(&self, item: &'b ComposeYamlNode) -> Option<&'b ComposeYamlNode> {
+        let may_pull = item.get_text("image").is_some()
+            && !matches!(item.get_text("pull_policy"), Some("build" | "never"));
+        let exists = |dir: PathBuf| self.project.exists(Path::new(".").join(dir));
+        build_key(item)
+            .filter(|build| !may_pull || project_relative(build_context(build)).is_some_and(exists))
     }
 
     fn dockerfile_step(
@@ -167,7 +183,7 @@ impl<'a> ComposeContainerSet<'a> {
         }
         for (key, item) in dockerfile_step.entries() {
             match key.as_str() {
-                "context" | "dockerfile" | "target" | "args" | "additional_contexts" | "secrets" => {}
+                "context" | "dockerfile" | "target" | "args" | "additional_contexts" | "secrets" | "ssh" => {}
                 key if key.starts_with("x-") => {}
                 // Ignore these Compose `build` keys, because vagga manages caching and tagging itself.
                 "cache_from" | "cache_to" | "no_cache" | "pull" | "tags" | "labels" | "network"
@@ -211,6 +227,13 @@ impl<'a> ComposeContainerSet<'a> {
                 GeneratedYamlValue::Map(secrets),
             ));
         }
+        let ssh = ssh_ids(dockerfile_step, notes);
+        if !ssh.is_empty() {
+            keys.push(GeneratedYamlMappingEntry::new(
+                "ssh",
+                GeneratedYamlValue::texts(ssh),
+            ));
+        }
         let images = self.dependency_images(dockerfile_step, text.as_deref().unwrap_or_default(), notes);
         if !images.is_empty() {
             keys.push(GeneratedYamlMappingEntry::new(
@@ -241,7 +264,11 @@ impl<'a> ComposeContainerSet<'a> {
         let contexts = build.get("additional_contexts").map(ComposeYamlNode::pairs);
         for (name, value, item) in contexts.unwrap_or_default() {
             match value.as_deref().and_then(|value| value.strip_prefix("service:")) {
-                Some(service) => dependencies.push((name, service.into())),
+                Some(service) => {
+                    let mut names = spellings(text, &name);
+                    names.insert(&name);
+                    dependencies.extend(names.into_iter().map(|name| (name.into(), service.into())));
+                }
                 None => {
                     let text = format!(
                         "build: additional_contexts: {name} is not supported; copy its files into \
@@ -253,13 +280,22 @@ impl<'a> ComposeContainerSet<'a> {
         }
         for (service, item) in self.services.entries() {
             let image = item.get_text("image").unwrap_or_default();
-            let is_other = item.get("build").is_some_and(|other| other.value != build.value);
-            if is_other && referenced_images(text).any(|name| name == image) {
-                dependencies.push((image.into(), service.clone()));
+            let is_other = self
+                .effective_build(item)
+                .is_some_and(|other| other.value != build.value);
+            if is_other {
+                dependencies.extend(
+                    spellings(text, image)
+                        .into_iter()
+                        .map(|name| (name.into(), service.clone())),
+                );
             }
         }
         let mut pairs = Vec::new();
         for (image, service) in dependencies {
+            if pairs.iter().any(|(other, _)| *other == image) {
+                continue;
+            }
             let item = self
                 .services
                 .get(&service)
@@ -275,11 +311,7 @@ impl<'a> ComposeContainerSet<'a> {
 
     /// Returns the paths of the build context and the Dockerfile, or the reason why they cannot be used.
     fn build_paths(&self, build: &ComposeYamlNode) -> Result<(PathBuf, PathBuf), String> {
-        let context = build
-            .text()
-            .or(build.get_text("context"))
-            .or(build.get_text(DEFAULT_CONTEXT_KEY))
-            .unwrap_or(".");
+        let context = build_context(build);
         if context.contains("://") || context.starts_with("git@") {
             return Err(format!(
                 "the remote context {context} is not supported; clone it into the project"
@@ -317,14 +349,67 @@ impl<'a> ComposeContainerSet<'a> {
     }
 }
 
-/// Returns the names after `FROM` and `--from=` in a Dockerfile.
-fn referenced_images(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        if words.clone().next()?.eq_ignore_ascii_case("from") {
-            words.skip(1).find(|word| !word.starts_with("--"))
+fn build_key(service: &ComposeYamlNode) -> Option<&ComposeYamlNode> {
+    service
+        .get("build")
+        .filter(|build| build.value != ComposeYamlValue::Null)
+}
+
+fn build_context(build: &ComposeYamlNode) -> &str {
+    build
+        .text()
+        .or(build.get_text("context"))
+        .or(build.get_text(DEFAULT_CONTEXT_KEY))
+        .unwrap_or(".")
+}
+
+/// Returns the IDs in `build.ssh` that stand for the user's agent.
+fn ssh_ids(build: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarning>) -> Vec<String> {
+    let mut ids = Vec::new();
+    for (id, path, item) in build.get("ssh").map(ComposeYamlNode::pairs).unwrap_or_default() {
+        if path.is_none_or(|path| path.is_empty()) {
+            ids.push(id);
         } else {
-            words.find_map(|word| word.strip_prefix("--from="))
+            let text = format!(
+                "build: ssh: the path of {id} is not supported; remove it, and load the key with `ssh-add`"
+            );
+            notes.push(ConfigImportWarning::new(&item.location, text));
         }
-    })
+    }
+    ids
+}
+
+/// Compares image names as Docker does, with the default registry and the tag `latest`.
+fn is_same_image(a: &str, b: &str) -> bool {
+    let parse = |name| RegistryImageRef::parse(name, Some(DOCKER_HUB)).ok();
+    a == b || parse(a).is_some_and(|a| Some(a) == parse(b))
+}
+
+/// Returns the names with which the Dockerfile `text` refers to `image`.
+fn spellings<'a>(text: &'a str, image: &str) -> BTreeSet<&'a str> {
+    let (mut names, mut stages) = (BTreeSet::new(), Vec::new());
+    for line in text.lines() {
+        let Some(name) = referenced_image(line) else {
+            continue;
+        };
+        if name == image || is_same_image(name, image) && !stages.contains(&name) {
+            names.insert(name);
+        }
+        stages.extend(
+            line.split_whitespace()
+                .skip_while(|word| !word.eq_ignore_ascii_case("as"))
+                .nth(1),
+        );
+    }
+    names
+}
+
+/// Returns the name after `FROM` or `--from=` in a line of a Dockerfile.
+fn referenced_image(line: &str) -> Option<&str> {
+    let mut words = line.split_whitespace();
+    if words.clone().next()?.eq_ignore_ascii_case("from") {
+        words.skip(1).find(|word| !word.starts_with("--"))
+    } else {
+        words.find_map(|word| word.strip_prefix("--from="))
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::service::{string_list, TranslatedComposeService};
+use super::traefik::{self, ProxyLabels};
 use super::tree::ComposeYamlNode;
 use super::{keys, network, ports, volumes};
 use crate::import::ConfigImportWarning;
@@ -26,6 +27,9 @@ const UNSUPPORTED_KEYS: [&str; 7] = [
 pub struct DeclaredService {
     /// Source location as `FILE:LINE`.
     pub location: String,
+    /// The value of `image`, or an empty string.
+    pub image: String,
+    pub uses_host_network: bool,
     /// The reason why the translation lacks this service although Compose would start it.
     pub skip_reason: Option<String>,
     /// The entries of `volumes` by mount point.
@@ -33,6 +37,9 @@ pub struct DeclaredService {
 
     /// The TCP ports under `expose`.
     pub exposed_ports: Vec<u16>,
+    /// The container ports of `ports` and `expose` with their protocols, for display.
+    pub all_ports: Vec<String>,
+    pub proxy: ProxyLabels,
     /// The location of `ports`, if all of them are published only on the host's loopback address.
     pub local_ports_location: Option<String>,
     pub user_location: Option<String>,
@@ -44,10 +51,14 @@ pub struct DeclaredService {
     /// The soft and hard limit by name. A value of -1 is unlimited.
     pub ulimits: BTreeMap<String, [i64; 2]>,
     pub has_read_only_root: bool,
+    /// Whether the service has `pull_policy: always`.
+    pub always_pulls: bool,
     /// Whether the service explicitly has no restart policy.
     pub never_restarts: bool,
     /// The location of each key that production does not support.
     pub unsupported_keys: BTreeMap<String, String>,
+    /// The settings that production ignores, and that affect neither data nor access.
+    pub ignored_settings: Vec<String>,
     pub invalid_values: Vec<ConfigImportWarning>,
 }
 
@@ -69,6 +80,7 @@ pub(super) fn services(
     translated: &[TranslatedComposeService],
 ) -> BTreeMap<String, DeclaredService> {
     let isolation = network::isolation_warning(document);
+    let harmless_middlewares = traefik::harmless_middlewares(document);
     let read = |service: &TranslatedComposeService| {
         let item = document.get("services")?.get(&service.name)?;
         let restart = item
@@ -81,6 +93,8 @@ pub(super) fn services(
         let exposed = string_list(item.get("expose"));
         let mut declared = DeclaredService {
             location: item.location.to_string(),
+            image: item.get_text("image").unwrap_or_default().into(),
+            uses_host_network: item.get_text("network_mode") == Some("host"),
             skip_reason: skip_note.map(ConfigImportWarning::to_line),
             exposed_ports: exposed
                 .iter()
@@ -92,9 +106,21 @@ pub(super) fn services(
                 .map(|list| list.location.to_string()),
             user_location: item.get("user").map(|user| user.location.to_string()),
             has_read_only_root: item.get("read_only").is_some_and(ComposeYamlNode::is_true),
+            always_pulls: item.get_text("pull_policy") == Some("always"),
             never_restarts: matches!(restart.and_then(ComposeYamlNode::text), Some("no" | "none")),
+            all_ports: ["ports", "expose"]
+                .iter()
+                .filter_map(|key| item.get(key))
+                .flat_map(ComposeYamlNode::list)
+                .filter_map(ports::describe_target)
+                .collect(),
+            proxy: ProxyLabels::read(item, &harmless_middlewares),
+            ignored_settings: keys::ignored_in_production(item),
             ..DeclaredService::default()
         };
+        if declared.proxy.has_access_rules {
+            declared.add_unsupported("labels", item.get("labels").or(nested(item, "deploy.labels")));
+        }
         declared.read_limits(item);
         declared.read_mounts(item, document.get("volumes"));
         let unsupported = item
@@ -128,10 +154,6 @@ fn is_unsupported(key: &str, value: &ComposeYamlNode) -> bool {
             .list()
             .iter()
             .all(|option| keys::mentions(option, "no-new-privileges")),
-        // These labels make a reverse proxy restrict access to the service.
-        "labels" => [".middlewares", "basicauth", "basic_auth", "forward_auth"]
-            .iter()
-            .any(|word| keys::mentions(value, word)),
         _ => {
             (keys::PRIVILEGE_KEYS.contains(&key) || UNSUPPORTED_KEYS.contains(&key))
                 && !value.list().is_empty()

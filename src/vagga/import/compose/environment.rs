@@ -9,7 +9,9 @@ use crate::import::read_project_file;
 use crate::import::variables::{InterpolationScope, ReferenceForm, VariableReference, UNSET_MARKER};
 use crate::run::planning::environ_file;
 
-/// Additional names of template files that users copy to `.env`.
+/// Words that mark a file as a template.
+const TEMPLATE_WORDS: [&str; 6] = ["example", "sample", "dist", "template", "tmpl", "tpl"];
+/// Preferred names of template files that users copy to `.env`.
 const ENV_TEMPLATE_NAMES: [&str; 4] = ["env.example", "example.env", "sample.env", "env.sample"];
 
 /// Environment variables in assignment order. A variable with the value `None` stays unset.
@@ -183,7 +185,26 @@ pub fn find_template(project: &ConfinedRootDir, path: &str) -> Option<String> {
     let common_names = ENV_TEMPLATE_NAMES.iter().filter(|_| is_dotenv);
     let common_names = common_names.map(|name| format!("{dir}{name}"));
     let exists = |path: &String| read_project_file(project, path).is_ok_and(|text| text.is_some());
-    suffixed.into_iter().chain(common_names).find(exists)
+    let preferred = suffixed.into_iter().chain(common_names).find(exists);
+    preferred.or_else(|| {
+        let entries = project.read_dir(format!("./{dir}")).ok()?;
+        let mut names = Vec::from_iter(entries.iter().filter_map(|entry| entry.name.to_str()));
+        names.retain(|name| is_template_of(name, &path[dir.len()..]));
+        names.sort_unstable();
+        names.iter().map(|name| format!("{dir}{name}")).find(exists)
+    })
+}
+
+/// Returns whether the file name `candidate` has the words of `name` and a template word, in any case.
+fn is_template_of(candidate: &str, name: &str) -> bool {
+    let words = |name: &str| {
+        let words = name.split(['.', '-', '_']).filter(|word| !word.is_empty());
+        Vec::from_iter(words.map(str::to_lowercase))
+    };
+    let (markers, others): (Vec<_>, Vec<_>) = words(candidate)
+        .into_iter()
+        .partition(|word| TEMPLATE_WORDS.contains(&word.as_str()));
+    !markers.is_empty() && others == words(name)
 }
 
 /// Returns `true` if vagga's `environ-file` parser gets the same assignments from `text` as Compose does.

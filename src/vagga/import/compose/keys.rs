@@ -105,7 +105,7 @@ const PARTLY_SUPPORTED: &[(&str, &str, &str)] = &[
     ("deploy", "max_attempts", "restarts are not limited"),
     ("restart", "on-failure:", "restarts are not limited"),
     ("networks", "_address", "fixed addresses are ignored"),
-    ("pull_policy", "always", "to pull, run `vagga _build --force`"),
+    ("pull_policy", "always", "to pull, run `vagga _pull`"),
     ("tmpfs", ":", "mount options are ignored"),
     ("volumes", "nocopy", "`nocopy` is ignored"),
 ];
@@ -120,6 +120,32 @@ pub fn mentions(node: &ComposeYamlNode, pattern: &str) -> bool {
             .iter()
             .any(|(key, item)| key.contains(pattern) || mentions(item, pattern)),
     }
+}
+
+/// Returns the settings of the service `item` that production ignores without a refusal.
+pub fn ignored_in_production(item: &ComposeYamlNode) -> Vec<String> {
+    const OPTIONS: [(&str, &str); 5] = [
+        ("extra_hosts", "host-gateway"),
+        ("networks", "ipv4_address"),
+        ("volumes", "/etc/localtime"),
+        ("volumes", "/etc/timezone"),
+        ("volumes", "/etc/resolv.conf"),
+    ];
+    let is_ignored = |key: &&str| {
+        (UNSUPPORTED_KEYS.contains(key) || key.starts_with("cpu") || key.starts_with("mem"))
+            && !["labels", "cpus", "mem_limit", "pids_limit"].contains(key)
+    };
+    let keys = item
+        .entries()
+        .iter()
+        .map(|(key, _)| key.as_str())
+        .filter(is_ignored);
+    let options = OPTIONS
+        .iter()
+        .filter(|(key, option)| item.get(key).is_some_and(|value| mentions(value, option)));
+    keys.map(String::from)
+        .chain(options.map(|(key, option)| format!("{key}: {option}")))
+        .collect()
 }
 
 /// Adds a warning for each unsupported or unknown key of the service `item`.
@@ -157,6 +183,9 @@ pub fn warn_unsupported(item: &ComposeYamlNode, notes: &mut Vec<ConfigImportWarn
                     "read_only applies only in production; in development, changes are discarded on exit"
                         .into(),
                 );
+            }
+            "labels" if mentions(value, "traefik.") => {
+                note("labels: only a deployment reads the ports and routes for Traefik".into())
             }
             "cpus" | "mem_limit" | "ulimits" => note(format!("{key} applies only in production")),
             key if CONVERTED_KEYS.contains(&key) || IMPLICIT_KEYS.contains(&key) || key.starts_with("x-") => {

@@ -13,6 +13,7 @@ mod paths;
 mod ports;
 mod secrets;
 mod service;
+pub mod traefik;
 mod tree;
 pub mod usage;
 mod volumes;
@@ -247,7 +248,7 @@ fn translate_files(
         variables: &variables,
         active_profiles: variables.list("COMPOSE_PROFILES", ","),
         jobs: service::job_names(services),
-        host_ports: ports::ComposeHostPorts::new(services),
+        host_ports: ports::ComposeHostPorts::new(services, context.host.first_unprivileged_port),
         containers: ComposeContainerSet::new(project, &variables, services, config.get("secrets")),
     };
     let mut converted = Vec::new();

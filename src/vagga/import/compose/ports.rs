@@ -8,8 +8,8 @@ use crate::import::ConfigImportWarning;
 
 /// Maximum number of ports in a range that is expanded into individual mappings.
 const MAX_RANGE_PORTS: u16 = 100;
-/// Binding a port below this number requires root.
-const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+/// The kernel's default of `net.ipv4.ip_unprivileged_port_start`.
+const DEFAULT_FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 /// Offset added to privileged host ports, so that 80 becomes 8080.
 const PRIVILEGED_PORT_OFFSET: u16 = 8000;
 
@@ -34,15 +34,31 @@ pub fn are_local(ports: &ComposeYamlNode) -> bool {
     !ports.list().is_empty() && ports.list().into_iter().all(is_local)
 }
 
+/// Returns the container port or range of an entry of `ports` or `expose`, such as `53/udp`.
+pub fn describe_target(item: &ComposeYamlNode) -> Option<String> {
+    let ComposePortMapping {
+        target: (first, last),
+        protocol,
+        ..
+    } = parse(item)?;
+    Some(if first == last {
+        format!("{first}/{protocol}")
+    } else {
+        format!("{first}-{last}/{protocol}")
+    })
+}
+
 /// The host ports of all services.
 pub struct ComposeHostPorts {
     /// The ports that the Compose file names. vagga never chooses one of them as a replacement.
     requested: BTreeSet<u16>,
     assigned: BTreeSet<u16>,
+    /// Binding a lower port requires root.
+    first_unprivileged: u16,
 }
 
 impl ComposeHostPorts {
-    pub fn new(services: &ComposeYamlNode) -> ComposeHostPorts {
+    pub fn new(services: &ComposeYamlNode, first_unprivileged: Option<u16>) -> ComposeHostPorts {
         let lists = services
             .entries()
             .iter()
@@ -55,13 +71,15 @@ impl ComposeHostPorts {
                 .flat_map(|(first, last)| (first..=last).take(MAX_RANGE_PORTS.into()))
                 .collect(),
             assigned: BTreeSet::new(),
+            first_unprivileged: first_unprivileged.unwrap_or(DEFAULT_FIRST_UNPRIVILEGED_PORT),
         }
     }
 
     /// Assigns `port` or a replacement. `is_requested` is `false` if the service accepts any host port.
     fn assign(&mut self, port: u16, is_requested: bool) -> u16 {
-        let first = if port < FIRST_UNPRIVILEGED_PORT {
-            port + PRIVILEGED_PORT_OFFSET
+        let first = if port < self.first_unprivileged {
+            port.saturating_add(PRIVILEGED_PORT_OFFSET)
+                .max(self.first_unprivileged)
         } else {
             port
         };
@@ -127,9 +145,10 @@ pub fn translate(
         for offset in 0..=last - first {
             let (requested, target) = (published.0 + offset, first + offset);
             let assigned = host_ports.assign(requested, port.published.is_some());
-            if requested < FIRST_UNPRIVILEGED_PORT {
+            let limit = host_ports.first_unprivileged;
+            if requested < limit {
                 note(format!(
-                    "host port {requested} was changed to {assigned}, because ports below {FIRST_UNPRIVILEGED_PORT} require root"
+                    "host port {requested} was changed to {assigned}, because ports below {limit} require root"
                 ));
             } else if assigned != requested {
                 note(format!(

@@ -29,18 +29,15 @@ pub struct TranslatedComposeService {
 impl TranslatedComposeService {
     /// Removes the services named in `skipped` from this service's dependencies.
     pub fn remove_dependencies(&mut self, skipped: &[String]) {
-        for entry in self
-            .keys
-            .iter_mut()
-            .filter(|entry| entry.key.starts_with("after"))
-        {
+        let lists_services = |key: &str| ["after", "after-start", "restart-with"].contains(&key);
+        for entry in self.keys.iter_mut().filter(|entry| lists_services(&entry.key)) {
             if let GeneratedYamlValue::List(names) = &mut entry.value {
                 names
                     .retain(|name| !matches!(name, GeneratedYamlValue::Text(name) if skipped.contains(name)));
             }
         }
         self.keys.retain(|entry| {
-            !entry.key.starts_with("after") || entry.value != GeneratedYamlValue::List(Vec::new())
+            !lists_services(&entry.key) || entry.value != GeneratedYamlValue::List(Vec::new())
         });
     }
 
@@ -194,16 +191,22 @@ impl ComposeServiceTranslator<'_> {
                 .and_then(|all| all.get(other)?.get_text("condition"));
             condition.is_some_and(|condition| condition != "service_started")
         };
-        let (after, after_start) = self
-            .dependencies(name, item, notes)
-            .into_iter()
-            .partition(has_condition);
+        let restarts = |other: &&String| {
+            let restart = item
+                .get("depends_on")
+                .and_then(|all| all.get(other)?.get("restart"));
+            restart.is_some_and(ComposeYamlNode::is_true)
+        };
+        let dependencies = self.dependencies(name, item, notes);
+        let restart_with = dependencies.iter().filter(restarts).cloned().collect();
+        let (after, after_start) = dependencies.into_iter().partition(has_condition);
         let list = |names: Vec<String>| (!names.is_empty()).then(|| GeneratedYamlValue::texts(names));
         let flag = |is_set: bool| is_set.then(|| GeneratedYamlValue::boolean(true));
         let is_true = |key| item.get(key).is_some_and(ComposeYamlNode::is_true);
         let keys = [
             ("after", list(after)),
             ("after-start", list(after_start)),
+            ("restart-with", list(restart_with)),
             ("job", flag(self.jobs.contains(name))),
             (
                 "healthcheck",

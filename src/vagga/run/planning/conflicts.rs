@@ -33,6 +33,9 @@ pub struct ServiceGroupRecord {
     /// volumes.
     #[serde(default)]
     pub project: PathBuf,
+    /// The device and inode numbers of the project directory, which identify it after a rename.
+    #[serde(default)]
+    pub project_inode: Option<(u64, u64)>,
     /// PID of the vagga process that supervises the service group, in that process's own PID namespace.
     pub process: u32,
     /// The resources used by each service, by service name.
@@ -144,7 +147,7 @@ impl ServiceGroupRecord {
     }
 
     /// Returns whether this is the running instance of the `keep-running` group `requested`.
-    pub fn accepts_services_of(&self, requested: &ServiceGroupRecord) -> bool {
+    fn accepts_services_of(&self, requested: &ServiceGroupRecord) -> bool {
         self.keeps_running
             && (&self.command, &self.project, self.isolated)
                 == (&requested.command, &requested.project, requested.isolated)
@@ -360,6 +363,7 @@ fn definition_hash(config: &ProjectConfig, info: &ContainerCommandConfig) -> Str
     let normalized = ContainerCommandConfig {
         after: Vec::new(),
         after_start: Vec::new(),
+        restart_with: Vec::new(),
         ..info.clone()
     };
     hash_text(&format!(
@@ -375,9 +379,11 @@ fn runtime_settings_hash(config: &ProjectConfig, info: &ContainerCommandConfig) 
     let info = ContainerCommandConfig {
         container: String::new(),
         watch: Vec::new(),
+        restart_with: Vec::new(),
         ..info.clone()
     };
-    hash_text(&format!("{info:?} {container:?}"))
+    // The text must stay as vagga 0.13 wrote it, or `up` would recreate the running services after an upgrade.
+    hash_text(&format!("{info:?} {container:?}").replace(" restart_with: [],", ""))
 }
 
 fn hash_text(text: &str) -> String {

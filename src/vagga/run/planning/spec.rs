@@ -59,6 +59,8 @@ pub struct InvocationWideSettings<'a> {
     /// The `/etc/hosts` and `/etc/resolv.conf` files for a private network. If `None`, the host's files are
     /// used.
     pub name_resolution: Option<&'a GeneratedDnsFileContents>,
+    /// The temporary directory for the anonymous volumes of a one-off command, which must not use its service's.
+    pub one_off_volumes: Option<&'a ConfinedStoragePath>,
 }
 
 /// The contents of `/etc/hosts` and `/etc/resolv.conf` for a private network.
@@ -266,12 +268,16 @@ impl InvocationWideSettings<'_> {
         if let Some(warning) = image_volumes::unrecorded_warning(info, image) {
             log::warn!("{warning}");
         }
-        let owner = match (self.command, self.service) {
-            (Some(group), Some(service)) => AnonymousVolumeOwner::service(group, service),
-            (Some(command), None) => AnonymousVolumeOwner::command(command),
-            (None, _) => return Ok(BTreeMap::new()),
-        };
-        image_volumes::find(owner, container, info, image)
+        self.volume_owner().map_or(Ok(BTreeMap::new()), |owner| {
+            image_volumes::find(owner, container, info, image)
+        })
+    }
+
+    fn volume_owner(&self) -> Option<AnonymousVolumeOwner<'_>> {
+        Some(match self.service {
+            Some(service) => AnonymousVolumeOwner::service(self.command?, service),
+            None => AnonymousVolumeOwner::command(self.command?),
+        })
     }
 
     fn environ(
@@ -364,9 +370,14 @@ impl InvocationWideSettings<'_> {
                 Some(self.storage_path(&self.image(&info.container)?.root()))
             }
         };
-        let persistent = |target: &Path, volume: &_| {
+        let persistent = |target: &Path, volume: &PersistentVolumeOptions| {
             let seed = image_root.clone().map(|root| (root, target.to_path_buf()));
-            let prepared = persistent::prepare(self.project, self.storage, volume, self.command, seed)?;
+            let prepared = match (self.one_off_volumes, self.volume_owner()) {
+                (Some(dir), Some(owner)) if owner.owns(&volume.name) => {
+                    persistent::prepare_temporary(dir, volume, seed)?
+                }
+                _ => persistent::prepare(self.project, self.storage, volume, self.command, seed)?,
+            };
             setup_tasks.borrow_mut().extend(prepared.setup_task);
             pending_volumes.borrow_mut().extend(prepared.pending_init);
             Ok(prepared.dir.source())

@@ -71,7 +71,11 @@ pub fn prepare(
     storage.create_dir(&path)?;
     let volumes = ConfinedStoragePath::new(&project.root, storage, &path);
     let dir = volumes.join(name);
-    match volumes.open().and_then(|root| root.lstat(name)) {
+    let metadata = volumes.open().and_then(|root| {
+        volume_protection::protect_dir(project, storage, &root);
+        root.lstat(name)
+    });
+    match metadata {
         Ok(m) if m.kind() == FileKind::Dir => Ok(PreparedVolume {
             setup_task: seed
                 .filter(|_| is_empty(&dir))
@@ -95,13 +99,29 @@ pub fn prepare(
             let mut init_commands = references::init_commands(&project.config, &volume.name);
             let is_init_command = command
                 .is_some_and(|c| volume.init_command.as_deref() == Some(c) || init_commands.any(|f| f == c));
-            if let Ok(dir) = volumes.open() {
-                volume_protection::protect_new_dir(project, storage, &dir);
-            }
             create(volumes, volume, is_init_command, seed)
         }
         Err(e) => Err(setup_error(format!("cannot read {:?}: {e}", dir.full_path()))),
     }
+}
+
+/// Like [`prepare`], but creates a new volume in the temporary directory `dir`.
+pub fn prepare_temporary(
+    dir: &ConfinedStoragePath,
+    volume: &PersistentVolumeOptions,
+    seed: Option<(ConfinedStoragePath, PathBuf)>,
+) -> Result<PreparedVolume, VaggaError> {
+    // With the suffix, the volume gets no seed record, for which all its files would be hashed.
+    let name = format!("{}.temporary", checked_name(&volume.name)?.display());
+    create(
+        dir.clone(),
+        &PersistentVolumeOptions {
+            name,
+            ..volume.clone()
+        },
+        false,
+        seed,
+    )
 }
 
 fn is_empty(dir: &ConfinedStoragePath) -> bool {

@@ -242,6 +242,10 @@ impl RegisteredServiceGroup {
         }
     }
 
+    pub fn has_socket(&self) -> bool {
+        self.socket.exists()
+    }
+
     /// Connects to the group's control socket.
     pub fn connect(&self) -> io::Result<UnixStream> {
         check_owner(self.socket.parent().unwrap_or(Path::new("/")))?;

@@ -126,7 +126,7 @@ impl TransientRootfs {
             })
     }
 
-    fn dir(&self) -> ConfinedStoragePath {
+    pub fn dir(&self) -> ConfinedStoragePath {
         self.parent_dir.join(&self.name)
     }
 

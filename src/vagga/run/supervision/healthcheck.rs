@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::init_channel::{InitProcessChannel, InitToLauncherMessage};
 use super::liveness::succeeds_before;
-use crate::config::command::ServiceHealthcheckConfig;
+use crate::config::command::{ServiceHealthcheckConfig, ServiceLivenessCheck};
+use crate::config::CommandScriptOrArgv;
 use crate::failure::VaggaError;
 
 /// The timing of a `healthcheck`, completed with Docker's defaults.
@@ -46,6 +47,18 @@ impl HealthcheckSchedule {
             .saturating_add(self.timeout)
             .saturating_mul(self.retries);
         checks.saturating_add(self.start_period)
+    }
+
+    /// Returns the check that runs in production once the service is ready.
+    pub fn liveness_check(&self, command: Option<CommandScriptOrArgv>) -> ServiceLivenessCheck {
+        ServiceLivenessCheck {
+            tcp: None,
+            http: None,
+            command,
+            interval: self.interval,
+            timeout: self.timeout,
+            failures: self.retries,
+        }
     }
 
     /// Repeats the check until this process is killed, and reports each change of the service's health.

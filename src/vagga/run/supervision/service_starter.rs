@@ -15,6 +15,7 @@ use sys::process::signal_by_name;
 use super::launcher::{ContainerProcessHandle, RunningCommandEventLoop};
 use super::output::ServiceStdinSource;
 use super::update::GroupUpdate;
+use crate::build::mounted_sources::project_mounts;
 use crate::config::command::ServiceRestartPolicy;
 use crate::config::{settings_files, VaggaProject};
 use crate::config::{CommandScriptOrArgv, ContainerCommandConfig, ServiceCommandConfig, ServiceGroupConfig};
@@ -27,6 +28,7 @@ use crate::network::namespaces::JoinableNetworkNamespaces;
 use crate::network::setup::ServiceGroupNamespaces;
 use crate::network::topology::shared_hosts;
 use crate::options::VaggaGlobalOptions;
+use crate::run::inode_of;
 use crate::run::planning::environ::LOOPBACK_HOSTS;
 use crate::run::planning::spec::{
     GeneratedDnsFileContents, InvocationWideSettings, ServiceProcessOptions, VaggaProcessSpec,
@@ -81,6 +83,8 @@ pub struct PlannedGroupService {
     image_identity: Option<(PathBuf, u64)>,
     /// Whether the service has received other settings since.
     is_replaced: bool,
+    /// The inode of each mounted project path at the last start.
+    mounted_inodes: Vec<(PathBuf, (u64, u64))>,
     _volume_locks: Vec<FileLock>,
 }
 
@@ -132,7 +136,18 @@ impl GroupServiceStarter<'_> {
         Some((image.dir, inode))
     }
 
-    pub fn is_outdated(&self, index: usize) -> bool {
+    /// Returns whether a start request must restart the running service. A mount keeps its original file or
+    /// directory after a program such as `git checkout` has replaced it.
+    pub fn needs_restart(&self, index: usize) -> bool {
+        let mut mounts = self
+            .planned
+            .get(&index)
+            .into_iter()
+            .flat_map(|plan| &plan.mounted_inodes);
+        self.is_outdated(index) || mounts.any(|(path, old)| inode_of(path).is_some_and(|new| new != *old))
+    }
+
+    fn is_outdated(&self, index: usize) -> bool {
         let has_changed = |plan: &PlannedGroupService| {
             plan.is_replaced || plan.image_identity != self.image_identity(index)
         };
@@ -246,6 +261,7 @@ impl GroupServiceStarter<'_> {
             command: Some(self.name),
             service: None,
             name_resolution: None,
+            one_off_volumes: None,
         };
         let planner = ServiceGroupPlanner {
             context: &context,
@@ -287,6 +303,7 @@ impl GroupServiceStarter<'_> {
             namespaces,
             image_identity,
             is_replaced: false,
+            mounted_inodes: Vec::new(),
             _volume_locks: volume_locks,
         })
     }
@@ -304,9 +321,17 @@ impl GroupServiceStarter<'_> {
             }
             _ => None,
         };
+        let root = origin.project.root.clone();
         let PlannedGroupService {
-            process, namespaces, ..
+            process,
+            namespaces,
+            mounted_inodes,
+            ..
         } = self.prepare(index)?;
+        *mounted_inodes = project_mounts(&info)
+            .map(|(_, source)| root.join(source))
+            .filter_map(|path| inode_of(&path).map(|inode| (path, inode)))
+            .collect();
         if let (None, Some(address)) = (&process.socket, &info.common.pass_tcp_socket) {
             // For a service without a restart policy, vagga closes the `pass-tcp-socket` listening socket
             // after the first start. The user can still request a restart, so open the socket again.

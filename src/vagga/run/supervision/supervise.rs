@@ -140,7 +140,7 @@ pub fn run(
     }
     let starter = RefCell::new(starter);
     let mut start = |launcher: &RunningCommandEventLoop, index| starter.borrow_mut().start(launcher, index);
-    let is_outdated = |index| starter.borrow().is_outdated(index);
+    let is_outdated = |index| starter.borrow().needs_restart(index);
     let update =
         |update: &GroupUpdate, group: &mut ServiceGroupStateMachine, output: &mut ServiceOutputForwarder| {
             let mut starter = starter.borrow_mut();

@@ -1,5 +1,7 @@
 //! The workstation's side of `verwalter app backup`, `backups`, `restore` and `dump`.
 
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -7,10 +9,11 @@ use common::cli::columns::table;
 use common::cli::output::print_stderr;
 use common::cli::{units, ParsedArgs};
 use sys::time::UnixTime;
-use verwalter_model::failure::{print_text, CommandFailure, CommandResult, EXIT_ERROR};
+use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::{ApplicationSshAction, DataCommand, RestoreRequest};
 use verwalter_node::backups::catalog::{BackupCatalog, VolumeBackup};
 
+use super::data_release::{self, ReleaseOptions};
 use super::flags::VerwalterAppOption;
 use super::tables::format_time;
 use super::target::{ApplicationClusterView, ApplicationTarget};
@@ -39,6 +42,9 @@ pub fn main(parsed: &ParsedArgs<VerwalterAppOption>, target: ApplicationTarget) 
             },
         ),
         "restore" => restore(parsed, &client),
+        _ if parsed.has(VerwalterAppOption::Download) || parsed.positionals.len() > 2 => {
+            download(parsed, &client)
+        }
         _ if parsed.has(VerwalterAppOption::Json) => {
             print_text(&format!("{:#}\n", serde_json::json!(client.catalog()?)))
         }
@@ -66,7 +72,20 @@ impl DataClient {
         {
             return Ok(node);
         }
+        if overview.status.is_stateless {
+            return Err(format!(
+                "{application} has no volumes, and so no data node; {}",
+                self.future_data_hint()
+            ));
+        }
         Err(format!("the data node {node} is unreachable or was reinstalled; if its disk is lost, run `verwalter recover {application}`"))
+    }
+
+    pub fn future_data_hint(&self) -> String {
+        format!(
+            "to choose the node for future volumes, run `verwalter new {} --data NODE`",
+            self.target.application
+        )
     }
 
     /// Only the data node knows when the repositories were checked.
@@ -128,40 +147,54 @@ impl DataClient {
         }
         Ok(catalog)
     }
+}
 
-    /// Returns a line about the code, if the running release is not the one that wrote `backup`.
-    pub fn release_note(&self, backup: &VolumeBackup) -> Option<String> {
-        let (application, overview) = (&self.target.application, &self.view.overview);
-        let running = &overview.status.data.as_ref()?.release;
-        // A restart or a rollback repeats an earlier release under a new name.
-        let original = |version: &String| {
-            overview
-                .releases
-                .iter()
-                .fold(version.clone(), |version, release| {
-                    match release.rollback_of.as_ref().or(release.restart_of.as_ref()) {
-                        Some(earlier) if release.version == version => earlier.clone(),
-                        _ => version,
-                    }
-                })
-        };
-        (!running.is_empty() && !backup.release.is_empty() && original(running) != original(&backup.release)).then(|| {
-            format!(
-                "The backup belongs to release {0}, but {running} is running, and the next deployment runs its jobs again.\n\
-                 To return to the matching code, run: vagga --on {application} _rollback {0}\n",
-                backup.release
-            )
-        })
-    }
+fn download(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> CommandResult {
+    let path = match parsed.last(VerwalterAppOption::Download) {
+        None => Err("the ID of a backup requires --download"),
+        Some(_) if parsed.has(VerwalterAppOption::Json) => Err("--download cannot be combined with --json"),
+        Some(_) if std::io::stdout().is_terminal() => {
+            Err("--download writes to standard output; redirect it with `> FILE`")
+        }
+        Some(path) => Ok(path.into()),
+    };
+    let (id, path) = (
+        parsed.positionals.get(2).cloned(),
+        path.map_err(CommandFailure::usage)?,
+    );
+    client.run(client.any_node(), DataCommand::Download { id, path })
 }
 
 fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> CommandResult {
     let (application, node) = (&client.target.application, client.data_node()?);
     let (id, source) = (parsed.positionals.get(2), parsed.last(VerwalterAppOption::From));
     let allows_empty_volumes = parsed.has(VerwalterAppOption::AllowEmptyVolumes);
+    let volumes = BTreeSet::from_iter(parsed.values(VerwalterAppOption::Volume));
+    if !volumes.is_empty()
+        && (parsed.has(VerwalterAppOption::Undo)
+            || parsed.has(VerwalterAppOption::WithRelease)
+            || allows_empty_volumes)
+    {
+        return Err(CommandFailure::usage(
+            "--volume cannot be combined with --undo, --with-release or --allow-empty-volumes",
+        ));
+    }
+    let replaced = match Vec::from_iter(volumes.iter().cloned()).join(" and the volume ") {
+        names if names.is_empty() => "its volumes".into(),
+        names => format!("only the volume {names}"),
+    };
+    let mut options = ReleaseOptions {
+        with_release: parsed.has(VerwalterAppOption::WithRelease),
+        is_confirmed: parsed.has(VerwalterAppOption::Yes),
+    };
+    if options.with_release && source.is_some_and(|source| source != application) {
+        return Err(CommandFailure::usage(
+            "--with-release cannot be used with the backup of another application",
+        ));
+    }
     let confirm = |replacement: &str| -> CommandResult {
         print_text(&format!(
-            "This stops {application} and replaces its volumes on {node} with {replacement}.\n"
+            "This stops {application} and replaces {replaced} on {node} with {replacement}.\n"
         ))?;
         if parsed.has(VerwalterAppOption::Yes) {
             return Ok(());
@@ -177,6 +210,10 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
                 "--undo takes only the number that a restore has printed, and no --from",
             ));
         };
+        let data = client.view.overview.status.data.clone().unwrap_or_default();
+        let record = data.restore_to_undo(generation)?.cloned().unwrap_or_default();
+        options.with_release |= record.details.choice.with_release;
+        let release = data_release::choose(&client.view, &record.replaced, options)?;
         confirm(&format!(
             "those from before {}",
             id.map_or("the last restore".into(), |number| format!("restore {number}"))
@@ -186,6 +223,7 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
             DataCommand::Undo {
                 generation,
                 allows_empty_volumes,
+                release,
             },
         );
     }
@@ -200,21 +238,34 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
         .catalog()?
     };
     let backup = catalog.find(source, id.map(String::as_str))?;
+    let running = client
+        .view
+        .overview
+        .status
+        .data
+        .as_ref()
+        .map(|data| &data.release);
+    if source == application
+        && !volumes.is_empty()
+        && running.is_some_and(|running| *running != backup.release)
+    {
+        common::report!(
+            "warning: the backup belongs to release {}, and --volume keeps the running release",
+            backup.release
+        );
+    }
+    let wanted = (source == application && volumes.is_empty()).then(|| backup.data_release());
+    let release = data_release::choose(&client.view, &wanted.unwrap_or_default(), options)?;
     confirm(&format!("{source}'s backup {}", describe(backup)))?;
     let request = RestoreRequest {
         source: source.into(),
         id: backup.id.clone(),
         is_recovery: false,
+        volumes,
         allows_empty_volumes,
+        release,
     };
-    let result = client.run(node, DataCommand::Restore(request));
-    if let Some(note) = client
-        .release_note(backup)
-        .filter(|_| source == application && may_have_restored(&result))
-    {
-        print_text(&note)?;
-    }
-    result
+    client.run(node, request.into_command())
 }
 
 pub fn describe(backup: &VolumeBackup) -> String {
@@ -242,7 +293,10 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
             "no backup of {application} was found; take one with `vagga --on {application} _backup`\n"
         );
     }
-    let mut rows = vec![["ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED"].map(String::from)];
+    let mut rows = vec![[
+        "ID", "TIME", "REASON", "SIZE", "PAUSE", "COPIES", "VERIFIED", "RELEASE",
+    ]
+    .map(String::from)];
     rows.extend(catalog.backups.iter().map(|backup| {
         [
             backup.id.clone(),
@@ -252,12 +306,12 @@ fn backups_text(application: &str, catalog: &BackupCatalog) -> String {
             format!("{:.1}s", Duration::from_millis(backup.pause_ms).as_secs_f64()),
             Vec::from_iter(backup.copies.keys().cloned()).join(", "),
             backup.verified_at.map_or("-".into(), format_time),
+            if backup.release.is_empty() {
+                "-".into()
+            } else {
+                backup.release.clone()
+            },
         ]
     }));
     table(&rows)
-}
-
-/// Returns `false` if a restore was refused or has failed. Other exit codes can follow the replacement of the data.
-pub fn may_have_restored(result: &CommandResult) -> bool {
-    !matches!(result, Err(failure) if failure.exit_code() == EXIT_ERROR)
 }

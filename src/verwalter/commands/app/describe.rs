@@ -7,7 +7,9 @@ use cluster::api_client::parse_json_response;
 use common::application::process::DeployedApplication;
 use common::image::architecture::HOST_ARCHITECTURE;
 use sys::time::MonotonicTime;
-use verwalter_model::distribution::messages::require_upgrade;
+use verwalter_model::distribution::manifest::ReleaseManifest;
+use verwalter_model::distribution::messages::{require_upgrade, ApplicationReleaseHistory};
+use verwalter_model::distribution::release_rules::AUTHOR_VARIABLE;
 use verwalter_model::remote::explain_unreachable_node;
 
 use super::target::ApplicationTarget;
@@ -21,7 +23,37 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub fn fetch(target: &ApplicationTarget) -> Result<DeployedApplication, String> {
     let mut deployed: DeployedApplication = fetch_first(target, "deployed")?;
     deployed.architecture = Some(fetch_architecture(target)?);
+    if let Some(version) = &deployed.version {
+        let history = fetch_history(target, version)?;
+        deployed.pulled_images = history.running_images();
+        // A restart or a rollback has no `author`, so the oldest release of the commit provides the values.
+        let text =
+            |release: &ReleaseManifest, name: &str| release.variables.get(name)?.as_str().map(String::from);
+        let releases = history.releases.iter().rev();
+        let same_commit = releases.filter(|release| text(release, "commit") == deployed.commit);
+        let find = |name| same_commit.clone().find_map(|release| text(release, name));
+        [
+            deployed.commit_subject,
+            deployed.commit_author,
+            deployed.deployed_by,
+        ] = ["commit_subject", "commit_author", AUTHOR_VARIABLE].map(find);
+    }
     Ok(deployed)
+}
+
+/// The node that responds first may lag behind the one that has reported the running `version`.
+fn fetch_history(target: &ApplicationTarget, version: &str) -> Result<ApplicationReleaseHistory, String> {
+    let deadline = MonotonicTime::now() + TIMEOUT;
+    while MonotonicTime::now() < deadline {
+        let history: ApplicationReleaseHistory = fetch_first(target, "history")?;
+        if history.rollout.is_some() && history.releases.iter().any(|release| release.version == version) {
+            return Ok(history);
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+    Err(format!(
+        "a node has not received the running release {version}; check `verwalter status`, and try again"
+    ))
 }
 
 pub fn fetch_architecture(target: &ApplicationTarget) -> Result<String, String> {

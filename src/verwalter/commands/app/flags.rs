@@ -21,15 +21,18 @@ pub enum VerwalterAppOption {
     DryRun,
     Check,
     From,
+    Volume,
+    Download,
     Undo,
     Yes,
     AllowEmptyVolumes,
+    WithRelease,
 }
 
 const TO: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::To,
     &["--to"],
-    "Any node, as ssh://HOST[:PORT], or as HOST[:PORT] for its unencrypted port 8380. Repeat the option to add fallback nodes",
+    "Any node, as ssh://HOST[:PORT], or as HOST[:PORT] for its unencrypted port 8380. Repeat the option to add fallback nodes (default: the cluster of this workstation)",
 )
 .takes("ADDRESS");
 const KNOWN_HOSTS: CliOption<VerwalterAppOption> = CliOption::new(
@@ -96,6 +99,18 @@ const FROM: CliOption<VerwalterAppOption> = CliOption::new(
     "Restore a backup of this application",
 )
 .takes("APP");
+const VOLUME: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Volume,
+    &["--volume"],
+    "Replace only this volume; may be repeated",
+)
+.takes("NAME");
+const DOWNLOAD: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::Download,
+    &["--download"],
+    "Write this file of a backup to standard output, or this directory as a tar archive",
+)
+.takes("VOLUME/PATH");
 const UNDO: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Undo,
     &["--undo"],
@@ -105,6 +120,11 @@ const ALLOW_EMPTY_VOLUMES: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::AllowEmptyVolumes,
     &["--allow-empty-volumes"],
     "Let the volumes that the backup lacks start empty",
+);
+const WITH_RELEASE: CliOption<VerwalterAppOption> = CliOption::new(
+    VerwalterAppOption::WithRelease,
+    &["--with-release"],
+    "Also return to the release that wrote the data, without running jobs",
 );
 const YES: CliOption<VerwalterAppOption> = CliOption::new(
     VerwalterAppOption::Yes,
@@ -134,7 +154,10 @@ const fn optional(name: &'static str, help: &'static str) -> PositionalArg {
     argument(name, PositionalArgArity::Optional, help)
 }
 
-const APP: PositionalArg = required("APP", "Name of the application");
+const APP: PositionalArg = PositionalArg {
+    completion: crate::completion::APPLICATIONS,
+    ..required("APP", "Name of the application")
+};
 const SERVICES: PositionalArg = argument("SERVICE", PositionalArgArity::Rest, "Services (default: all)");
 
 /// The commands, options and manual page of `verwalter app`.
@@ -237,13 +260,26 @@ pub const TOOL: CliProgramSpec<VerwalterAppOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "backups",
             about: "List the backups of the volumes",
-            flags: &[TO, KEY, KNOWN_HOSTS, JSON],
-            positionals: &[APP],
+            flags: &[TO, KEY, KNOWN_HOSTS, JSON, DOWNLOAD],
+            positionals: &[
+                APP,
+                optional("ID", "With --download, the backup to read (default: the latest)"),
+            ],
         },
         CliSubcommandSpec {
             name: "restore",
             about: "Replace the volumes with a backup",
-            flags: &[TO, KEY, KNOWN_HOSTS, FROM, UNDO, ALLOW_EMPTY_VOLUMES, YES],
+            flags: &[
+                TO,
+                KEY,
+                KNOWN_HOSTS,
+                FROM,
+                VOLUME,
+                UNDO,
+                WITH_RELEASE,
+                ALLOW_EMPTY_VOLUMES,
+                YES,
+            ],
             positionals: &[
                 APP,
                 optional(

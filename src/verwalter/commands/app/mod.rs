@@ -4,6 +4,7 @@
 //! OpenSSH, even if the client reaches that port directly.
 
 pub mod data;
+pub mod data_release;
 mod describe;
 pub mod encrypt;
 mod flags;
@@ -19,10 +20,10 @@ use std::path::Path;
 
 use self::flags::VerwalterAppOption;
 pub use self::flags::TOOL;
+use common::application::cluster_settings::ClusterSettings;
 use common::cli::ParsedArgs;
 use sys::calendar;
 use sys::time::UnixTime;
-use verwalter_decisions::releases::repeat::RedeployAction;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::distribution::release_rules::DOWNGRADE_VARIABLE;
@@ -33,9 +34,12 @@ use verwalter_node::host::daemon_dirs::VerwalterDaemonDirs;
 use verwalter_node::ssh_access::enter;
 
 use self::target::ApplicationTarget;
+use crate::cluster_directory::clusters;
 use crate::ctl::rollout_timeout;
+use crate::deploy::redeploy::RedeployAction;
 use crate::deploy::{redeploy, DeployOptions};
 use crate::inventory;
+use crate::session::{self, ClusterLogin};
 use crate::transport::openssh::SshCredentials;
 use crate::transport::sharing;
 
@@ -50,10 +54,15 @@ pub fn main() -> i32 {
     })
 }
 
-/// Runs the daemon's backup worker. A node with invalid rules still takes backups, with the default reserve.
+/// Runs the daemon's backup worker.
 pub fn backup_worker_main() -> i32 {
+    worker::main(backup_reserve())
+}
+
+/// A node with invalid rules still takes backups, with the default reserve.
+pub fn backup_reserve() -> DiskSpaceReserve {
     let rules = VerwalterDaemonDirs::of_this_node().and_then(|dirs| enter::read_rules(&dirs));
-    worker::main(rules.map_or(DiskSpaceReserve::Percent(10), |rules| rules.disk_reserve))
+    rules.map_or(DiskSpaceReserve::Percent(10), |rules| rules.disk_reserve)
 }
 
 fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult {
@@ -65,20 +74,39 @@ fn run_on_workstation(parsed: &ParsedArgs<VerwalterAppOption>) -> CommandResult 
                 .with_next_step("use lowercase letters, digits, `_`, `.` and `-`"),
         );
     }
-    let (Some(key), true) = (
+    let (destinations, key) = (
+        parsed.values(VerwalterAppOption::To),
         parsed.last(VerwalterAppOption::Key),
-        parsed.has(VerwalterAppOption::To),
-    ) else {
-        return Err(CommandFailure::usage("--to ADDRESS and --key FILE are required"));
+    );
+    // vagga passes the destinations of its settings.
+    let is_from_settings = |settings: &ClusterSettings| settings.destinations == destinations;
+    if let Some(settings) = clusters::settings().ok().filter(is_from_settings) {
+        clusters::warn_if_tools_differ(&settings);
+    }
+    let login = match key {
+        _ if destinations.is_empty() && session::is_configured() => session::select_login(None)?,
+        Some(key) if !destinations.is_empty() => ClusterLogin {
+            destinations,
+            key: key.into(),
+            known_hosts: None,
+        },
+        _ => {
+            return Err(CommandFailure::usage(
+                "--to ADDRESS and --key FILE are required, except for the default cluster",
+            ))
+        }
     };
-    let destinations = parsed.values(VerwalterAppOption::To);
-    let known_hosts = parsed.last(VerwalterAppOption::KnownHosts).map(Path::new);
+    let (destinations, key) = (login.destinations, key.map_or(login.key.as_path(), Path::new));
+    let known_hosts = parsed
+        .last(VerwalterAppOption::KnownHosts)
+        .map(Path::new)
+        .or(login.known_hosts.as_deref());
     if is_sharing {
-        return sharing::serve(&destinations, SshCredentials::new(key.as_ref(), known_hosts)?);
+        return sharing::serve(&destinations, SshCredentials::new(key, known_hosts)?);
     }
     let target = ApplicationTarget {
         application: application.into(),
-        connection: inventory::connect(&destinations, key.as_ref(), known_hosts)?,
+        connection: inventory::connect(&destinations, key, known_hosts)?,
         known_hosts: known_hosts.map(Into::into),
         key_file: key.into(),
     };
@@ -160,7 +188,7 @@ fn repeat_release(parsed: &ParsedArgs<VerwalterAppOption>, target: &ApplicationT
     if parsed.has(VerwalterAppOption::DowngradeDataStores) {
         options.variables.insert(DOWNGRADE_VARIABLE.into(), true.into());
     }
-    let version_or_service = parsed.positionals.get(2).map(String::as_str);
+    let version_or_service = parsed.positionals.get(2).cloned();
     match parsed.positional(0) {
         "rollback" => redeploy::run(&options, RedeployAction::Rollback(version_or_service)),
         "cancel" => redeploy::run(&options, RedeployAction::Cancel(version_or_service)),

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use sys::time::MonotonicTime;
-use verwalter_decisions::releases::repeat::RedeployAction;
 use verwalter_model::failure::{print_text, CommandFailure, CommandResult};
 
 use super::tables::{incoming_version, instances};
 use super::target::{ApplicationClusterView, ApplicationTarget};
+use crate::deploy::redeploy::RedeployAction;
 use crate::deploy::{redeploy, DeployOptions, EXIT_UNFINISHED};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,19 +25,14 @@ pub fn set_stopped(
     let deadline = started_at + options.wait;
     let view = target.query()?;
     let services = view.select_services(application, names)?;
-    let is_settled = incoming_version(&view.overview).is_none();
-    let mut changed = services.clone();
-    changed.retain(|name| !is_settled || view.overview.processes[name].is_stopped != is_stopped);
-    if !changed.is_empty() {
-        let action = if is_stopped {
-            // The rollout's health is irrelevant, because the clients of a stopped service may fail.
-            options.wait = Duration::ZERO;
-            RedeployAction::Stop(&changed)
-        } else {
-            RedeployAction::Start(&changed)
-        };
-        redeploy::run(&options, action)?;
-    }
+    let action = if is_stopped {
+        // The rollout's health is irrelevant, because the clients of a stopped service may fail.
+        options.wait = Duration::ZERO;
+        RedeployAction::Stop(services.clone())
+    } else {
+        RedeployAction::Start(services.clone())
+    };
+    redeploy::run(&options, action)?;
     let state = if is_stopped { "stopped" } else { "running" };
     let mut printed = String::new();
     loop {

@@ -10,7 +10,11 @@ use serde_json::{json, Map, Value};
 use sys::calendar::UtcDateTime;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataStatus;
-use verwalter_model::application::status::{ApplicationJobState, ApplicationJobStatus};
+use verwalter_model::application::health::{ApplicationState, ServiceHealth, ServiceState};
+use verwalter_model::application::status::{
+    ApplicationJobState, ApplicationJobStatus, ApplicationReleaseOutcome, ReleasePhase,
+};
+use verwalter_model::application::summary::ApplicationSummary;
 use verwalter_model::distribution::application_report::{
     ApplicationReport, ApplicationReportProcess, ApplicationReportRelease,
 };
@@ -41,6 +45,45 @@ pub fn incoming_version(report: &ApplicationReport) -> Option<(&str, &'static st
     preparing.or(rollout.map(|rollout| (&*rollout.to, "rolling out")))
 }
 
+fn application_state(report: &ApplicationReport) -> ApplicationState {
+    ApplicationSummary::new(
+        &report.status,
+        report.rollout.as_ref(),
+        report.no_leader_reason.is_none(),
+    )
+    .state
+}
+
+/// Without a leader of 0.14 or later, the state is unknown and the counts come from the nodes that have responded.
+fn service_health(
+    name: &str,
+    process: &ApplicationReportProcess,
+    view: &ApplicationClusterView,
+) -> ServiceHealth {
+    let report = &view.overview;
+    let published = report
+        .status
+        .services
+        .get(name)
+        .filter(|_| report.no_leader_reason.is_none());
+    published.copied().unwrap_or_else(|| ServiceHealth {
+        state: if process.is_stopped {
+            ServiceState::Stopped
+        } else {
+            ServiceState::Unknown
+        },
+        expected: process.instances,
+        ready: instances(name, view)
+            .filter(|(_, instance)| instance.is_ready())
+            .count() as u32,
+        ..ServiceHealth::default()
+    })
+}
+
+fn waiting_for(report: &ApplicationReport) -> Option<&str> {
+    report.status.newest.as_ref()?.waiting_for.as_deref()
+}
+
 pub fn format_time(time: UnixTime) -> String {
     UtcDateTime::from_seconds(time.as_secs() as i64).to_string()
 }
@@ -65,8 +108,13 @@ fn problems(view: &ApplicationClusterView) -> Vec<String> {
         .filter(|_| incoming_version(report).is_some());
     let waiting = waiting.map(|reason| format!("the rollout is waiting: {reason}"));
     let failed = report.releases.first().and_then(|newest| {
+        let state = if current_version(report) == Some(&newest.version) {
+            "unstable"
+        } else {
+            "not running"
+        };
         Some(format!(
-            "the newest release, {}, is not running: {}",
+            "the newest release, {}, is {state}: {}",
             newest.version,
             newest.reason.as_ref()?
         ))
@@ -89,11 +137,19 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
     let kept = report
         .status
         .kept_service_notes(application, current_version(report).unwrap_or_default());
+    let waiting = waiting_for(report).filter(|_| report.wait_reason.is_none());
     let problems = report
         .status
         .data
         .iter()
         .filter_map(data_summary)
+        .chain(report.status.data_reservation.iter().map(|operation| {
+            format!(
+                "a {} is unpacking a backup on {}, so releases wait",
+                operation.kind, operation.target
+            )
+        }))
+        .chain(waiting.map(|subject| format!("the release is waiting for {subject}")))
         .chain(problems(view))
         .chain(kept)
         .map(|problem| sanitize_for_terminal(&problem) + "\n");
@@ -102,8 +158,9 @@ pub fn processes_text(application: &str, view: &ApplicationClusterView) -> Strin
         return no_releases(application) + &problems;
     }
     let mut heading = vec![format!(
-        "{application} {}",
-        current_version(report).unwrap_or("has no running release")
+        "{application} {}: {}",
+        current_version(report).unwrap_or("has no running release"),
+        application_state(report)
     )];
     heading.extend(incoming_version(report).map(|(version, stage)| format!("({version} is {stage})")));
     heading.extend(report.domains.keys().map(|domain| format!("https://{domain}")));
@@ -175,14 +232,19 @@ pub fn instances<'a>(
 }
 
 fn service_state(name: &str, process: &ApplicationReportProcess, view: &ApplicationClusterView) -> String {
-    let ready = instances(name, view)
-        .filter(|(_, instance)| instance.is_ready())
-        .count();
+    let health = service_health(name, process, view);
     let mut details = BTreeSet::new();
+    details.extend(
+        health
+            .has_failing_requests
+            .then(|| "requests keep failing".into()),
+    );
     for (node, instance) in instances(name, view).filter(|(_, instance)| !instance.is_ready()) {
-        details.insert(match (&instance.cause, instance.crashes) {
-            (Some(cause), true) => format!("crash loop on {node} ({cause})"),
-            _ => format!("{} on {node}", String::from(instance.state.clone())),
+        let state = String::from(instance.state.clone());
+        details.insert(match (&instance.cause, &instance.check) {
+            (Some(cause), _) if instance.crashes => format!("crash loop on {node} ({cause})"),
+            (_, Some(check)) => format!("{state} on {node} ({check})"),
+            _ => format!("{state} on {node}"),
         });
     }
     for node in process.placement.keys() {
@@ -194,10 +256,13 @@ fn service_state(name: &str, process: &ApplicationReportProcess, view: &Applicat
             Some(_) => false,
         };
     }
-    let summary = match (ready, process.instances) {
-        _ if process.is_stopped && instances(name, view).next().is_none() => "stopped".into(),
-        (1, 1) => "ready".into(),
-        (ready, requested) => format!("{ready} of {requested} ready"),
+    let summary = match (health.state, health.ready, health.expected) {
+        (ServiceState::Stopped, ..) => "stopped".into(),
+        (ServiceState::Healthy | ServiceState::Unknown, 1, 1) => "ready".into(),
+        (ServiceState::Healthy | ServiceState::Unknown, ready, expected) => {
+            format!("{ready} of {expected} ready")
+        }
+        (state, ready, expected) => format!("{state}: {ready} of {expected} ready"),
     };
     Vec::from_iter([summary].into_iter().chain(details)).join(", ")
 }
@@ -238,19 +303,23 @@ pub fn processes_json(application: &str, view: &ApplicationClusterView) -> Value
             value
         });
         value["states"] = states.collect();
-        value["ready"] = instances(name, view)
-            .filter(|(_, instance)| instance.is_ready())
-            .count()
-            .into();
+        let health = service_health(name, process, view);
+        value["ready"] = health.ready.into();
+        if process.kind == ReleaseProcessKind::Service {
+            value["state"] = json!(health.state);
+            value["has_failing_requests"] = health.has_failing_requests.into();
+        }
         value["job"] = json!(report.status.jobs.get(name));
         (name.clone(), value)
     });
     json!({
         "application": application,
+        "state": application_state(report),
+        "waiting_for": waiting_for(report),
         "version": current_version(report),
         "incoming_version": incoming_version(report).map(|(version, _)| version),
         "domains": report.domains,
-        "data_node": report.data_node,
+        "data_node": report.data_node.as_ref().filter(|_| !report.status.is_stateless),
         "last_backup_at": report.status.data.as_ref().and_then(|data| data.last_backup_at),
         "processes": Map::from_iter(processes),
         "unreachable_nodes": Vec::from_iter(view.unreachable_nodes()),
@@ -316,9 +385,21 @@ fn restart_kind(
 fn release_result(release: &ApplicationReportRelease, report: &ApplicationReport) -> String {
     let undone_by = release.undone_by(&report.releases);
     let stage = incoming_version(report).filter(|(version, _)| *version == release.version);
+    let is_current = current_version(report) == Some(&release.version);
+    let newest = report
+        .status
+        .newest
+        .as_ref()
+        .filter(|newest| newest.version == release.version);
     match (stage, &release.result, &release.reason, undone_by) {
         (Some((_, stage)), ..) => stage.into(),
-        _ if current_version(report) == Some(&release.version) => "current".into(),
+        _ if newest.is_some_and(|newest| newest.phase == ReleasePhase::Stabilizing) => {
+            "current, stabilizing".into()
+        }
+        (_, Some(ApplicationReleaseOutcome::Unstable), Some(reason), _) if is_current => {
+            format!("current, unstable: {reason}")
+        }
+        _ if is_current => "current".into(),
         (_, Some(result), Some(reason), _) => format!("{result}: {reason}"),
         (_, _, _, Some(rollback)) => {
             format!("deployed, then rolled back by {}", rollback.version)
@@ -378,7 +459,7 @@ mod tests {
         assert_eq!(
             cells(&processes_text("shop", &view)),
             [
-                "shop v1 (v2 is rolling out) https://shop.example.com",
+                "shop v1: unknown (v2 is rolling out) https://shop.example.com",
                 "PROCESS|NODES|STATE",
                 "db|alpha (data)|ready",
                 "migrate|-|not run yet",
@@ -390,6 +471,51 @@ mod tests {
         let json = processes_json("shop", &view);
         assert_eq!(json["processes"]["web"]["ready"], 1);
         assert_eq!(json["unreachable_nodes"], json!(["gamma"]));
+    }
+
+    #[test]
+    fn process_table_shows_the_published_states_while_there_is_a_leader() {
+        let mut view = ApplicationClusterView::default();
+        let alpha = json!({
+            "node": "alpha", "rollout": {"from": "v1", "to": "v1"},
+            "releases": [{"version": "v1", "result": "unstable", "reason": "web crashes"}],
+            "instances": {"web": [{"state": "ready"}], "api": [{"state": "starting", "check": "no port"}]},
+            "processes": {"api": {"instances": 1}, "db": {"instances": 1}, "web": {"instances": 1}},
+            "status": {"state": "failing", "services": {
+                "api": {"state": "starting", "expected": 1}, "db": {"state": "stopped"},
+                "web": {"state": "failing", "expected": 1, "ready": 1, "has_failing_requests": true},
+            }},
+        });
+        view.add(report(alpha), "alpha".into());
+        assert_eq!(
+            cells(&processes_text("shop", &view)),
+            [
+                "shop v1: failing",
+                "PROCESS|NODES|STATE",
+                "api|-|starting: 0 of 1 ready, starting on alpha (no port)",
+                "db|-|stopped",
+                "web|-|failing: 1 of 1 ready, requests keep failing",
+                "the newest release, v1, is unstable: web crashes",
+            ]
+        );
+        assert!(releases_text("shop", &view.overview).ends_with("current, unstable: web crashes\n"));
+        let states = |view: &ApplicationClusterView| {
+            let json = processes_json("shop", view);
+            json!([json["state"], json["processes"]["web"]["state"]])
+        };
+        assert_eq!(states(&view), json!(["failing", "failing"]));
+        view.overview.no_leader_reason = Some("no quorum".into());
+        assert_eq!(states(&view), json!(["unknown", "unknown"]));
+    }
+
+    #[test]
+    fn a_rollback_does_not_undo_its_own_target() {
+        let report = report(json!({"releases": [
+            {"version": "v3", "result": "deployed", "rollback_of": "v1"},
+            {"version": "v2", "result": "superseded"},
+            {"version": "v1", "result": "deployed"},
+        ]}));
+        assert_eq!(release_result(&report.releases[2], &report), "deployed");
     }
 
     #[test]

@@ -21,7 +21,7 @@ use verwalter_model::distribution::sandbox_rules::{
 use verwalter_node::host::files::{read_optional, write_file};
 
 use super::plan::{ConfigurationPlan, DesiredConfiguration};
-use super::{clusters, fetch_configuration, yaml_edit};
+use super::{clusters, fetch_configuration, key_files, yaml_edit};
 use crate::deploy::checkout::{ConfigCheckout, ProtectedChanges};
 use crate::deploy::configuration::check_configuration;
 use crate::deploy::DeployOptions;
@@ -46,6 +46,9 @@ impl OwnedCluster {
         if value.is_none() && known_clusters().len() > 1 {
             let name = clusters::name_of(&directory).unwrap_or_else(|| directory.display().to_string());
             print_stderr(&format!("using the cluster {name}\n"));
+        }
+        if value.is_none() {
+            clusters::warn_if_tools_differ(&clusters::settings().unwrap_or_default());
         }
         OwnedCluster::open(directory)
     }
@@ -122,6 +125,8 @@ pub struct PendingClusterFile {
     pub text: Option<String>,
     /// Details that follow the path in the output.
     pub summary: String,
+    /// Whether the owner has named the deploy key in this file, which ends its revocation.
+    pub adds_key: bool,
 }
 
 impl PendingClusterFile {
@@ -130,6 +135,7 @@ impl PendingClusterFile {
             path,
             text,
             summary: String::new(),
+            adds_key: false,
         }
     }
 
@@ -149,6 +155,15 @@ impl PendingClusterFile {
         let edited = yaml_edit::with_value(self.text.as_deref().unwrap_or_default(), keys, value);
         self.text = Some(edited.map_err(|reason| format!("{}: {reason}", self.path.display()))?);
         Ok(())
+    }
+
+    /// Returns the name of the deploy key, if this is a key file.
+    pub fn key_name(&self) -> Option<String> {
+        let name = key_files::key_name(self.path.file_name()?.to_str()?)?;
+        self.path
+            .parent()?
+            .ends_with(key_files::KEYS_DIR)
+            .then(|| name.into())
     }
 
     fn write(&self) -> Result<(), String> {
@@ -262,6 +277,12 @@ impl ConfigurationChange {
                 ProtectedChanges::All
             },
             restarted_application: self.restarted_application.clone(),
+            added_keys: self
+                .files
+                .iter()
+                .filter(|file| file.adds_key)
+                .filter_map(PendingClusterFile::key_name)
+                .collect(),
             removed_applications: self.removed_application.iter().cloned().collect(),
             ..DeployOptions::default()
         })

@@ -1,11 +1,12 @@
 //! Selects the cluster that a workstation command addresses.
 //!
 //! Each known cluster is a symlink from `~/.config/verwalter/clusters/NAME` to its directory. The default cluster
-//! is the one that vagga deploys to, so the two tools cannot have different defaults.
+//! is the one that vagga addresses in the current directory, which [`ClusterSettings`] selects for both tools.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use common::application::cluster_settings::ClusterSettings;
 use common::cli::output::print_stderr;
 use common::cli::CliOption;
 use sys::fs::replace_symlink;
@@ -37,36 +38,74 @@ pub fn resolve(value: &str) -> PathBuf {
         .unwrap_or(path.into())
 }
 
-/// Returns the name of the cluster that commands use outside a cluster directory.
-pub fn default_name() -> Option<String> {
+/// Returns the settings with which vagga reaches a cluster from the current directory.
+pub fn settings() -> Result<ClusterSettings, String> {
+    let current = std::env::current_dir().unwrap_or_default();
+    ClusterSettings::select(&current, &|name| std::env::var(name).ok())
+}
+
+/// Returns the name and directory of the only known cluster that has one of `destinations`.
+fn find(destinations: &[String]) -> Option<(String, PathBuf)> {
     let mut clusters = known_clusters();
     clusters.retain(|_, directory| {
-        ClusterInventory::read(directory).is_ok_and(|inventory| vagga_settings::deploys_to(&inventory))
+        ClusterInventory::read(directory).is_ok_and(|inventory| inventory.has_any_of(destinations))
     });
-    clusters
-        .pop_first()
-        .filter(|_| clusters.is_empty())
-        .map(|(name, _)| name)
+    clusters.pop_first().filter(|_| clusters.is_empty())
+}
+
+/// Returns the name of the cluster that commands use outside cluster directories and projects with their own settings.
+pub fn default_name() -> Option<String> {
+    find(&vagga_settings::default_destinations()).map(|(name, _)| name)
+}
+
+/// Returns `./cluster`, or the cluster directory that contains the current directory.
+fn local_directory() -> Option<PathBuf> {
+    if Path::new(DEFAULT_DIRECTORY).is_dir() {
+        return Some(DEFAULT_DIRECTORY.into());
+    }
+    let current = std::env::current_dir().ok()?;
+    let is_cluster = |dir: &&Path| has_nodes(dir) && dir.join("sandboxes").is_dir();
+    current.ancestors().find(is_cluster).map(PathBuf::from)
+}
+
+fn is_other_cluster(directory: &Path, settings: &ClusterSettings) -> bool {
+    ClusterInventory::read(directory)
+        .is_ok_and(|inventory| !inventory.nodes.is_empty() && !inventory.has_any_of(&settings.destinations))
+}
+
+/// Scripts rely on verwalter's preference for a local cluster directory. vagga cannot share it, because a
+/// repository must not choose the servers that receive a deployment.
+pub fn warn_if_tools_differ(settings: &ClusterSettings) {
+    let local =
+        local_directory().filter(|local| !settings.is_project_specific && is_other_cluster(local, settings));
+    if let Some((local, (name, _))) = local.and_then(|local| Some((local, find(&settings.destinations)?))) {
+        print_stderr(&format!(
+            "Warning: here, vagga addresses the cluster {name}, but verwalter addresses the one in {}; \
+             `verwalter clusters use NAME` switches vagga, and `--cluster {name}` switches verwalter\n",
+            local.display()
+        ));
+    }
+}
+
+/// Returns the directory that a command uses without `--cluster`. It may not exist.
+pub fn implied_directory() -> Result<PathBuf, String> {
+    let Some(local) = local_directory() else {
+        let found = find(&settings()?.destinations);
+        return Ok(found.map_or(DEFAULT_DIRECTORY.into(), |(_, directory)| directory));
+    };
+    match settings() {
+        Ok(settings) if settings.is_project_specific && is_other_cluster(&local, &settings) => Err(format!(
+            "site-settings binds this project to {}, but the directory \"{}\" has another cluster; choose one with --cluster",
+            settings.destinations.join(", "),
+            local.display()
+        )),
+        _ => Ok(local),
+    }
 }
 
 /// Returns the existing directory that the value of `--cluster`, the current directory or the default selects.
 pub fn select(value: Option<&str>) -> Result<PathBuf, String> {
-    let local = Path::new(DEFAULT_DIRECTORY);
-    let directory = match value {
-        Some(value) => resolve(value),
-        None if local.is_dir() => local.into(),
-        None => {
-            let (mut clusters, current) = (known_clusters(), std::env::current_dir().unwrap_or_default());
-            let enclosing = current
-                .ancestors()
-                .find(|dir| has_nodes(dir) && dir.join("sandboxes").is_dir());
-            let default = || clusters.remove(&default_name()?);
-            enclosing
-                .map(PathBuf::from)
-                .or_else(default)
-                .unwrap_or(local.into())
-        }
-    };
+    let directory = value.map_or_else(implied_directory, |value| Ok(resolve(value)))?;
     if directory.is_dir() {
         return Ok(directory);
     }

@@ -53,30 +53,41 @@ pub fn grant(
     if content.contains("PRIVATE KEY") {
         return Err(fail(&"this is a private key; pass its .pub file"));
     }
-    let key = openssh::parse_public_key(&content).map_err(|e| fail(&e))?;
+    let stem = source
+        .file_stem()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .to_lowercase();
+    grant_key(directory, &content, name, &stem, applications).map_err(|reason| fail(&reason))
+}
+
+/// Like [`grant`], for the `content` of a `.pub` file. Without a `name`, a new file gets `default_name`.
+pub fn grant_key(
+    directory: &Path,
+    content: &str,
+    name: Option<&str>,
+    default_name: &str,
+    applications: &[String],
+) -> Result<PendingClusterFile, String> {
+    let key = openssh::parse_public_key(content).map_err(|e| e.to_string())?;
     // Nodes use only the first file that has a key, so a known key must stay in its file.
     let known = read_all(directory)?
         .into_iter()
         .find(|(_, known)| openssh::parse_public_key(&known.key) == Ok(key));
     let (mut file, mut granted) = match known {
         Some((known, _)) if name.is_some_and(|name| name != known) => {
-            return Err(fail(&format!("it already has the name {known}; omit --name")))
+            return Err(format!("it already has the name {known}; omit --name"))
         }
         Some((name, known)) => (
             PendingClusterFile::read(path(directory, &name))?,
             known.applications,
         ),
         None => {
-            let stem = source
-                .file_stem()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .to_lowercase();
-            let name = name.unwrap_or(&stem);
+            let name = name.unwrap_or(default_name);
             if !is_application_name(name) || path(directory, name).exists() {
-                return Err(fail(&format!(
+                return Err(format!(
                     "the key name {name:?} is invalid or belongs to another key; choose one with `verwalter keys add --name`"
-                )));
+                ));
             }
             let line = yaml_string(content.lines().next().unwrap_or_default().trim());
             (
@@ -91,5 +102,6 @@ pub fn grant(
         }
     }
     file.set(&["applications"], granted)?;
+    file.adds_key = true;
     Ok(file)
 }

@@ -5,6 +5,7 @@ pub mod apply;
 pub mod clusters;
 pub mod key_files;
 mod plan;
+pub mod revocation;
 pub mod sandbox;
 pub mod vagga_settings;
 pub mod yaml_edit;
@@ -13,9 +14,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster::api_client::parse_json_response;
-use cluster::http::{HttpMethod, OutgoingHttpRequest};
+use cluster::http::HttpMethod;
 use common::secrets::Ed25519PrivateKey;
-use sys::time::UnixTime;
 use verwalter_model::distribution::auth;
 use verwalter_model::distribution::manifest::CONFIGURATION;
 use verwalter_model::distribution::messages::DeployPreflightResponse;
@@ -81,10 +81,7 @@ pub fn fetch_json<T: serde::de::DeserializeOwned>(
         .map_or(PREFLIGHT_TIMEOUT, |_| RELAYED_PREFLIGHT_TIMEOUT);
     let mut client = connection.client(timeout)?;
     let mut request = |address| {
-        let authorization = auth::sign_request(key, "GET", path, &[], UnixTime::now());
-        let call = OutgoingHttpRequest::new(HttpMethod::Get, address, path)
-            .header("Authorization", &authorization.unwrap_or_default())
-            .idle_timeout(timeout);
+        let call = auth::signed_request(key, HttpMethod::Get, address, path, &[]).idle_timeout(timeout);
         let response = client.send_and_wait(call).map_err(|e| match connection.ssh() {
             Some(_) => e.to_string(),
             None => format!("{e}; check that the node is up and that its TCP port 8380 is open to this host"),

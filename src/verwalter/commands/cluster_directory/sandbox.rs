@@ -130,7 +130,7 @@ impl SandboxAllocation {
         let (first_id, number, last_id) = (self.first_id, self.network_number, ID_COUNT - 1);
         let namespace = yaml_string(name);
         format!(
-            "# Created by `verwalter new {name}`. After an edit, run that command again to apply it.
+            "# Created by `verwalter new {name}`. After an edit, run `verwalter apply`.
 image-dir: /var/lib/lithos/images/{name}
 # Do not change the IDs later, because they own the files in the volumes.
 uid-map: [{{inside: 0, outside: {first_id}, count: {ID_COUNT}}}]

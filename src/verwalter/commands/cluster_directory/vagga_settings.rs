@@ -4,21 +4,17 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use common::application::cluster_settings::USER_SETTINGS_FILES;
+use common::cli::output::{print_line, print_stderr};
 use common::config::keys::HasConfigSchema;
 use common::config::YamlDocument;
 use verwalter_node::host::files::{read_optional, write_file};
 
 use super::yaml_edit::{with_yaml_key, yaml_list, yaml_string};
 use crate::inventory::{home, ClusterInventory};
-use crate::transport::destination::ssh_destination;
 
-/// vagga's settings files in the home directory, with the highest precedence first.
-const FILES: [&str; 3] = [
-    ".vagga.yaml",
-    ".vagga/settings.yaml",
-    ".config/vagga/settings.yaml",
-];
 const KEYS: [&str; 3] = ["deploy-to", "deploy-key", "deploy-known-hosts"];
+const UNSUPPORTED_LAYOUT: &str = "it is not a plain YAML mapping";
 
 /// Updates the settings, and returns the file's path if it has changed. `previous` has the addresses that the
 /// cluster had before. Fails without a change if the settings belong to another cluster.
@@ -28,31 +24,37 @@ pub fn update(inventory: &ClusterInventory, previous: &[String]) -> Result<Optio
 
 /// Replaces the settings of any other cluster.
 pub fn switch_to(inventory: &ClusterInventory, directory: &Path) -> Result<Option<PathBuf>, String> {
-    write(inventory, &current_destinations(), Some(directory))
+    write(inventory, &default_destinations(), Some(directory))
 }
 
-/// Returns the value of a setting that names a file. `name` is written with underscores.
-pub fn path_setting(name: &str) -> Option<PathBuf> {
-    let (value, _) = YamlDocument::parse("settings", &select_file().ok()?.1).scalar(name)?;
-    match value.strip_prefix("~/") {
-        Some(relative) => Some(home().ok()?.join(relative)),
-        None => Some(value.into()),
-    }
-}
-
-pub fn current_destinations() -> Vec<String> {
+/// Returns the destinations that apply outside the projects in `site-settings`.
+pub fn default_destinations() -> Vec<String> {
     select_file().map_or(Vec::new(), |(_, text)| {
         deploy_to(&YamlDocument::parse("settings", &text))
     })
 }
 
-/// Returns whether `deploy-to` names a node of this cluster.
+/// Returns whether the default `deploy-to` names a node of this cluster.
 pub fn deploys_to(inventory: &ClusterInventory) -> bool {
-    let mut own = Vec::from_iter(inventory.nodes.iter().map(|node| ssh_destination(&node.ssh)));
-    own.extend(inventory.nodes.iter().map(|node| node.address.clone()));
-    current_destinations()
-        .iter()
-        .any(|destination| own.contains(destination))
+    inventory.has_any_of(&default_destinations())
+}
+
+/// Points `deploy-key` at the owner key if it names `previous`, the cluster's earlier owner key.
+pub fn replace_key(inventory: &ClusterInventory, previous: &str) {
+    let Ok((path, text)) = select_file() else { return };
+    let key = YamlDocument::parse("settings", &text).scalar("deploy_key");
+    if previous == inventory.owner_key || key.is_none_or(|(key, _)| key != previous) || !deploys_to(inventory)
+    {
+        return;
+    }
+    let value = format!(" {}", yaml_string(&inventory.owner_key));
+    match save(&path, &text, &with_yaml_key(&text, KEYS[1], &value)) {
+        Ok(()) => print_line(&format!("wrote deploy-key to {}", path.display())),
+        Err(reason) => print_stderr(&format!(
+            "Warning: {} was not changed, because {reason}; set `deploy-key:{value}` there\n",
+            path.display()
+        )),
+    }
 }
 
 fn write(
@@ -98,25 +100,33 @@ fn write(
     if updated == text {
         return Ok(None);
     }
-    let after = YamlDocument::parse("settings", &updated);
+    if deploy_to(&YamlDocument::parse("settings", &updated)) != addresses {
+        return Err(refuse(UNSUPPORTED_LAYOUT));
+    }
+    save(&path, &text, &updated).map_err(|e| refuse(&e))?;
+    Ok(Some(path))
+}
+
+/// Fails if `updated` differs from `text` in other settings than those of the cluster.
+fn save(path: &Path, text: &str, updated: &str) -> Result<(), String> {
+    let others = |text| YamlDocument::parse("settings", text).fingerprint(&KEYS);
     let is_empty = text
         .lines()
         .map(str::trim)
         .all(|line| line.is_empty() || line.starts_with('#'));
-    if deploy_to(&after) != addresses || !is_empty && before.fingerprint(&KEYS) != after.fingerprint(&KEYS) {
-        return Err(refuse("it is not a plain YAML mapping"));
+    if !is_empty && others(text) != others(updated) {
+        return Err(UNSUPPORTED_LAYOUT.into());
     }
     // The file may be a symlink into a repository of dotfiles.
-    let target = path.canonicalize().unwrap_or_else(|_| path.clone());
+    let target = path.canonicalize().unwrap_or_else(|_| path.into());
     let mode = fs::metadata(&target).map_or(0o644, |metadata| metadata.permissions().mode());
-    write_file(&target, &updated, mode).map_err(|e| refuse(&e))?;
-    Ok(Some(path))
+    write_file(&target, updated, mode)
 }
 
 /// Returns the path and content of the file that already has one of the settings, or else of `~/.vagga.yaml`.
 fn select_file() -> Result<(PathBuf, String), String> {
     let mut files = Vec::new();
-    for name in FILES {
+    for name in USER_SETTINGS_FILES.iter().rev() {
         let path = home()?.join(name);
         let text = read_optional(&path)?.unwrap_or_default();
         files.push((path, text));

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use common::application::pulled_images::CheckoutFindings;
 use common::cli::columns::table;
 use common::cli::ParsedArgs;
 use common::config::{duration, number};
@@ -12,7 +13,9 @@ use serde_derive::Deserialize;
 use serde_json::{Map, Value};
 use verwalter_model::distribution::ipc::ImageRetentionReason;
 use verwalter_model::distribution::manifest::{application_of, is_application_name, CONFIGURATION};
-use verwalter_model::distribution::release_rules::{SKIP_BACKUP_VARIABLE, SKIP_JOBS_VARIABLE};
+use verwalter_model::distribution::release_rules::{
+    DOWNGRADE_VARIABLE, SKIP_BACKUP_VARIABLE, SKIP_JOBS_VARIABLE,
+};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 
@@ -39,6 +42,8 @@ struct DeployReleaseFile {
     base_images: BTreeMap<String, LocalBaseImage>,
     #[serde(default)]
     variables: Map<String, Value>,
+    #[serde(default)]
+    plan: CheckoutFindings,
 }
 
 fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
@@ -65,12 +70,19 @@ fn read_release_file(path: &str) -> Result<DeployReleaseFile, String> {
 
 /// Uploads an image or configuration.
 pub fn deploy(parsed: &ParsedArgs<VerwalterCtlOption>, path: Option<&str>) -> CommandResult {
-    let mut deployment = parse_deployment(parsed, path).map_err(CommandFailure::usage)?;
+    let mut deployment = parse_deployment(parsed, path).map_err(|problem| {
+        let failure = CommandFailure::usage(problem);
+        if parsed.options.is_empty() {
+            failure.with_next_step("to deploy a project, run `vagga deploy --on APP` in its directory")
+        } else {
+            failure
+        }
+    })?;
     if let Some(path) = parsed.last(VerwalterCtlOption::Release) {
         let mut file = read_release_file(path)?;
         file.variables.append(&mut deployment.variables);
         (deployment.release_images, deployment.variables) = (file.images, file.variables);
-        deployment.base_images = file.base_images;
+        (deployment.base_images, deployment.findings) = (file.base_images, file.plan);
     }
     deployment.connection = inventory::connect(
         &parsed.values(VerwalterCtlOption::To),
@@ -96,11 +108,17 @@ fn parse_deployment(
         (_, false) if parsed.has(VerwalterCtlOption::DetachVolume) => {
             return Err("--detach-volume requires --release".into())
         }
+        (_, false) if parsed.has(VerwalterCtlOption::DowngradeRules) => {
+            return Err("--downgrade-rules requires --release".into())
+        }
         (_, false) if parsed.has(VerwalterCtlOption::SkipJobs) => {
             return Err("--skip-jobs requires --release".into())
         }
         (_, false) if parsed.has(VerwalterCtlOption::NoBackup) => {
             return Err("--no-backup requires --release".into())
+        }
+        (_, false) if parsed.has(VerwalterCtlOption::Downgrade) => {
+            return Err("--downgrade-data-stores requires --release".into())
         }
         (_, has_release)
             if parsed.has(VerwalterCtlOption::Json)
@@ -134,6 +152,9 @@ fn parse_deployment(
         false if parsed.has(VerwalterCtlOption::Force) => {
             return Err("--force requires --configuration".into())
         }
+        false if parsed.has(VerwalterCtlOption::AddKey) => {
+            return Err("--add-key requires --configuration".into())
+        }
         false if parsed.has(VerwalterCtlOption::Remove) => {
             return Err("--remove requires --configuration".into())
         }
@@ -161,6 +182,9 @@ fn parse_deployment(
     if parsed.has(VerwalterCtlOption::NoBackup) {
         variables.insert(SKIP_BACKUP_VARIABLE.into(), true.into());
     }
+    if parsed.has(VerwalterCtlOption::Downgrade) {
+        variables.insert(DOWNGRADE_VARIABLE.into(), true.into());
+    }
     let rate = parsed.last(VerwalterCtlOption::Rate).map(|text| {
         let rate = number::parse(text)
             .ok()
@@ -170,6 +194,7 @@ fn parse_deployment(
         ))
     });
     Ok(DeployOptions {
+        findings: CheckoutFindings::default(),
         path: path.unwrap_or_default().into(),
         release_images: BTreeMap::new(),
         base_images: BTreeMap::new(),
@@ -178,6 +203,8 @@ fn parse_deployment(
             .values(VerwalterCtlOption::DetachVolume)
             .into_iter()
             .collect(),
+        downgrades_rules: parsed.has(VerwalterCtlOption::DowngradeRules),
+        added_keys: parsed.values(VerwalterCtlOption::AddKey).into_iter().collect(),
         application: application.into(),
         addresses: Vec::new(),
         connection: ClusterConnection::default(),

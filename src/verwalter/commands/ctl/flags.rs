@@ -60,8 +60,11 @@ pub enum VerwalterCtlOption {
     /// `--remove`
     Remove,
     DetachVolume,
+    DowngradeRules,
+    AddKey,
     SkipJobs,
     NoBackup,
+    Downgrade,
     /// `--owner`
     Owner,
     /// `--zone`
@@ -218,7 +221,12 @@ const SKIP_JOBS: CliOption<VerwalterCtlOption> = CliOption::new(
 const NO_BACKUP: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::NoBackup,
     &["--no-backup"],
-    "With --release, run the jobs without a backup before them",
+    "With --release, deploy without a backup before the release",
+);
+const DOWNGRADE: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::Downgrade,
+    &["--downgrade-data-stores"],
+    "With --release, confirm that a data store moves to an older image",
 );
 const PLAN_JSON: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::Json,
@@ -229,6 +237,17 @@ const DETACH_VOLUME: CliOption<VerwalterCtlOption> = CliOption::new(
     VerwalterCtlOption::DetachVolume,
     &["--detach-volume"],
     "With --release, confirm that the release detaches this volume; may be repeated",
+)
+.takes("NAME");
+const DOWNGRADE_RULES: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::DowngradeRules,
+    &["--downgrade-rules"],
+    "With --release, confirm that the release has older rules than the running one",
+);
+const ADD_KEY: CliOption<VerwalterCtlOption> = CliOption::new(
+    VerwalterCtlOption::AddKey,
+    &["--add-key"],
+    "With --configuration, restore the revoked key in keys/NAME.yaml; may be repeated",
 )
 .takes("NAME");
 const REMOVE: CliOption<VerwalterCtlOption> = CliOption::new(
@@ -275,7 +294,7 @@ const ROLE: PositionalArg = PositionalArg {
     name: "ROLE",
     arity: PositionalArgArity::Required,
     help: "Name of the role",
-    completion: ShellCompletionKind::Nothing,
+    completion: crate::completion::APPLICATIONS,
 };
 const OPTIONAL_ROLE: PositionalArg = PositionalArg {
     arity: PositionalArgArity::Optional,
@@ -321,7 +340,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         CliSubcommandSpec {
             name: "deploy",
             about: "Upload an image or configuration to the cluster and wait for the rollout",
-            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, SKIP_JOBS, NO_BACKUP, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, DRY_RUN],
+            flags: &[APPLICATION, TO, KEY, KNOWN_HOSTS, VERSION, SET, SIGN_KEY, WAIT, RATE, RELEASE, DETACH_VOLUME, DOWNGRADE_RULES, SKIP_JOBS, NO_BACKUP, DOWNGRADE, PLAN_JSON, CONFIGURATION, PARTIAL, FORCE, REMOVE, ADD_KEY, DRY_RUN],
             positionals: &[PositionalArg {
                 name: "PATH",
                 help: "Image directory, or squashfs or erofs file. With --configuration, the configuration directory",
@@ -339,7 +358,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             name: "join",
             about: "Join this node to the cluster whose key is in /etc/orchestration.key, and start the daemons",
             flags: &[NETWORK, ZONE, NO_ACCEPT, NO_PORT_CHECK],
-            positionals: &[PositionalArg { name: "ADDRESS", help: "Name or address of any node of the cluster", ..ROLE }],
+            positionals: &[PositionalArg { name: "ADDRESS", help: "Name or address of any node of the cluster", completion: ShellCompletionKind::Nothing, ..ROLE }],
         },
         CliSubcommandSpec {
             name: "check-ports",
@@ -386,6 +405,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             positionals: &[PositionalArg {
                 name: "HOST",
                 help: "Node name, as printed by `verwalter nodes`",
+                completion: crate::completion::NODES,
                 ..ROLE
             }],
         },
@@ -414,6 +434,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             positionals: &[PositionalArg {
                 name: "BACKUP",
                 help: "Backup name, as printed by `verwalter diff list` on the leader",
+                completion: ShellCompletionKind::Nothing,
                 ..ROLE
             }],
         },
@@ -425,7 +446,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
         },
         CliSubcommandSpec {
             name: "restore",
-            about: "Restore the previous rendered state of a role until the schedule changes it",
+            about: "Restore the previous rendered state of a role (not an application) until the schedule changes it",
             flags: &[NODE, ALL, CLUSTER, CLUSTER_KEY],
             positionals: &[ROLE],
         },
@@ -442,7 +463,7 @@ pub const TOOL: CliProgramSpec<VerwalterCtlOption> = CliProgramSpec {
             positionals: &[rest("LOST", "On a node, lost or compromised nodes that must not receive the new key")],
         },
     ],
-    value_completions: &[("FILE", ShellCompletionKind::Files)],
+    value_completions: &[("FILE", ShellCompletionKind::Files), ("NODE", crate::completion::NODES)],
     manual: ManPageContent {
         section: 1,
         description: &[

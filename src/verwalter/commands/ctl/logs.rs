@@ -29,8 +29,15 @@ pub fn print(client: &mut VerwalterClient, role: Option<&str>, follow: bool) -> 
         let end = text.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         text.drain(..end);
     }
+    let mut application = role.filter(|role| client.is_application(role));
     loop {
         output::print(&sanitize(&text)).map_err(output::stdout_error)?;
+        if let Some(name) = application.take() {
+            common::report!(
+                "note: this log shows how a node applied {name}; for the output of its services, \
+                 run `vagga logs --on {name}`"
+            );
+        }
         if !follow {
             return Ok(());
         }

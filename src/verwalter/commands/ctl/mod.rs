@@ -19,6 +19,7 @@ use common::cli::output::{print, print_stderr, stdout_error};
 use common::cli::ParsedArgs;
 use serde_json::{json, Map, Value};
 use sys::time::UnixTime;
+use verwalter_model::application::variables::{is_application, restore_refusal};
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::remote::{self, explain_error};
 use verwalter_model::schedule::diff::{
@@ -108,6 +109,10 @@ pub fn run_with_client(parsed: &ParsedArgs<VerwalterCtlOption>, remote: DaemonAp
         ["action", ref words @ ..] => action(&mut client, words, parsed.has(VerwalterCtlOption::DryRun)),
         ["diff", "list"] => list_backups(&mut client),
         ["diff", ref names @ ..] => diff(&mut client, names, is_json),
+        ["rollback", name] if client.is_application(name) => Err(CommandFailure::new(format!(
+            "{name} is an application, not a backup of the schedule"
+        ))
+        .with_next_step(format!("run `vagga rollback --on {name}`"))),
         ["rollback", name] => {
             let leader = client.leader()?;
             client.post(leader, &format!("/v1/rollback/{name}"), &Value::Null)?;
@@ -131,6 +136,8 @@ pub fn run_with_client(parsed: &ParsedArgs<VerwalterCtlOption>, remote: DaemonAp
         ["files"] => files::compare(&mut client, is_json),
         ["login"] => login(&client, parsed),
         ["rotate-key", ref lost @ ..] => rotate::run(&mut client, parsed, lost),
+        // A node before 0.14 does not refuse the request itself.
+        ["restore", role] if client.is_application(role) => Err(restore_refusal(role).into()),
         [what, role] => run_role_command(&mut client, what, role, parsed.has(VerwalterCtlOption::All)),
         _ => Err(
             CommandFailure::new("missing command or wrong number of arguments")
@@ -192,6 +199,12 @@ impl VerwalterClient {
     /// Fetches the current schedule and returns its `data` field.
     fn schedule(&mut self) -> Result<Map<String, Value>, String> {
         schedule_data(&self.get("/v1/schedule")?)
+    }
+
+    /// Returns false if the schedule is unavailable, because the commands that ask also repair schedules.
+    fn is_application(&mut self, role: &str) -> bool {
+        self.schedule()
+            .is_ok_and(|schedule| is_application(&schedule, role))
     }
 
     /// Fetches the leader's list of all nodes, including the leader itself.

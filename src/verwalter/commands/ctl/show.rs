@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use common::cli::columns::table;
 use serde_json::{json, Map, Value};
+use verwalter_model::application::summary::ApplicationSummary;
 use verwalter_model::schedule::diff::sanitize_for_terminal;
 use verwalter_model::schedule::roles;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
@@ -31,6 +32,16 @@ pub fn status_text(status: &Value) -> String {
     ]);
     for role in array_items(&status["own_roles"]) {
         lines.push([format!("Role {}", text(&role["role"])), role_state_text(role)]);
+    }
+    for (name, summary) in status["applications"].as_object().into_iter().flatten() {
+        let Ok(ApplicationSummary { state, version, .. }) = serde_json::from_value(summary.clone()) else {
+            continue;
+        };
+        let version = version.map(|version| format!(", {version}")).unwrap_or_default();
+        lines.push(
+            [format!("Application {name}"), format!("{state}{version}")]
+                .map(|cell| sanitize_for_terminal(&cell)),
+        );
     }
     for (title, key) in [("Error", "errors"), ("Warning", "warnings")] {
         for (subject, reason) in status[key].as_object().into_iter().flatten() {
@@ -164,7 +175,7 @@ fn problems(statuses: &NodeStatusResponses, role: &str) -> Vec<String> {
     role_problems.collect()
 }
 
-/// Describes a version that was rolled back, with the reason and the command to retry it.
+/// Describes a version that has failed, with the reason. After a rollback, it names the command to retry it.
 fn rollback_message(rollout: &RoleRolloutProgress, role: &str) -> Option<String> {
     let version = rollout.failed.as_ref()?;
     let reason = rollout
@@ -172,6 +183,9 @@ fn rollback_message(rollout: &RoleRolloutProgress, role: &str) -> Option<String>
         .as_ref()
         .map(|reason| format!(": {reason}"));
     let reason = reason.unwrap_or_default();
+    if rollout.to == *version {
+        return Some(format!("{version} is unstable and keeps running{reason}"));
+    }
     Some(format!(
         "{version} was rolled back{reason}; to try it again, run `verwalter retry {role}`"
     ))
@@ -313,6 +327,17 @@ mod tests {
         let text = status_text(&json!({"errors": {"scheduler": "the scheduler timed out after 4 s"}}));
         assert!(
             text.ends_with("Error: scheduler  timed out after 4 s\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn status_shows_the_state_of_each_application() {
+        let applications =
+            json!({"blog": {"state": "not_deployed"}, "shop": {"state": "stopped", "version": "v2"}});
+        let text = status_text(&json!({ "applications": applications }));
+        assert!(
+            text.ends_with("Application blog  not deployed\nApplication shop  stopped, v2\n"),
             "{text}"
         );
     }

@@ -142,6 +142,11 @@ pub fn require_0_13(preflight: &DeployPreflightResponse) -> Result<(), String> {
     require_version("0.13.0", nodes.unwrap_or([preflight.node.clone()].into()))
 }
 
+pub fn require_0_14(preflight: &DeployPreflightResponse) -> Result<(), String> {
+    let nodes = preflight.nodes_before_0_14.clone();
+    require_version("0.14.0", nodes.unwrap_or([preflight.node.clone()].into()))
+}
+
 pub fn outdated_error(nodes: &str) -> String {
     format!("applications need verwalter 0.11.0 or later on every node; upgrade {nodes} first")
 }

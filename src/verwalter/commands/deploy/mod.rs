@@ -9,16 +9,19 @@
 //! | `architecture` | checks that the nodes' CPU architecture matches the images |
 //! | `upload`, `progress` | the upload requests and their progress bar |
 //! | `outcome` | turns the rollout status into output lines and an exit code |
+//! | `waiting`, `job_output` | describe what a release waits for, and stream the output of its jobs |
 //! | `omitted`, `verification` | for configuration: handles omitted directories and verifies the result |
 
 pub mod architecture;
 mod base_image;
 pub mod checkout;
 pub mod configuration;
+mod job_output;
 mod omitted;
 pub mod outcome;
 pub mod payload;
 mod plan;
+mod plan_images;
 mod progress;
 pub mod redeploy;
 mod replaced_images;
@@ -26,6 +29,7 @@ pub mod report;
 pub mod upload;
 mod verdict;
 mod verification;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -36,8 +40,10 @@ use serde_json::{Map, Value};
 
 pub use self::base_image::LocalBaseImage;
 use self::checkout::{ConfigCheckout, ProtectedChanges};
+use self::job_output::JobOutputPrinter;
 use self::outcome::RolloutMonitor;
 pub use self::outcome::EXIT_UNFINISHED;
+use common::application::pulled_images::CheckoutFindings;
 use common::cli::output::{print_line, print_stderr};
 use common::image::layout::ImageBlockLayout;
 use common::secrets::{file, Ed25519PrivateKey};
@@ -45,13 +51,17 @@ use sys::poll::{self, SignalReceiver};
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::listing;
 use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
-use verwalter_model::distribution::messages::{DeployPreflightResponse, ReleaseRolloutStatus};
+use verwalter_model::distribution::messages::{
+    ApplicationReleaseHistory, DeployPreflightResponse, ReleaseRolloutStatus,
+};
 use verwalter_model::distribution::release_rules::{RESTART_VARIABLE, SKIP_JOBS_VARIABLE};
 use verwalter_model::distribution::release_variables::IGNORED_VARIABLE;
 use verwalter_model::distribution::sandbox_rules::SANDBOXES_DIR;
 use verwalter_model::failure::{check_exit_code, CommandFailure, CommandResult};
 
 use self::payload::{ImageToUpload, ScannedReleaseFiles};
+use self::plan_images::ChangedImages;
+use self::progress::RolloutOutput;
 use self::upload::{ReleaseUploadError, ReleaseUploader};
 use self::verification::DeployedConfigVerifier;
 
@@ -112,19 +122,24 @@ pub struct DeployOptions {
     pub removed_applications: BTreeSet<String>,
     /// The volumes that the release may detach (`--detach-volume`).
     pub detached_volumes: BTreeSet<String>,
+    /// Whether the release may have older rules than the running one (`--downgrade-rules`).
+    pub downgrades_rules: bool,
+    /// The deploy keys that the configuration may restore after a revocation (`--add-key`).
+    pub added_keys: BTreeSet<String>,
+    pub findings: CheckoutFindings,
 }
 
 /// The origin of the release that a deployment sends.
-pub enum DeploySource<'a> {
+pub enum DeploySource {
     Files(Box<ScannedReleaseFiles>),
-    Earlier(RepeatedRelease<'a>),
+    Earlier(RepeatedRelease),
 }
 
 /// The client's state during one deployment.
 struct DeploySession<'a> {
     deployment: &'a DeployOptions,
     key: &'a Ed25519PrivateKey,
-    source: DeploySource<'a>,
+    source: DeploySource,
     /// The addresses of the nodes that the client has not yet tried to upload to.
     candidates: VecDeque<SocketAddr>,
     /// All nodes that have ever been added to `candidates`.
@@ -132,6 +147,7 @@ struct DeploySession<'a> {
     /// Time of the last response from any node.
     last_response_at: Option<MonotonicTime>,
     monitor: Option<RolloutMonitor>,
+    job_output: JobOutputPrinter<'a>,
     /// Verifies that a deployed configuration works on all nodes. `None` when an image is deployed.
     verification: Option<DeployedConfigVerifier>,
     /// Whether the deployment removes or changes a deploy key file on the node that receives the upload.
@@ -148,7 +164,7 @@ impl DeployOptions {
         )
     }
 
-    pub fn deploy<'a>(&'a self, key: &'a Ed25519PrivateKey, source: DeploySource<'a>) -> CommandResult {
+    pub fn deploy<'a>(&'a self, key: &'a Ed25519PrivateKey, source: DeploySource) -> CommandResult {
         let mut session = DeploySession {
             deployment: self,
             source,
@@ -157,6 +173,7 @@ impl DeployOptions {
             seen_addresses: self.addresses.clone(),
             last_response_at: None,
             monitor: None,
+            job_output: JobOutputPrinter::new(self, key)?,
             verification: None,
             changes_keys: false,
         };
@@ -217,35 +234,6 @@ pub fn read_key(path: &std::path::Path) -> Result<Ed25519PrivateKey, String> {
 /// Returns a polling interval that grows with the time since `started_at`, so that short work is noticed quickly.
 fn poll_interval(started_at: MonotonicTime, max: Duration) -> Duration {
     (MonotonicTime::now().duration_since(started_at) / 8).clamp(MIN_POLL_INTERVAL, max)
-}
-
-/// Prints the last output of `job`, which only the node that ran the job has.
-fn print_job_output(
-    address: SocketAddr,
-    key: &Ed25519PrivateKey,
-    options: &DeployOptions,
-    job: &str,
-    node: &str,
-) {
-    let application = &options.application;
-    let fetch = |address| report::fetch_report(&options.connection, address, key, application);
-    let fetched =
-        fetch(address).and_then(
-            |first| match first.nodes.get(node).and_then(|other| other.address) {
-                Some(address) if first.node != node => fetch(address),
-                _ => Ok(first),
-            },
-        );
-    match fetched.map(|mut report| report.job_output.remove(job).unwrap_or_default()) {
-        Ok(lines) if lines.is_empty() => {}
-        Ok(lines) => {
-            print_line(&format!("output of job {job}:"));
-            lines.iter().for_each(|line| print_line(&format!("  | {line}")));
-        }
-        Err(reason) => print_stderr(&format!(
-            "cannot fetch the output of job {job} ({reason}); run `vagga --on {application} _logs {job}`\n"
-        )),
-    }
 }
 
 fn prepare_files(
@@ -314,6 +302,8 @@ impl DeploySession<'_> {
         .map_err(ReleaseUploadError::Fatal)?;
         let preflight: DeployPreflightResponse = uploader.get(&format!("/v1/terms/{application}"))?;
         self.last_response_at = Some(MonotonicTime::now());
+        self.job_output.addresses.extend(preflight.other_nodes.clone());
+        self.job_output.addresses.insert(preflight.node.clone(), address);
         for other in preflight.other_nodes.values() {
             if !self.seen_addresses.contains(other) {
                 self.seen_addresses.push(*other);
@@ -331,26 +321,33 @@ impl DeploySession<'_> {
                 preflight.node
             )));
         }
-        let (release, images) = match &mut self.source {
+        let (mut release, images) = match &mut self.source {
             DeploySource::Files(files) => {
                 prepare_files(files, &mut uploader, self.deployment, self.key, &preflight)?
             }
             DeploySource::Earlier(earlier) => {
-                let release = earlier.prepare(&mut uploader, self.deployment, self.key, &preflight)?;
-                (release, Vec::new())
+                match earlier.prepare(&mut uploader, self.deployment, self.key, &preflight)? {
+                    Some(release) => (release, Vec::new()),
+                    None => return Ok(0),
+                }
             }
         };
         if release.is_configuration() && self.monitor.is_none() {
             self.compare_directories(&release, images[0].layout()?, &preflight);
         }
         if !release.is_configuration() && self.monitor.is_none() {
-            self.print_plan(&mut uploader, &release, &preflight)?;
+            self.print_plan(&mut uploader, &release, &images, &preflight)?;
         }
         if self.deployment.is_dry_run {
             return Ok(0);
         }
         let prints_summary = self.monitor.is_none() && !release.is_configuration();
-        let sent = uploader.send(&release, &images, prints_summary.then_some(&preflight.node));
+        let sent = match &self.source {
+            DeploySource::Files(_) => {
+                uploader.send(&release, &images, prints_summary.then_some(&preflight.node))
+            }
+            DeploySource::Earlier(earlier) => earlier.submit(&mut uploader, &mut release).map(|()| false),
+        };
         let was_newest = preflight
             .newest
             .is_some_and(|newest| newest.version == release.manifest.version);
@@ -378,6 +375,7 @@ impl DeploySession<'_> {
         &self,
         uploader: &mut ReleaseUploader,
         release: &SignedReleaseManifest,
+        images: &[ImageToUpload],
         preflight: &DeployPreflightResponse,
     ) -> Result<(), ReleaseUploadError> {
         let (manifest, application) = (&release.manifest, &self.deployment.application);
@@ -387,13 +385,19 @@ impl DeploySession<'_> {
             configuration::require_0_12(preflight).map_err(ReleaseUploadError::Fatal)?;
         }
         if preflight.is_application && !manifest.variables.contains_key(RESTART_VARIABLE) {
-            let plan =
-                plan::ReleasePlan::new(&uploader.get(&format!("/v1/history/{application}"))?, manifest);
+            let history: ApplicationReleaseHistory = uploader.get(&format!("/v1/history/{application}"))?;
+            let findings = &self.deployment.findings;
+            let plan = plan::ReleasePlan::new(&history, manifest, findings, |old, new| {
+                ChangedImages::fetch(uploader, images, old, new)
+            });
             print_line(&if self.deployment.is_json {
                 format!("{:#}", serde_json::json!(plan))
             } else {
                 plan.to_string()
             });
+            // Nodes check for a downgrade too, but not in a dry run, and not before 0.14.
+            history.check_downgrade(manifest)?;
+            history.check_unrequested_change(manifest, &findings.unpulled_services)?;
         } else if self.deployment.is_dry_run {
             return Err(ReleaseUploadError::Fatal(format!(
                 "{application} is not an application, so its releases have no plan; remove --dry-run"
@@ -451,7 +455,7 @@ impl DeploySession<'_> {
         }
         let fail = |e: std::io::Error| ReleaseUploadError::Fatal(format!("signals: {e}"));
         let signals = SignalReceiver::new(&[libc::SIGINT, libc::SIGTERM]).map_err(fail)?;
-        let started_at = MonotonicTime::now();
+        let (started_at, mut output) = (MonotonicTime::now(), RolloutOutput::for_stdio());
         let result = loop {
             let status: Result<ReleaseRolloutStatus, ReleaseUploadError> =
                 uploader.get(&format!("/v1/follow/{}", release.name()));
@@ -460,6 +464,7 @@ impl DeploySession<'_> {
                     Some(_) => format!("vagga --on {} _ps", release.manifest.application),
                     None => "verwalter roles".into(),
                 };
+                output.show_live_line(None);
                 print_stderr(&format!(
                     "\nthe rollout of {} continues in the background; follow it with `{command}`\n",
                     monitor.name()
@@ -483,12 +488,20 @@ impl DeploySession<'_> {
                 }
                 (progress, _) => progress,
             };
-            if let Some((job, node)) = monitor.failed_job.take() {
-                print_job_output(uploader.address, self.key, self.deployment, &job, &node);
+            if let Some(application) = status.application.as_ref().filter(|_| monitor.follows_jobs()) {
+                self.job_output.poll(application, &monitor.version, &mut output);
             }
-            lines.iter().for_each(|line| print_line(line));
+            if let Some((job, node)) = monitor.failed_job.take() {
+                self.job_output.print_missed_output(&job, &node, &mut output);
+            }
+            lines.iter().for_each(|line| output.print_line(line));
             if let Some(code) = code {
                 break Ok(code);
+            }
+            if output.is_terminal {
+                output.show_live_line(monitor.waits.live_line(now));
+            } else if let Some(line) = monitor.waits.take_reminder(now) {
+                output.print_line(&line);
             }
             let interval = if status.nodes.values().any(|node| node.image_fraction < 1.0) {
                 poll_interval(started_at, STATUS_POLL_INTERVAL)

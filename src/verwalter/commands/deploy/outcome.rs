@@ -13,6 +13,7 @@ use verwalter_model::distribution::messages::{NodeRolloutStatus, ReleaseRolloutS
 use verwalter_model::distribution::release_rules::CANCEL_VARIABLE;
 
 use crate::deploy::verdict;
+use crate::deploy::waiting::WaitTracker;
 
 /// Exit code for a release that failed and was rolled back.
 pub const EXIT_ROLLED_BACK: i32 = 10;
@@ -61,6 +62,7 @@ pub struct RolloutMonitor {
     pub was_deployed: Option<bool>,
     /// The name and the node of the release job that has failed, until its output is printed.
     pub failed_job: Option<(String, String)>,
+    pub waits: WaitTracker,
 }
 
 impl RolloutMonitor {
@@ -88,6 +90,11 @@ impl RolloutMonitor {
         }
     }
 
+    /// Returns whether the client waits for the release's jobs, which it has seen start or end.
+    pub fn follows_jobs(&self) -> bool {
+        self.was_deployed == Some(false) && !self.timeout.is_zero()
+    }
+
     /// Processes a status update. Returns the new lines to print and, if monitoring has finished, the exit
     /// code.
     pub fn step(&mut self, status: &ReleaseRolloutStatus, now: MonotonicTime) -> (Vec<String>, Option<i32>) {
@@ -102,6 +109,7 @@ impl RolloutMonitor {
             );
             return (vec![line], Some(EXIT_UNFINISHED));
         }
+        self.waits.update(status, &self.version, now);
         let mut lines = self.progress_messages(status, now);
         let application = status.application.as_ref();
         lines.extend(
@@ -351,19 +359,17 @@ impl RolloutMonitor {
         if healthy < all && !is_timed_out {
             return None;
         }
-        let mut lines: Vec<String> = self
-            .failures
-            .iter()
-            .flat_map(|(name, reason)| format_failure(name, reason))
-            .collect();
-        if let Some(reason) = rolled_back
-            .filter(|_| lines.is_empty())
-            .and_then(|upgrade| upgrade.failure_reason.as_ref())
-        {
-            lines.push(format!(
+        let mut lines = self.failure_lines();
+        match rolled_back.and_then(|upgrade| upgrade.failure_reason.as_ref()) {
+            Some(reason) if lines.is_empty() => lines.push(format!(
                 "{} was rolled back: {reason}; to try it again, run `verwalter retry {}`",
                 self.version, self.application
-            ));
+            )),
+            // The failure of an instance need not be the cause, which can also be failing requests.
+            Some(reason) if status.application.is_some() => {
+                lines.push(format!("{} was rolled back: {reason}", self.version))
+            }
+            _ => {}
         }
         // The previous version may have been copied to the nodes manually instead of being deployed. In that
         // case, no node reports a status for that version.
@@ -374,6 +380,17 @@ impl RolloutMonitor {
         };
         lines.push(format!("{} was rolled back {target}", self.name()));
         Some((EXIT_ROLLED_BACK, lines))
+    }
+
+    /// Returns the failures that the nodes have reported for the release, or else the checks that have not passed.
+    pub fn failure_lines(&self) -> Vec<String> {
+        if self.failures.is_empty() {
+            return self.waits.failed_checks().collect();
+        }
+        let failures = self.failures.iter();
+        failures
+            .flat_map(|(name, reason)| format_failure(name, reason))
+            .collect()
     }
 
     /// Returns lines that describe the unfinished parts of the rollout, and whether the rollout has a
@@ -397,6 +414,13 @@ impl RolloutMonitor {
                 has_problem |= node.error.is_some();
             }
         }
+        if !is_failing {
+            lines.extend(self.waits.failed_checks());
+        }
+        let awaits_verdict = status
+            .application
+            .as_ref()
+            .is_some_and(|application| self.awaits_verdict(application));
         let (healthy, all) = count_running(status, &self.version);
         let is_unused = all == 0 && status.rollout.is_none() && status.application.is_none();
         lines.push(match &status.no_leader_reason {
@@ -406,6 +430,7 @@ impl RolloutMonitor {
             }
             Some(reason) => format!("{name} is waiting: {reason}"),
             None if is_failing
+                && !awaits_verdict
                 && status.application.is_some()
                 && status
                     .rollout
@@ -429,7 +454,7 @@ impl RolloutMonitor {
                  with `verwalter roles`"
             ),
         });
-        (lines, has_problem || is_failing || is_unused)
+        (lines, has_problem || is_failing && !awaits_verdict || is_unused)
     }
 }
 
@@ -492,7 +517,7 @@ pub fn count_running(status: &ReleaseRolloutStatus, version: &str) -> (usize, us
     (all.iter().filter(is_healthy).count(), all.len())
 }
 
-fn format_failure<'a>(node: &'a str, reason: &'a [String]) -> impl Iterator<Item = String> + 'a {
+pub fn format_failure<'a>(node: &'a str, reason: &'a [String]) -> impl Iterator<Item = String> + 'a {
     let lines = reason.iter().enumerate();
     lines.map(move |(number, line)| {
         if number == 0 {

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use common::application::process::PROCESSES_VARIABLE;
+use common::application::process::{PROCESSES_VARIABLE, RULES_VARIABLE};
 use common::cli::output::print_stderr;
 use common::image::description::{ImageFileExtraAttributes, ImageIndexAndAttributes};
 use common::image::digest_cache::FileDigestCache;
@@ -23,17 +23,19 @@ use sys::time::UnixTime;
 use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::listing;
 use verwalter_model::distribution::manifest::{
-    generate_version_name, image_name, ReleaseManifest, ReleaseManifestImageRef, SignedReleaseManifest,
-    CONFIGURATION, MANIFEST_FORMAT,
+    generate_version_name, image_name, is_shell_safe, ReleaseManifest, ReleaseManifestImageRef,
+    SignedReleaseManifest, CONFIGURATION, MANIFEST_FORMAT,
 };
-use verwalter_model::distribution::messages::DeployPreflightResponse;
-use verwalter_model::distribution::release_rules::{has_0_11_format, SKIP_BACKUP_VARIABLE};
+use verwalter_model::distribution::messages::{ApplicationReleaseHistory, DeployPreflightResponse};
+use verwalter_model::distribution::release_rules::{
+    has_0_11_format, DOWNGRADE_VARIABLE, SKIP_BACKUP_VARIABLE,
+};
 use verwalter_model::distribution::revisions::ConfigListings;
 
 use super::replaced_images::ReplacedImages;
 use super::upload::{ReleaseUploadError, ReleaseUploader};
 use super::{architecture, read_key, DeployOptions};
-use crate::deploy::configuration::{require_0_12, require_0_13};
+use crate::deploy::configuration::{require_0_12, require_0_13, require_0_14};
 
 /// Maximum total size of a configuration deployment.
 const MAX_CONFIGURATION_BYTES: u64 = 32 << 20;
@@ -298,8 +300,25 @@ impl ScannedReleaseFiles {
         if has_processes {
             replace_image_keys(&mut variables, &names);
             let processes = variable_sets::unpack(&variables)?;
+            variable_sets::check_known_fields(&variables, &processes)?;
+            // A release file from a script has no rules, and must not reset those that vagga applies.
+            if let Some(rules) = preflight
+                .newest
+                .as_ref()
+                .and_then(|newest| newest.variables.get(RULES_VARIABLE))
+            {
+                variables.entry(RULES_VARIABLE).or_insert_with(|| rules.clone());
+            }
             if processes.values().any(|process| process.is_replicated) {
                 require_0_13(preflight).map_err(|reason| format!("replicated: {reason}"))?;
+            }
+            if let Some((name, _)) = processes.iter().find(|(_, process)| process.needs_0_14()) {
+                require_0_14(preflight).map_err(|reason| {
+                    format!(
+                        "{name}: {reason}, or deploy with `rules: \"0.12\"` and without `start-first` and \
+                         `restart-unhealthy`"
+                    )
+                })?;
             }
             if !has_0_11_format(&processes) {
                 require_0_12(preflight)?;
@@ -324,35 +343,17 @@ impl ScannedReleaseFiles {
             revisions.record(&self.listings(), signed_at_secs);
             revisions
         });
-        // If the image and the variables equal those of the newest release, reuse that release's version
-        // name. A configuration deployment always gets a new version name, because the configuration files
-        // may have been edited on the nodes since the last deployment.
-        let content = |variables: &Map<String, Value>| {
-            let mut content = variables.clone();
-            content.retain(|name, _| !has_processes || name != SKIP_BACKUP_VARIABLE);
-            content
-        };
-        let same = newest.filter(|newest| {
-            is_image && newest.images == images && content(&newest.variables) == content(&variables)
-        });
-        let version = self.version.get_or_insert_with(|| {
-            same.map_or_else(
-                || generate_version_name(signed_at_secs),
-                |same| same.version.clone(),
-            )
-        });
-        // `--no-backup` alone is no change, and a node refuses other variables under an existing version name.
-        if let Some(same) = same.filter(|same| same.version == *version) {
-            variables.clone_from(&same.variables);
+        if has_processes && preflight.is_deploy_key {
+            restrict_commit_description(&mut variables);
         }
-        let manifest = ReleaseManifest {
+        let mut manifest = ReleaseManifest {
             format: if has_processes || images.len() > 1 {
                 MANIFEST_FORMAT
             } else {
                 1
             },
             application: options.application.clone(),
-            version: version.clone(),
+            version: generate_version_name(signed_at_secs),
             images,
             architectures,
             variables,
@@ -364,8 +365,47 @@ impl ScannedReleaseFiles {
             signed_at_secs,
             supersedes: is_image,
             detached_volumes: has_processes.then(|| options.detached_volumes.clone()),
+            downgrades_rules: options.downgrades_rules,
+            added_keys: options.added_keys.clone(),
         };
+        if has_processes && preflight.is_application {
+            let history: ApplicationReleaseHistory =
+                uploader.get(&format!("/v1/history/{}", options.application))?;
+            history.record_earlier_images(&mut manifest);
+        }
+        // If the image and the variables equal those of the newest release, reuse that release's version
+        // name. A configuration deployment always gets a new version name, because the configuration files
+        // may have been edited on the nodes since the last deployment.
+        let content = |variables: &Map<String, Value>| {
+            let mut content = variables.clone();
+            content.retain(|name, _| {
+                !has_processes || ![SKIP_BACKUP_VARIABLE, DOWNGRADE_VARIABLE].contains(&&**name)
+            });
+            content
+        };
+        let same = newest.filter(|newest| {
+            is_image
+                && newest.images == manifest.images
+                && content(&newest.variables) == content(&manifest.variables)
+        });
+        let version = self
+            .version
+            .get_or_insert_with(|| same.unwrap_or(&manifest).version.clone());
+        manifest.version.clone_from(version);
+        // A confirmation alone is no change, and a node refuses other variables under an existing version name.
+        if let Some(same) = same.filter(|same| same.version == *version) {
+            manifest.variables.clone_from(&same.variables);
+        }
         Ok((sign_manifest(manifest, key, &options.key)?, uploads))
+    }
+}
+
+/// Replaces the characters that a deploy key may not use. A comma is replaced too, because a colon must not follow it.
+fn restrict_commit_description(variables: &mut Map<String, Value>) {
+    for name in ["commit_subject", "commit_author"] {
+        if let Some(Value::String(text)) = variables.get_mut(name) {
+            *text = text.replace(|c| !is_shell_safe(c) || c == ',', "_");
+        }
     }
 }
 

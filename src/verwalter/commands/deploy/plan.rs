@@ -5,8 +5,10 @@ use std::fmt;
 
 use common::application::data_store::{is_data_store, is_image_change};
 use common::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
+use common::application::pulled_images::{CheckoutFindings, PulledImages};
 use serde_derive::Serialize;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use verwalter_model::distribution::image_history::{recorded_images, NamedImage};
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
 use verwalter_model::distribution::release_rules::{
@@ -14,6 +16,8 @@ use verwalter_model::distribution::release_rules::{
     ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE,
 };
 use verwalter_node::distribution::volume_rules::detached;
+
+use super::plan_images::{predecessor, refresh_note, ChangedImages, ImageDifference};
 
 #[derive(Debug, Serialize)]
 pub struct ReleasePlan {
@@ -24,6 +28,8 @@ pub struct ReleasePlan {
     #[serde(skip_serializing_if = "Option::is_none")]
     rollback_to: Option<String>,
     changes: Vec<PlannedChange>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -48,6 +54,7 @@ enum ChangeAction {
     Replace,
     Attach,
     Detach,
+    Revert,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -60,6 +67,8 @@ enum ChangeKind {
     Check,
     Route,
     Volume,
+    Image,
+    Commit,
 }
 
 impl fmt::Display for ReleasePlan {
@@ -70,7 +79,7 @@ impl fmt::Display for ReleasePlan {
             .map(|version| format!(" (rollback to {version})"));
         write!(f, "plan for {}{}:", self.application, target.unwrap_or_default())?;
         if self.changes.is_empty() {
-            return write!(f, " no changes");
+            write!(f, " no changes")?;
         }
         for PlannedChange {
             action,
@@ -86,12 +95,20 @@ impl fmt::Display for ReleasePlan {
                 format!("{action:?} {kind:?}").to_lowercase()
             )?;
         }
-        Ok(())
+        self.notes
+            .iter()
+            .try_for_each(|note| write!(f, "\n  note: {note}"))
     }
 }
 
 impl ReleasePlan {
-    pub fn new(history: &ApplicationReleaseHistory, manifest: &ReleaseManifest) -> ReleasePlan {
+    /// `compare_images` gets the running and the new processes.
+    pub fn new(
+        history: &ApplicationReleaseHistory,
+        manifest: &ReleaseManifest,
+        findings: &CheckoutFindings,
+        compare_images: impl FnOnce(&ReleaseProcesses, &ReleaseProcesses) -> ChangedImages,
+    ) -> ReleasePlan {
         let find = |version: &String| {
             history
                 .releases
@@ -121,15 +138,38 @@ impl ReleasePlan {
                 .and_then(|version| version.as_str())
                 .map(String::from),
             changes: Vec::new(),
+            notes: findings.notes.clone(),
         };
+        if let Some(commit) = &findings.reverted_commit {
+            plan.add(
+                ChangeAction::Revert,
+                ChangeKind::Commit,
+                &commit.id,
+                &commit.description,
+            );
+        }
         plan.add_interruptions(history, manifest);
-        plan.add_jobs(history, manifest, &new);
+        plan.add_jobs(history, manifest, &old, &new);
         let keeps_data_stores =
             repeated_version(manifest).is_some() && !manifest.variables.contains_key(DOWNGRADE_VARIABLE);
         let by_name = old.iter().map(|(name, process)| (&**name, process)).collect();
+        let is_kept = |name: &String| keeps_data_stores && is_data_store(name, &by_name, &history.domains);
+        let mut pulled = recorded_images(manifest);
+        if repeated_version(manifest).is_none() {
+            let note = |(reference, image): (&String, _)| {
+                refresh_note(
+                    &manifest.application,
+                    NamedImage(reference, image),
+                    manifest.signed_at_secs,
+                )
+            };
+            plan.notes.extend(pulled.iter().filter_map(note));
+        }
+        pulled.retain(|_, image| !image.base_of.iter().any(is_kept));
+        plan.add_pulled_images(&history.running_images(), &pulled, &old);
+        let images = compare_images(&old, &new);
         for name in BTreeSet::from_iter(old.keys().chain(new.keys())) {
-            let is_kept = keeps_data_stores && is_data_store(name, &by_name, &history.domains);
-            plan.add_process(name, old.get(name), new.get(name), is_kept);
+            plan.add_process(name, old.get(name), new.get(name), is_kept(name), &images);
         }
         plan.add_routes(&history.domains, &old, &new);
         plan.add_volumes(&old, &new);
@@ -170,17 +210,62 @@ impl ReleasePlan {
         }
     }
 
+    fn add_pulled_images(
+        &mut self,
+        running: &PulledImages,
+        new: &PulledImages,
+        old_processes: &ReleaseProcesses,
+    ) {
+        for (reference, record) in new {
+            let image = NamedImage(reference, record);
+            match predecessor(running, image) {
+                Some(old) if old.0 == reference && old.1.digest() == record.digest() => {}
+                Some(old) if old.0 != reference || old.1.resolved.is_some() => self.add(
+                    ChangeAction::Update,
+                    ChangeKind::Image,
+                    reference,
+                    &format!("{old} -> {image}"),
+                ),
+                _ if record.resolved.is_none() => {}
+                _ if record.base_of.iter().any(|name| old_processes.contains_key(name)) => {
+                    self.notes.push(format!(
+                        "the running release records no digest for {reference}; this release pins {image}"
+                    ))
+                }
+                _ => self.add(
+                    ChangeAction::Add,
+                    ChangeKind::Image,
+                    reference,
+                    &image.to_string(),
+                ),
+            }
+        }
+    }
+
     fn add_jobs(
         &mut self,
         history: &ApplicationReleaseHistory,
         manifest: &ReleaseManifest,
+        old: &ReleaseProcesses,
         new: &ReleaseProcesses,
     ) {
-        for (name, job) in new
-            .iter()
-            .filter(|(_, process)| process.kind == ReleaseProcessKind::Job)
-        {
-            if last_success(history, name)
+        let mut jobs = Vec::from_iter(
+            new.iter()
+                .filter(|(_, process)| process.kind == ReleaseProcessKind::Job),
+        );
+        // A job has more dependencies than any job that it waits for.
+        jobs.sort_by_cached_key(|(name, _)| count_dependencies(new, name));
+        for (name, job) in jobs {
+            if job.is_setup && is_set_up(history, name) {
+                if !old.contains_key(name) {
+                    self.add(
+                        ChangeAction::Skip,
+                        ChangeKind::Job,
+                        name,
+                        "a setup step runs only once, before the application has a release or data",
+                    );
+                }
+            } else if last_success(history, name)
                 .is_none_or(|last| last.image != job.image || !last.variables().eq(job.variables()))
             {
                 let action = if runs_jobs(manifest) {
@@ -199,6 +284,7 @@ impl ReleasePlan {
         old: Option<&ReleaseProcess>,
         new: Option<&ReleaseProcess>,
         is_kept: bool,
+        images: &ChangedImages,
     ) {
         // Commands without a schedule change with every image, and have no effect until someone runs them.
         let kind_of = |process: &ReleaseProcess| match process.kind {
@@ -217,7 +303,7 @@ impl ReleasePlan {
                 "a data store keeps its image unless that has never worked",
             ),
             (Some(old), Some(new)) => {
-                let differences = differences(old, new);
+                let differences = differences(old, new, images.difference(name, old, new));
                 if !differences.is_empty() {
                     self.add(ChangeAction::Update, kind, name, &differences.join(", "));
                 }
@@ -306,6 +392,19 @@ fn runs_jobs(manifest: &ReleaseManifest) -> bool {
     repeated_version(manifest).is_none() && !manifest.variables.contains_key(SKIP_JOBS_VARIABLE)
 }
 
+fn is_set_up(history: &ApplicationReleaseHistory, job: &str) -> bool {
+    history
+        .rollout
+        .as_ref()
+        .is_some_and(|rollout| !rollout.from.is_empty())
+        || last_success(history, job).is_some()
+        || history
+            .status
+            .data
+            .as_ref()
+            .is_some_and(|data| data.generation > 0)
+}
+
 /// Returns the definition with which a job last succeeded on the current data.
 fn last_success(history: &ApplicationReleaseHistory, name: &str) -> Option<ReleaseProcess> {
     let status = &history.status;
@@ -316,19 +415,29 @@ fn last_success(history: &ApplicationReleaseHistory, name: &str) -> Option<Relea
         .filter(|release| runs_jobs(release))
         .find(|release| {
             let outcome = status.results.get(&release.version).map(|result| result.result);
-            matches!(
-                outcome,
-                Some(ApplicationReleaseOutcome::Deployed | ApplicationReleaseOutcome::RolledBack)
-            ) || run.version == release.version
-                && matches!(
-                    run.state,
-                    ApplicationJobState::Done | ApplicationJobState::Skipped
+            // The running release has no result until it is stable.
+            history
+                .rollout
+                .as_ref()
+                .is_some_and(|rollout| rollout.from == release.version)
+                || matches!(
+                    outcome,
+                    Some(
+                        ApplicationReleaseOutcome::Deployed
+                            | ApplicationReleaseOutcome::Unstable
+                            | ApplicationReleaseOutcome::RolledBack
+                    )
                 )
+                || run.version == release.version
+                    && matches!(
+                        run.state,
+                        ApplicationJobState::Done | ApplicationJobState::Skipped
+                    )
         });
     processes(release?).remove(name)
 }
 
-fn differences(old: &ReleaseProcess, new: &ReleaseProcess) -> Vec<String> {
+fn differences(old: &ReleaseProcess, new: &ReleaseProcess, in_image: ImageDifference) -> Vec<String> {
     // The struct is spelled out, so that a new setting does not compile until the plan shows it.
     let ReleaseProcess {
         kind,
@@ -337,6 +446,9 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess) -> Vec<String> {
         port,
         is_web,
         stops_first,
+        starts_first,
+        drains,
+        on_unhealthy,
         once,
         is_replicated,
         after,
@@ -355,21 +467,38 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess) -> Vec<String> {
         restart: _,
         // Checks have entries of their own.
         checks: _,
+        // Only jobs have this setting.
+        is_setup: _,
     } = new;
     let [before, now] = [old, new].map(|process| BTreeSet::from_iter(process.variables()));
     let variables = Vec::from_iter(BTreeSet::from_iter(
-        before.symmetric_difference(&now).map(|(name, _)| name.as_str()),
+        before
+            .symmetric_difference(&now)
+            .map(|(name, _)| name.as_str())
+            .chain(in_image.variables.iter().copied()),
     ));
     let settings = [
         (*kind != old.kind, "kind"),
-        (*image != old.image, "image"),
+        (in_image.has_new_content, "image"),
+        (
+            *image != old.image && !in_image.has_new_content && in_image.variables.is_empty(),
+            "restarts with a changed process that shares its container",
+        ),
         (
             *instances != old.instances,
             &format!("instances {} -> {instances}", old.instances),
         ),
         (*port != old.port, "port"),
         (*is_web != old.is_web, "public"),
-        (*stops_first != old.stops_first, "start-first"),
+        (
+            *stops_first != old.stops_first || *starts_first != old.starts_first,
+            "start-first",
+        ),
+        (
+            *drains != old.drains && *starts_first == old.starts_first,
+            "draining",
+        ),
+        (*on_unhealthy != old.on_unhealthy, "restart-unhealthy"),
         (*once != old.once, "once"),
         (*is_replicated != old.is_replicated, "replicated"),
         (*after != old.after, "dependencies"),
@@ -389,6 +518,16 @@ fn differences(old: &ReleaseProcess, new: &ReleaseProcess) -> Vec<String> {
         .collect()
 }
 
+/// Counts the processes that `name` waits for, directly or through other processes.
+fn count_dependencies(processes: &ReleaseProcesses, name: &str) -> usize {
+    let (mut pending, mut reached) = (vec![name], BTreeSet::new());
+    while let Some(name) = pending.pop() {
+        let after = processes.get(name).into_iter().flat_map(|process| &process.after);
+        pending.extend(after.map(String::as_str).filter(|name| reached.insert(*name)));
+    }
+    reached.len()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{json, Value};
@@ -406,6 +545,59 @@ mod tests {
         )
     }
 
+    fn plan(history: &ApplicationReleaseHistory, manifest: &ReleaseManifest) -> ReleasePlan {
+        ReleasePlan::new(history, manifest, &CheckoutFindings::default(), |_, _| {
+            ChangedImages::default()
+        })
+    }
+
+    #[test]
+    fn shows_the_dates_of_a_pulled_image_and_mentions_an_old_pull() {
+        let release = |version, digest: &str, day: u64| {
+            let mut release = manifest(version, "a", 80, json!({}));
+            let image = json!({
+                "digest": digest, "created": day * 86400, "pulled": day * 86400, "used_by": ["db"], "base_of": ["db"],
+            });
+            release
+                .variables
+                .insert("pulled_images".into(), json!({"pg:16": image}));
+            release.signed_at_secs = 40 * 86400;
+            release
+        };
+        let running = release("v1", "sha256:aa", 1);
+        let history = serde_json::from_value(json!({
+            "releases": [running], "rollout": {"from": "v1", "to": "v1"},
+            "status": {"jobs": {"migrate": {"version": "v1", "state": "done"}}},
+        }))
+        .unwrap();
+        assert_eq!(
+            plan(&history, &running).to_string(),
+            "plan for shop: no changes\n  note: pg:16 was last pulled on 1970-01-02, 39 days ago; get its security \
+             updates with `vagga --on shop _deploy --pull db`"
+        );
+        assert_eq!(
+            plan(&history, &release("v2", "sha256:bb", 31)).to_string(),
+            "plan for shop:\n  update image pg:16: pg:16@sha256:aa (1970-01-02) -> pg:16@sha256:bb (1970-02-01)"
+        );
+    }
+
+    #[test]
+    fn lists_jobs_in_the_order_in_which_they_run() {
+        let history = json!({"releases": [], "available": [], "domains": {}, "status": {}});
+        let job = |after: &[&str]| json!({"image": WEB_IMAGE, "kind": "job", "after": after});
+        let jobs = json!({"collect": job(&["migrate"]), "migrate": job(&["setup"]), "setup": job(&[])});
+        let plan = plan(
+            &serde_json::from_value(history).unwrap(),
+            &application_manifest("v1", jobs),
+        );
+        let jobs = plan
+            .changes
+            .iter()
+            .filter(|change| change.kind == ChangeKind::Job);
+        let names = Vec::from_iter(jobs.map(|change| &change.name));
+        assert_eq!(names, ["setup", "migrate", "collect"]);
+    }
+
     #[test]
     fn lists_the_changes_without_the_values_of_variables() {
         let running = manifest("v1", "old", 80, json!({"/a": "uploads"}));
@@ -414,11 +606,8 @@ mod tests {
             "status": {"jobs": {"migrate": {"version": "v1", "state": "done"}}},
         }))
         .unwrap();
-        assert_eq!(
-            ReleasePlan::new(&history, &running).to_string(),
-            "plan for shop: no changes"
-        );
-        let text = ReleasePlan::new(&history, &manifest("v2", "new", 81, json!({"/a": "media"}))).to_string();
+        assert_eq!(plan(&history, &running).to_string(), "plan for shop: no changes");
+        let text = plan(&history, &manifest("v2", "new", 81, json!({"/a": "media"}))).to_string();
         for line in [
             "run job migrate\n",
             "update service web: port, variables TOKEN\n",
@@ -430,7 +619,7 @@ mod tests {
         }
         history.status.needs_jobs = true;
         assert_eq!(
-            json!(ReleasePlan::new(&history, &running).changes),
+            json!(plan(&history, &running).changes),
             json!([{"action": "run", "kind": "job", "name": "migrate", "detail": ""}])
         );
     }

@@ -1,23 +1,27 @@
-//! Rolls an application back, cancels a release, or restarts, stops or starts services. Each request is an
-//! earlier release that is signed under a new version name.
+//! Asks a node to roll an application back, to cancel a release, or to restart, stop or start services.
 
 use common::cli::output::print_line;
 use common::secrets::{openssh, Ed25519PrivateKey};
-use verwalter_decisions::releases::repeat::{repeat, RedeployAction};
 use verwalter_model::distribution::manifest::{
     generate_version_name, ReleaseManifest, SignedReleaseManifest,
 };
 use verwalter_model::distribution::messages::DeployPreflightResponse;
+pub use verwalter_model::distribution::release_request::RedeployAction;
+use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
+use verwalter_model::distribution::release_rules::{repeated_version, DOWNGRADE_VARIABLE};
 use verwalter_model::failure::CommandResult;
 
+use crate::deploy::configuration::require_0_12;
 use crate::deploy::payload::{sign_manifest, signing_time_secs};
 use crate::deploy::upload::{ReleaseUploadError, ReleaseUploader};
 use crate::deploy::{read_key, DeployOptions, DeploySource};
 
 /// Performs `action`, and follows the rollout.
 pub fn run(options: &DeployOptions, action: RedeployAction) -> CommandResult {
-    let source = DeploySource::Earlier(RepeatedRelease { action, signed: None });
-    options.deploy(&read_key(&options.key)?, source)
+    options.deploy(
+        &read_key(&options.key)?,
+        DeploySource::Earlier(RepeatedRelease::Action(action)),
+    )
 }
 
 /// Deploys a release whose images are already on the node, and follows the rollout.
@@ -26,56 +30,122 @@ pub fn send(
     key: &Ed25519PrivateKey,
     release: SignedReleaseManifest,
 ) -> CommandResult {
-    let (action, signed) = (RedeployAction::Restart(None), Some(Box::new(release)));
-    options.deploy(key, DeploySource::Earlier(RepeatedRelease { action, signed }))
+    options.deploy(
+        key,
+        DeploySource::Earlier(RepeatedRelease::Signed(Box::new(release))),
+    )
 }
 
-pub struct RepeatedRelease<'a> {
-    action: RedeployAction<'a>,
-    /// The release stays the same if the client continues on another node.
-    signed: Option<Box<SignedReleaseManifest>>,
+/// A release that needs no upload of images. After a preview, it stays the same if the client continues on another node.
+pub enum RepeatedRelease {
+    Action(RedeployAction),
+    Previewed(ReleaseRequest, Box<SignedReleaseManifest>),
+    Signed(Box<SignedReleaseManifest>),
 }
 
-impl RepeatedRelease<'_> {
+impl RepeatedRelease {
+    /// Returns the release that the node would create, or `None` if there is nothing to change.
     pub fn prepare(
         &mut self,
         uploader: &mut ReleaseUploader,
         options: &DeployOptions,
         key: &Ed25519PrivateKey,
         preflight: &DeployPreflightResponse,
-    ) -> Result<SignedReleaseManifest, ReleaseUploadError> {
-        if let Some(signed) = &self.signed {
-            return Ok(SignedReleaseManifest::clone(signed));
-        }
-        let application = &options.application;
-        if preflight.outdated_nodes.is_none() {
-            let error = super::configuration::outdated_error(&preflight.node);
-            return Err(ReleaseUploadError::RejectedByNode(error));
-        }
-        if matches!(self.action, RedeployAction::Stop(_) | RedeployAction::Cancel(_))
-            || !options.variables.is_empty()
-        {
-            super::configuration::require_0_12(preflight).map_err(ReleaseUploadError::Fatal)?;
-        }
-        let history = uploader.get(&format!("/v1/history/{application}"))?;
-        let signed_at_secs = signing_time_secs(preflight);
-        let version = generate_version_name(signed_at_secs);
-        let (mut manifest, summary) =
-            repeat(&history, application, self.action, &version).map_err(ReleaseUploadError::Fatal)?;
-        manifest.variables.extend(options.variables.clone());
-        let manifest = ReleaseManifest {
-            application: application.clone(),
-            version,
-            key: openssh::fingerprint(key.public()),
-            signed_at_secs,
-            detached_volumes: Some(options.detached_volumes.clone()),
-            ..manifest
+    ) -> Result<Option<SignedReleaseManifest>, ReleaseUploadError> {
+        let action = match self {
+            RepeatedRelease::Signed(release) => return Ok(Some(SignedReleaseManifest::clone(release))),
+            _ if preflight.nodes_before_0_14.is_none() => {
+                return Err(ReleaseUploadError::RejectedByNode(format!(
+                    "this command needs verwalter 0.14.0 or later on {}; run `verwalter setup`, which upgrades the \
+                     nodes without restarting a container, or use the nodes' version of verwalter",
+                    preflight.node
+                )))
+            }
+            RepeatedRelease::Previewed(_, release) => return Ok(Some(SignedReleaseManifest::clone(release))),
+            RepeatedRelease::Action(action) => action.clone(),
         };
-        let signed = sign_manifest(manifest, key, &options.key).map_err(ReleaseUploadError::Fatal)?;
-        if !options.is_dry_run {
-            print_line(&summary);
+        let mut request = ReleaseRequest {
+            action,
+            version: generate_version_name(signing_time_secs(preflight)),
+            based_on: preflight.newest.as_ref().map(|newest| newest.version.clone()),
+            detached_volumes: options.detached_volumes.clone(),
+            downgrades_data_stores: options.variables.contains_key(DOWNGRADE_VARIABLE),
+            is_preview: true,
+        };
+        if request.downgrades_data_stores
+            || matches!(
+                request.action,
+                RedeployAction::Stop(_) | RedeployAction::Cancel(_)
+            )
+        {
+            require_0_12(preflight)?;
         }
-        self.signed = Some(Box::new(signed.clone()));
-        Ok(signed)
+        let response = send_request(uploader, &options.application, &request)?;
+        let Some(text) = response.release else {
+            return Ok(None);
+        };
+        let mut release = SignedReleaseManifest::parse(&text)?;
+        if response.needs_owner_signature {
+            release = sign_preview(release.manifest, &request, options, key)?;
+            *self = RepeatedRelease::Signed(Box::new(release.clone()));
+        } else {
+            request.is_preview = false;
+            *self = RepeatedRelease::Previewed(request, Box::new(release.clone()));
+        }
+        if !options.is_dry_run {
+            print_line(&response.summary);
+        }
+        Ok(Some(release))
     }
+
+    /// Makes the node store the release from [`Self::prepare`], and replaces `release` with the stored one.
+    pub fn submit(
+        &self,
+        uploader: &mut ReleaseUploader,
+        release: &mut SignedReleaseManifest,
+    ) -> Result<(), ReleaseUploadError> {
+        let RepeatedRelease::Previewed(request, _) = self else {
+            return uploader.send(release, &[], None).map(drop);
+        };
+        let stored = send_request(uploader, &release.manifest.application, request)?.release;
+        let stored =
+            stored.ok_or("the services changed in the meantime; run the command again".to_string())?;
+        *release = SignedReleaseManifest::parse(&stored)?;
+        Ok(())
+    }
+}
+
+fn send_request(
+    uploader: &mut ReleaseUploader,
+    application: &str,
+    request: &ReleaseRequest,
+) -> Result<ReleaseRequestResponse, ReleaseUploadError> {
+    uploader.post(&format!("/v1/request/{application}"), request)
+}
+
+/// The preview may have arrived over an unauthenticated connection. The node verifies a release that claims to repeat
+/// another one, so the client signs no other kind.
+fn sign_preview(
+    preview: ReleaseManifest,
+    request: &ReleaseRequest,
+    options: &DeployOptions,
+    key: &Ed25519PrivateKey,
+) -> Result<SignedReleaseManifest, String> {
+    let manifest = ReleaseManifest {
+        application: options.application.clone(),
+        key: openssh::fingerprint(key.public()),
+        detached_volumes: Some(request.detached_volumes.clone()),
+        ..preview
+    };
+    let release = sign_manifest(manifest, key, &options.key)?;
+    if release
+        .processes()
+        .and(repeated_version(&release.manifest))
+        .is_none()
+    {
+        return Err(
+            "the node's response is not a copy of an earlier release; check the network path to it".into(),
+        );
+    }
+    Ok(release)
 }

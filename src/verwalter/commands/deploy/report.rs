@@ -6,7 +6,6 @@ use std::time::Duration;
 use cluster::api_client::{parse_json_response, DaemonResponseResult};
 use cluster::http::{HttpMethod, OutgoingHttpRequest, ReceivedHttpResponse};
 use common::secrets::Ed25519PrivateKey;
-use sys::time::UnixTime;
 use verwalter_model::distribution::application_report::ApplicationReport;
 use verwalter_model::distribution::auth;
 use verwalter_model::remote::explain_unreachable_node;
@@ -40,10 +39,7 @@ pub fn report_request(
 }
 
 pub fn signed_get(address: SocketAddr, key: &Ed25519PrivateKey, path: &str) -> OutgoingHttpRequest {
-    let authorization = auth::sign_request(key, "GET", path, &[], UnixTime::now());
-    OutgoingHttpRequest::new(HttpMethod::Get, address, path)
-        .header("Authorization", &authorization.unwrap_or_default())
-        .idle_timeout(REPORT_TIMEOUT)
+    auth::signed_request(key, HttpMethod::Get, address, path, &[]).idle_timeout(REPORT_TIMEOUT)
 }
 
 /// An older node treats an unknown route as a request from a peer, and asks for the cluster key.

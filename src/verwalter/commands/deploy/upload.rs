@@ -13,7 +13,7 @@ use common::cli::units::size;
 use common::image::layout::{block_digest, ImageBlockLayout};
 use common::secrets::Ed25519PrivateKey;
 use serde::de::DeserializeOwned;
-use sys::time::{self, MonotonicTime, UnixTime};
+use sys::time::{self, MonotonicTime};
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::messages::ImagePartsToUpload;
 use verwalter_model::distribution::rate_limit::TransferRateLimiter;
@@ -105,6 +105,19 @@ impl<'a> ReleaseUploader<'a> {
         self.request(HttpMethod::Get, path, Vec::new())
     }
 
+    /// Sends `body` as JSON and decodes the JSON response.
+    pub fn post<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        body: &impl serde::Serialize,
+    ) -> Result<T, ReleaseUploadError> {
+        self.request(
+            HttpMethod::Post,
+            path,
+            serde_json::to_vec(body).map_err(|e| e.to_string())?,
+        )
+    }
+
     fn request<T: DeserializeOwned>(
         &mut self,
         method: HttpMethod,
@@ -116,9 +129,7 @@ impl<'a> ReleaseUploader<'a> {
     }
 
     fn signed_call(&self, method: HttpMethod, path: &str, body: Vec<u8>) -> OutgoingHttpRequest {
-        let authorization = auth::sign_request(self.key, &method.to_string(), path, &body, UnixTime::now());
-        let call = OutgoingHttpRequest::new(method, self.address, path)
-            .header("Authorization", &authorization.unwrap_or_default());
+        let call = auth::signed_request(self.key, method, self.address, path, &body);
         call.body("application/octet-stream", body)
             .max_response_bytes(MAX_RESPONSE_BYTES)
             .idle_timeout(IDLE_TIMEOUT)

@@ -1,21 +1,27 @@
-//! Follows the release of an application: its jobs, its problems and its URLs.
+//! Displays the release machine's verdict on a release, with its jobs, its problems and its URLs.
 
 use std::time::Duration;
 
 use sys::time::MonotonicTime;
+use verwalter_model::application::health::ServiceState;
+use verwalter_model::application::request_log;
 use verwalter_model::application::status::{
     ApplicationJobState, ApplicationJobStatus, ApplicationReleaseOutcome, ApplicationStatus, ReleasePhase,
     STABILITY_PERIOD,
 };
+use verwalter_model::application::summary::{describe_failing_service, has_only_failing_requests};
+use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::messages::ReleaseRolloutStatus;
 
-use crate::deploy::outcome::{count_running, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED};
+use crate::deploy::outcome::{
+    count_running, format_failure, RolloutMonitor, EXIT_ROLLED_BACK, EXIT_UNFINISHED,
+};
 
 /// Time that Caddy gets to serve the domains on every node, after all instances are running.
 const PROXY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Scheduled commands run independently of a release.
-fn release_jobs(status: &ApplicationStatus) -> impl Iterator<Item = (&String, &ApplicationJobStatus)> {
+pub fn release_jobs(status: &ApplicationStatus) -> impl Iterator<Item = (&String, &ApplicationJobStatus)> {
     status.jobs.iter().filter(|(_, job)| job.next_run_at.is_none())
 }
 
@@ -24,11 +30,37 @@ pub fn has_running_release_job(status: &ApplicationStatus) -> bool {
     release_jobs(status).any(|(_, job)| job.state == ApplicationJobState::Running)
 }
 
+/// Returns whether the leader reports all expected instances as ready. A leader before 0.14 reports none.
+fn has_all_instances(status: &ApplicationStatus) -> bool {
+    let mut services = status.services.values();
+    status.state.is_some()
+        && services.all(|health| health.state == ServiceState::Stopped || health.ready >= health.expected)
+}
+
+/// Returns the failure and the last output that each node reports now.
+fn current_failures(status: &ReleaseRolloutStatus) -> Vec<String> {
+    let failures =
+        status
+            .nodes
+            .iter()
+            .filter_map(|(name, node)| match &node.active_version.as_ref()?.state {
+                RoleHealthLevel::Failing(reason) => Some(format_failure(name, reason)),
+                _ => None,
+            });
+    failures.flatten().collect()
+}
+
 impl RolloutMonitor {
     /// Returns `None` if the leader runs 0.11, or if this release is not the newest one in the schedule.
     fn phase(&self, status: &ApplicationStatus) -> Option<ReleasePhase> {
         let newest = status.newest.as_ref()?;
         (newest.version == self.version).then_some(newest.phase)
+    }
+
+    /// Returns whether the leader will end the release by itself. Its phases have deadlines since 0.14.
+    pub fn awaits_verdict(&self, status: &ApplicationStatus) -> bool {
+        use ReleasePhase::{Preparing, RollingOut, Stabilizing};
+        status.state.is_some() && matches!(self.phase(status), Some(Preparing | RollingOut | Stabilizing))
     }
 
     /// Returns the lines about jobs and problems that have not been printed yet.
@@ -54,11 +86,11 @@ impl RolloutMonitor {
             .filter(|problem| problem.broken_domain.is_none())
             .map(|problem| format!("warning: {}", problem.message));
         let snapshot = status.data.iter().filter(|_| is_waiting).filter_map(|data| {
-            Some(format!(
-                "backing up the volumes on {} before job {}",
-                data.node,
-                data.snapshot_request.as_ref()?.job
-            ))
+            let step = match &*data.snapshot_request.as_ref()?.job {
+                verwalter_model::application::data::WHOLE_RELEASE => "the release".into(),
+                job => format!("job {job}"),
+            };
+            Some(format!("backing up the volumes on {} before {step}", data.node))
         });
         let lines = snapshot.chain(jobs).chain(problems);
         lines.filter(|line| self.printed.insert(line.clone())).collect()
@@ -73,6 +105,7 @@ impl RolloutMonitor {
     ) -> Option<(i32, Vec<String>)> {
         let application = status.application.as_ref()?;
         self.check_abandoned(status, application)
+            .or_else(|| self.check_unstable(status, application))
             .or_else(|| self.check_deployed(status, application, now, is_timed_out))
     }
 
@@ -97,34 +130,67 @@ impl RolloutMonitor {
                 (EXIT_UNFINISHED, vec![format!("{} was cancelled", self.name())])
             });
         }
-        let mut jobs = release_jobs(application).filter(|(_, job)| job.version == self.version);
-        if let Some((name, job)) = jobs.find(|(_, job)| {
-            matches!(
-                job.state,
-                ApplicationJobState::Failed | ApplicationJobState::Interrupted
-            )
-        }) {
-            self.failed_job = Some((name.clone(), job.node.clone()));
-            return Some((
-                EXIT_ROLLED_BACK,
-                vec![self.describe_job_failure(status, name, job)],
-            ));
-        }
         match outcome.map(|outcome| (outcome.result, outcome.reason.as_deref())) {
             Some((ApplicationReleaseOutcome::Superseded, _)) => {
                 let line = format!("{} was superseded by a newer release", self.name());
                 Some((EXIT_UNFINISHED, vec![line]))
             }
             Some((ApplicationReleaseOutcome::JobFailed, reason)) => {
+                let failed = release_jobs(application).find(|(_, job)| {
+                    job.version == self.version
+                        && matches!(
+                            job.state,
+                            ApplicationJobState::Failed | ApplicationJobState::Interrupted
+                        )
+                });
+                if let Some((name, job)) = failed {
+                    self.failed_job = Some((name.clone(), job.node.clone()));
+                    return Some((
+                        EXIT_ROLLED_BACK,
+                        vec![self.describe_job_failure(status, name, job)],
+                    ));
+                }
                 let line = format!(
                     "{} was not deployed: {}",
                     self.name(),
                     reason.unwrap_or("a job failed")
                 );
-                Some((EXIT_ROLLED_BACK, vec![line]))
+                Some((EXIT_ROLLED_BACK, [self.failure_lines(), vec![line]].concat()))
             }
             _ => None,
         }
+    }
+
+    /// Reports a release that has failed and keeps running.
+    fn check_unstable(
+        &self,
+        status: &ReleaseRolloutStatus,
+        application: &ApplicationStatus,
+    ) -> Option<(i32, Vec<String>)> {
+        let rollout = status
+            .rollout
+            .as_ref()
+            .filter(|rollout| rollout.to == self.version)?;
+        let outcome = application.results.get(&self.version);
+        let reason = match outcome.filter(|outcome| outcome.result == ApplicationReleaseOutcome::Unstable) {
+            Some(outcome) => &outcome.reason,
+            // A node of 0.13 reports the result as unknown.
+            None if rollout.from == rollout.to && rollout.failed.as_ref() == Some(&self.version) => {
+                &rollout.failure_reason
+            }
+            None => return None,
+        };
+        let mut lines = self.failure_lines();
+        lines.extend(
+            reason
+                .iter()
+                .map(|reason| format!("{} is unstable: {reason}", self.version)),
+        );
+        lines.push(format!(
+            "{} is failing and was not rolled back; fix the error above and deploy again",
+            self.name()
+        ));
+        Some((EXIT_UNFINISHED, lines))
     }
 
     /// Reports the scheduler's verdict on the rollout, once the nodes and their proxies reflect it.
@@ -141,30 +207,42 @@ impl RolloutMonitor {
         }
         if rollout.failed.as_ref() == Some(&self.version) && rollout.to.is_empty() {
             let reason = rollout.failure_reason.as_deref().unwrap_or_default();
-            return Some((
-                EXIT_ROLLED_BACK,
-                vec![format!("{} failed: {reason}", self.name())],
-            ));
+            let line = format!("{} failed: {reason}", self.name());
+            return Some((EXIT_ROLLED_BACK, [self.failure_lines(), vec![line]].concat()));
         }
         let (healthy, all) = count_running(status, &self.version);
-        let is_running = all > 0 && healthy == all && rollout.to == self.version;
-        self.all_running_since = is_running.then(|| self.all_running_since.unwrap_or(now));
-        let is_stable = match self.phase(application) {
-            // The verdict may be old, because a deployment without changes reuses the running release.
-            Some(phase) => {
-                phase == ReleasePhase::Deployed && (is_running || application.errors().next().is_some())
-            }
-            None => self
-                .all_running_since
-                .is_some_and(|since| now >= since + STABILITY_PERIOD),
+        let is_deployed = match self.phase(application) {
+            Some(phase) => phase == ReleasePhase::Deployed,
+            None => application
+                .results
+                .get(&self.version)
+                .is_some_and(|outcome| outcome.result == ApplicationReleaseOutcome::Deployed),
         };
-        if !is_stable || rollout.from != rollout.to {
+        let services = application.services.iter();
+        let failing = services.filter(|(_, health)| !has_only_failing_requests(health));
+        let failing =
+            Vec::from_iter(failing.filter_map(|(name, health)| describe_failing_service(name, health)));
+        let is_running = rollout.to == self.version
+            && (all > 0 && healthy == all || is_deployed && has_all_instances(application));
+        self.all_running_since = is_running.then(|| self.all_running_since.unwrap_or(now));
+        // The verdict may be old, because a deployment without changes reuses the running release.
+        let is_stable =
+            is_deployed && (is_running || !failing.is_empty() || application.errors().next().is_some());
+        if !is_stable || rollout.from != rollout.to || rollout.to != self.version {
             return self.check_replaced(status, is_timed_out);
         }
-        let problems = application.errors();
-        let mut lines: Vec<String> = problems
-            .map(|problem| format!("error: {}", problem.message))
-            .collect();
+        let mut lines = if failing.is_empty() {
+            Vec::new()
+        } else {
+            current_failures(status)
+        };
+        let problems = application.errors().map(|problem| &problem.message);
+        lines.extend(
+            failing
+                .iter()
+                .chain(problems)
+                .map(|message| format!("error: {message}")),
+        );
         let proxy_errors = status.nodes.iter().filter_map(|(name, node)| {
             let error = node.proxy_error.as_ref()?;
             Some(format!("error: HTTPS is unavailable on {name}: {error}"))
@@ -175,6 +253,7 @@ impl RolloutMonitor {
                 return None;
             }
         } else if !is_timed_out
+            && failing.is_empty()
             && self
                 .all_running_since
                 .is_some_and(|since| now < since + STABILITY_PERIOD)
@@ -200,6 +279,18 @@ impl RolloutMonitor {
         now: MonotonicTime,
     ) -> Option<Vec<String>> {
         let (mut lines, mut urls) = (Vec::new(), Vec::new());
+        // The failures may predate the release, which the leader would otherwise have rolled back.
+        for (name, _) in application
+            .services
+            .iter()
+            .filter(|(_, health)| health.has_failing_requests)
+        {
+            lines.push(format!(
+                "warning: the requests to {name} keep failing; see `vagga logs --on {} {}`",
+                self.application,
+                request_log::PROCESS_NAME
+            ));
+        }
         for domain in &status.domains {
             let mut problems = application.problems.iter();
             let mut nodes = status.nodes.iter();

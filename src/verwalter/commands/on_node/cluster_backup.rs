@@ -7,7 +7,9 @@ use common::cli::{
     CliOption, CliProgramSpec, ParsedArgs, PositionalArg, PositionalArgArity, ShellCompletionKind,
 };
 use serde::de::DeserializeOwned;
+use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
+use verwalter_node::backups::evacuation::evacuate;
 use verwalter_node::backups::repository::ResticRepository;
 use verwalter_node::backups::settings::{BackupSettings, STORAGE_USER};
 use verwalter_node::cluster_backup::node_files::ClusterBackupSetup;
@@ -59,6 +61,14 @@ fn run(parsed: &ParsedArgs<()>) -> CommandResult {
                 .map_err(|reason| String::from_iter(reason.chars().take(MAX_ERROR_CHARS)))?;
         }
         ["test-storage"] => storage::test(&read_input()?)?,
+        ["test-unused-storage"] => storage::test_unused(&read_input()?)?,
+        ["evacuate", application, leaving, this_node] if is_application_name(application) => evacuate(
+            application,
+            leaving,
+            this_node,
+            storage_dir,
+            crate::app::backup_reserve(),
+        )?,
         ["download"] => print_line(&restore::download(read_input()?)?),
         ["install-images", application] => restore::install_images(application, storage_dir)?,
         ["install"] => read_input::<ClusterBackupSetup>()?.install()?,

@@ -160,13 +160,11 @@ fn state(storage: &Path) -> Result<NodeMeshState, String> {
         data_nodes: applications
             .into_iter()
             .map(|(name, settings)| {
-                (
-                    name.clone(),
-                    statuses
-                        .get(&name)
-                        .and_then(ApplicationStatus::data_node)
-                        .or(settings.data),
-                )
+                let status = statuses.get(&name);
+                let planned = settings
+                    .data
+                    .filter(|_| status.is_none_or(|status| !status.is_stateless));
+                (name, status.and_then(ApplicationStatus::data_node).or(planned))
             })
             .collect(),
         wireguard_key: wireguard_key::public_key(storage)?,

@@ -266,7 +266,7 @@ pub fn write_known_hosts(list: &MemberList, directory: &Path) -> Result<(), Stri
     write_file(&path, &text, 0o644)?;
     if previous.is_some() {
         print_line(&format!(
-            "updated {}; if CI has a copy of this file, replace it",
+            "updated {}; if CI has a copy of this file, replace it, or create its secret again with `verwalter ci`",
             path.display()
         ));
     }

@@ -5,6 +5,7 @@ mod console_domain;
 mod firewall;
 mod members;
 mod migration;
+mod node_backups;
 mod node_programs;
 mod off_site;
 mod operating_system;

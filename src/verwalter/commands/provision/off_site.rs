@@ -12,6 +12,8 @@ use crate::on_node::prepare::run;
 
 /// The port of a URL that has none, until the user's SSH configuration has been read.
 const UNSPECIFIED_PORT: u16 = 0;
+/// restic reads the region from this environment variable.
+const REGION_VARIABLE: &str = "AWS_DEFAULT_REGION";
 
 /// Off-site storage with everything that a node needs to connect.
 #[derive(Clone)]
@@ -35,6 +37,17 @@ impl OffSiteAccess {
             private_key: None,
             host_keys: Vec::new(),
         })
+    }
+
+    pub fn set_region(&mut self, region: &str) -> Result<(), String> {
+        match &mut self.location {
+            OffSiteLocation::S3 { environment, .. } if is_plain(region, "") => {
+                environment.insert(REGION_VARIABLE.into(), region.into());
+                Ok(())
+            }
+            OffSiteLocation::S3 { .. } => Err("expected a name such as eu-central-1".into()),
+            OffSiteLocation::Sftp { .. } => Err("only S3 storage has a region".into()),
+        }
     }
 
     pub fn read_credentials(&mut self) -> Result<(), String> {
@@ -81,8 +94,18 @@ impl OffSiteAccess {
         if !self.is_used_by(setup) {
             setup.remove_off_site_storage();
         }
+        let mut location = self.location.clone();
+        // New credentials for the same storage keep its region.
+        if let (OffSiteLocation::S3 { environment, .. }, Some(OffSiteLocation::S3 { environment: old, .. })) = (
+            &mut location,
+            setup.settings.off_site.take().map(|storage| storage.location),
+        ) {
+            for (name, value) in old {
+                environment.entry(name).or_insert(value);
+            }
+        }
         setup.settings.off_site = Some(OffSiteStorage {
-            location: self.location.clone(),
+            location,
             is_read_only,
         });
         setup.off_site_key.clone_from(&self.private_key);
@@ -222,6 +245,24 @@ mod tests {
         ] {
             assert_eq!(parse_location(url), None, "{url}");
         }
+    }
+
+    #[test]
+    fn the_region_stays_for_as_long_as_the_storage() {
+        let mut setup = ClusterBackupSetup::default();
+        let mut has_region = |url, region: Option<&str>| {
+            let mut access = OffSiteAccess::parse(url).unwrap();
+            region
+                .into_iter()
+                .for_each(|region| access.set_region(region).unwrap());
+            access.add_to(&mut setup, false);
+            serde_json::json!(setup)
+                .to_string()
+                .contains(r#""AWS_DEFAULT_REGION":"auto""#)
+        };
+        assert!(has_region("s3:host/bucket", Some("auto")));
+        assert!(has_region("s3:host/bucket", None));
+        assert!(!has_region("s3:host/other", None));
     }
 
     #[test]

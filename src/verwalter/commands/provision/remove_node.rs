@@ -13,6 +13,7 @@ use common::secrets::Ed25519PrivateKey;
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_node::mesh::{MemberList, MeshStage};
 
+use super::node_backups::NodeBackups;
 use super::server::SetupServer;
 use super::ssh::quote;
 use super::wait::{wait_for_leader, wait_until};
@@ -42,7 +43,7 @@ pub const TOOL: CliProgramSpec<NodeRemovalOption> = CliProgramSpec {
         CliOption::new(
             NodeRemovalOption::Force,
             &["--force"],
-            "Skip the drain, and remove the node even if it holds data or most nodes are unreachable",
+            "Skip the drain, and remove the node even if it holds data or the only copy of a backup, or most nodes are unreachable",
         ),
         CliOption::new(
             NodeRemovalOption::Key,
@@ -122,7 +123,13 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
         .as_ref()
         .is_some_and(|target| !target.has("stopped"));
     let needs_drain = needs_checks && is_running && !data_nodes.is_empty();
+    let backups = NodeBackups::find(
+        name,
+        removal.target.as_ref().filter(|_| needs_checks),
+        &removal.others,
+    )?;
     let steps = [
+        backups.planned_change(),
         needs_drain.then_some("move its services to the other nodes"),
         removal
             .target
@@ -138,11 +145,14 @@ fn run(parsed: &ParsedArgs<NodeRemovalOption>) -> CommandResult {
     if !parsed.has(NodeRemovalOption::Yes) {
         confirm()?;
     }
+    backups.evacuate(&data_nodes)?;
     if needs_drain {
         print_line(&format!("draining {name}"));
         removal.others[0].verwalter(&format!("drain -- {}", quote(name)), "").map_err(|reason| {
             format!("cannot drain {name}: {reason}\nTo remove it anyway, pass --force. To keep it, run `verwalter drain --undo {name}`")
         })?;
+        // The node has kept receiving backups.
+        backups.evacuate(&data_nodes)?;
     }
     removal.disconnect()?;
     let absent = removal.absent_nodes()?.join(" and ");

@@ -91,7 +91,8 @@ impl SetupServer {
         let line = openssh::public_key_line(key.public());
         if self.is_member() && !self.values("accept").any(|rule| rule.contains(&line)) {
             return Err(format!(
-                "{path} is not an owner key in /etc/verwalter/accept.yaml on {}; pass an owner's private key with --key",
+                "{path} is not an owner key in /etc/verwalter/accept.yaml on {}; pass an owner's private key with --key, \
+                 or run `verwalter setup --replace-owner-key`",
                 self.name
             ));
         }

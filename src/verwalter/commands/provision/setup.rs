@@ -4,6 +4,7 @@
 
 mod backups;
 mod mesh;
+mod owner_key;
 mod rebuild;
 
 use std::net::IpAddr;
@@ -16,7 +17,6 @@ use common::cli::{
     CliOption, CliProgramSpec, ManPageContent, ParsedArgs, PositionalArg, PositionalArgArity,
     ShellCompletionKind,
 };
-use common::secrets::openssh;
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_model::secrets_key::{self, PRIVATE_KEY_FILE, PUBLIC_KEY_FILE};
 use verwalter_node::host::daemon_dirs::OPTIONS_FILE;
@@ -32,7 +32,7 @@ use super::ssh::{is_destination, quote};
 use super::wait::{wait_for_leader, wait_until};
 use super::{console_domain, firewall, webhook};
 use crate::cluster_directory::{clusters, fetch_configuration, vagga_settings, DEFAULT_DIRECTORY};
-use crate::inventory::{pinned_host_keys, ClusterInventory};
+use crate::inventory::{known_clusters, pinned_host_keys, ClusterInventory};
 use crate::prompt::confirm;
 use crate::transport::ClusterConnection;
 
@@ -50,13 +50,16 @@ pub enum ClusterSetupOption {
     ListenAlso,
     Backups,
     BackupTo,
+    BackupRegion,
     RestoreFrom,
+    ReplaceOwnerKey,
 }
 
 pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
     flags: &[
         CliOption::new(ClusterSetupOption::Yes, &["-y", "--yes"], "Apply the plan without asking"),
         CliOption::new(ClusterSetupOption::Key, &["--key"], "The owner's private key, which is created for a new cluster if it is missing (default ~/.config/verwalter/owner)").takes("FILE"),
+        CliOption::new(ClusterSetupOption::ReplaceOwnerKey, &["--replace-owner-key"], "Make the key in --key, or else the recorded one, the only owner key of all nodes. It is created if it is missing"),
         CliOption::new(ClusterSetupOption::Network, &["--network"], "For a new cluster, the subnet in which the nodes communicate, such as 10.1.0.0/16; may be repeated").takes("CIDR"),
         CliOption::new(ClusterSetupOption::Directory, &["--directory", "--cluster"], "Name or directory of the cluster (default ./cluster; without servers, also the default in `verwalter clusters`)").takes("DIR"),
         CliOption::new(ClusterSetupOption::Archive, &["--archive"], "Install the programs of this release archive, for servers with another CPU architecture; may be repeated").takes("FILE"),
@@ -67,6 +70,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::ListenAlso, &["--listen-also"], "A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be repeated").takes("CIDR"),
         CliOption::new(ClusterSetupOption::Backups, &["--backups"], "`on` (the default) or `off`. The nodes remember this choice").takes("MODE"),
         CliOption::new(ClusterSetupOption::BackupTo, &["--backup-to"], "Also store backups at `s3:HOST/BUCKET` or `sftp:USER@HOST:DIR`, or stop with `none`. The credentials are read from standard input").takes("URL"),
+        CliOption::new(ClusterSetupOption::BackupRegion, &["--backup-region"], "With --backup-to or --restore-from, the region of S3 storage that needs one").takes("REGION"),
         CliOption::new(ClusterSetupOption::RestoreFrom, &["--restore-from"], "Rebuild a lost cluster on empty servers from its off-site storage. The credentials are read from standard input").takes("URL"),
     ],
     positionals: &[PositionalArg {
@@ -115,12 +119,11 @@ struct ClusterSetup {
 fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     let selected = parsed.last(ClusterSetupOption::Directory);
     // Servers on the command line must not join the default cluster by accident.
-    let existing = parsed
-        .positionals
-        .is_empty()
-        .then(|| clusters::select(selected).ok())
-        .flatten();
-    let directory = existing.unwrap_or_else(|| selected.map_or(DEFAULT_DIRECTORY.into(), clusters::resolve));
+    let directory = match selected {
+        Some(value) => clusters::resolve(value),
+        None if parsed.positionals.is_empty() => clusters::implied_directory()?,
+        None => DEFAULT_DIRECTORY.into(),
+    };
     let recorded = ClusterInventory::read(&directory)?;
     let mut destinations: Vec<&String> = Vec::new();
     for destination in recorded
@@ -142,6 +145,11 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     {
         return Err(CommandFailure::usage(
             "name at least one server, as in: verwalter setup root@alpha",
+        ));
+    }
+    if parsed.has(ClusterSetupOption::RestoreFrom) && parsed.has(ClusterSetupOption::ReplaceOwnerKey) {
+        return Err(CommandFailure::usage(
+            "--restore-from needs the old owner key; replace the key after the rebuild",
         ));
     }
     let options = TransportOptions::parse(parsed).map_err(CommandFailure::usage)?;
@@ -182,6 +190,10 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         .transpose()?;
     setup.backups.read_credentials()?;
     let source = setup.backups.rebuild_source().cloned();
+    if parsed.has(ClusterSetupOption::ReplaceOwnerKey) {
+        let is_confirmed = parsed.has(ClusterSetupOption::Yes);
+        owner_key::replace(&setup.directory, &setup.inventory, &destinations, is_confirmed)?;
+    }
     let mut local_changes = Vec::new();
     if let Some(source) = &source {
         local_changes = setup.forget_lost_nodes(source)?;
@@ -191,6 +203,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     }
     setup.programs = NodePrograms::load(&parsed.values(ClusterSetupOption::Archive))?;
     setup.check_servers(&destinations, &parsed.positionals)?;
+    setup.refuse_lost_cluster()?;
     let mut cluster_changes = setup.plan_transport()?;
     cluster_changes.extend(setup.plan_backups()?);
     if let Some(source) = &source {
@@ -205,6 +218,16 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
             print_line(&format!("{place}:\n  {}", changes.join("\n  ")));
         }
     }
+    let others = Vec::from_iter(known_clusters().into_keys()).join(", ");
+    let is_new_cluster =
+        source.is_none() && recorded.nodes.is_empty() && !setup.servers.iter().any(SetupServer::is_member);
+    if is_new_cluster && !others.is_empty() {
+        print_stderr(&format!(
+            "Warning: this plan creates another cluster besides {others}; to extend the existing cluster \
+             instead, run `verwalter nodes add {}`\n",
+            parsed.positionals.join(" ")
+        ));
+    }
     let has_plan = !pending.is_empty() || !cluster_changes.is_empty();
     if has_plan && !parsed.has(ClusterSetupOption::Yes) {
         confirm()?;
@@ -212,6 +235,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
     if let Some(source) = &source {
         setup.download_backup(source)?;
     }
+    setup.test_storage_of_new_cluster()?;
     setup.apply(&pending)?;
     clusters::register(&setup.directory);
     setup.apply_transport()?;
@@ -230,6 +254,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         }
         .addresses()
     });
+    vagga_settings::replace_key(&setup.inventory, &recorded.owner_key);
     match vagga_settings::update(&setup.inventory, &previous.concat()) {
         Ok(Some(path)) => {
             print_line(&format!("wrote deploy-to and deploy-key to {}", path.display()));
@@ -342,7 +367,17 @@ impl ClusterSetup {
         if !first.is_member() && !self.inventory.owner_key_path()?.exists() {
             return Ok(());
         }
-        first.check_owner(&self.inventory.load_owner_key()?, &self.inventory.owner_key)
+        let (key, path) = (self.inventory.load_owner_key()?, &self.inventory.owner_key);
+        first.check_owner(&key, path)?;
+        // A node may have been down while the owner key was replaced.
+        for problem in self
+            .servers
+            .iter()
+            .filter_map(|server| server.check_owner(&key, path).err())
+        {
+            print_stderr(&format!("Warning: {problem}\n"));
+        }
+        Ok(())
     }
 
     /// Prints the changes for each server, and returns the names of the servers that have any.
@@ -442,23 +477,7 @@ impl ClusterSetup {
     }
 
     fn create_cluster(&mut self, server: &mut SetupServer) -> Result<(), String> {
-        let path = self.inventory.owner_key_path()?;
-        let is_new_key = !path.exists();
-        if is_new_key {
-            write_file(&path, &secrets_key::generate()?, 0o600)?;
-            print_line(&format!(
-                "wrote the owner key {}; keep a backup of it",
-                path.display()
-            ));
-        }
-        let key = openssh::public_key_line(self.inventory.load_owner_key()?.public());
-        let owner = format!(
-            "{key} {}\n",
-            std::env::var("USER").unwrap_or_else(|_| "owner".into())
-        );
-        if is_new_key {
-            write_file(Path::new(&format!("{}.pub", path.display())), &owner, 0o644)?;
-        }
+        let owner = owner_key::create_if_missing(&self.inventory)? + "\n";
         // An existing cluster does not get these directories, since deploying them empty would remove its files.
         for name in ["keys", "sandboxes"] {
             write_file(&self.directory.join(name).join(".gitkeep"), "", 0o644)?;

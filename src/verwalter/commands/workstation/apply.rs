@@ -7,6 +7,7 @@ use super::flags::{
 };
 use super::select_cluster;
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
+use crate::cluster_directory::revocation;
 use crate::prompt::confirm;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
@@ -56,5 +57,8 @@ pub(super) fn apply_change(
         confirm()?;
     }
     change.write(cluster, Some(&active))?;
-    change.deployment(cluster)?.run()
+    change
+        .deployment(cluster)?
+        .run()
+        .or_else(|failure| revocation::finish(cluster, &change, failure))
 }

@@ -2,20 +2,22 @@
 
 use common::cli::CliSubcommandSpec;
 use serde_json::json;
+use verwalter_model::application::health::ApplicationState;
 use verwalter_model::application::sites::whole_domains;
 use verwalter_model::failure::{run_command, CommandResult};
 
 use super::apply::apply_change;
 use super::flags::{
-    configuring_program, list_command, WorkstationArgs, WorkstationProgram, APP, CLUSTER, DRY_RUN, FORCE, YES,
+    configuring_program, list_command, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER,
+    DRY_RUN, FORCE, YES,
 };
-use super::{active_applications, print_list, select_cluster};
+use super::{active_configuration, print_list, select_cluster};
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
 use crate::cluster_directory::key_files;
 
 pub const TOOL: WorkstationProgram = WorkstationProgram {
     commands: &[
-        list_command("List the applications (default)"),
+        list_command("List the applications with their states (default)"),
         CliSubcommandSpec {
             name: "remove",
             about: "Stop an application and delete its releases. Its volumes stay on the nodes",
@@ -40,11 +42,25 @@ pub fn main() -> i32 {
 }
 
 fn list(parsed: &WorkstationArgs, cluster: &OwnedCluster) -> CommandResult {
-    let rows = active_applications(cluster)?.into_iter().map(|(name, settings)| {
+    let active = active_configuration(cluster)?;
+    let rows = active.applications.iter().map(|(name, settings)| {
+        let summary = active.summaries.get(name);
+        let state = summary.map_or(ApplicationState::Unknown, |summary| summary.state);
         let domains = Vec::from_iter(whole_domains(&settings.domains));
-        json!({"name": name, "data": settings.data, "maintenance": settings.maintenance.is_some(), "domains": domains})
+        json!({
+            "name": name,
+            "state": if parsed.has(WorkstationOption::Json) { json!(state) } else { json!(state.to_string()) },
+            "version": summary.and_then(|summary| summary.version.as_ref()),
+            "data": settings.data,
+            "maintenance": settings.maintenance.is_some(),
+            "domains": domains,
+        })
     });
-    print_list(parsed, ["name", "data", "maintenance", "domains"], rows.collect())
+    print_list(
+        parsed,
+        ["name", "state", "version", "data", "maintenance", "domains"],
+        rows.collect(),
+    )
 }
 
 fn remove(parsed: &WorkstationArgs, cluster: &OwnedCluster, application: &str) -> CommandResult {

@@ -80,7 +80,7 @@ fn make_default(name: &str) -> Result<(), String> {
         ));
     }
     // Only the settings of a known cluster can be restored by switching back.
-    let current = vagga_settings::current_destinations();
+    let current = vagga_settings::default_destinations();
     if !current.is_empty() && clusters::default_name().is_none() {
         return Err(format!(
             "vagga's setting deploy-to ({}) does not match exactly one known cluster, and would be lost; add its \

@@ -8,7 +8,8 @@ use verwalter_node::data_operations::EXIT_NOT_READY;
 
 use super::flags::{required, WorkstationArgs, WorkstationOption, WorkstationProgram, APP, CLUSTER, YES};
 use super::{active_applications, select_cluster};
-use crate::app::data::{describe, may_have_restored, require_answer, DataClient};
+use crate::app::data::{describe, require_answer, DataClient};
+use crate::app::data_release::{self, ReleaseOptions};
 use crate::app::target::ApplicationTarget;
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::provision::quorum;
@@ -36,7 +37,13 @@ const MANUAL: ManPageContent = ManPageContent {
 
 pub const MOVE: WorkstationProgram = WorkstationProgram {
     flags: &[CLUSTER],
-    positionals: &[APP, required("NODE", "The new data node")],
+    positionals: &[
+        APP,
+        PositionalArg {
+            completion: crate::completion::NODES,
+            ..required("NODE", "The new data node")
+        },
+    ],
     manual: MANUAL,
     ..CliProgramSpec::new(
         "verwalter move",
@@ -53,6 +60,11 @@ pub const RECOVER: WorkstationProgram = WorkstationProgram {
         )
         .takes("ID"),
         CliOption::new(
+            WorkstationOption::WithRelease,
+            &["--with-release"],
+            "Also return to the release that wrote the backup, without running jobs",
+        ),
+        CliOption::new(
             WorkstationOption::AllowEmptyVolumes,
             &["--allow-empty-volumes"],
             "Let the volumes that the backup lacks start empty",
@@ -64,6 +76,7 @@ pub const RECOVER: WorkstationProgram = WorkstationProgram {
         APP,
         PositionalArg {
             arity: PositionalArgArity::Optional,
+            completion: crate::completion::NODES,
             ..required("NODE", "The new data node (default: one that has the backup)")
         },
     ],
@@ -174,6 +187,13 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
     let (cluster, application) = (select_cluster(parsed)?, parsed.positional(0));
     let client = connect(&cluster, application)?;
     let overview = &client.view.overview;
+    if overview.status.is_stateless {
+        return Err(CommandFailure::outcome(
+            EXIT_NO_BACKUP,
+            format!("{application} has no volumes, so there is nothing to recover"),
+        )
+        .with_next_step(client.future_data_hint()));
+    }
     if let (Ok(node), Some(_)) = (client.data_node(), &overview.status.data) {
         return Err(CommandFailure::new(format!(
             "the data node {node} is up, so there is nothing to recover"
@@ -203,6 +223,11 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
         "This restores backup {} on {target}.\nAll later writes will be lost.",
         describe(backup)
     ));
+    let options = ReleaseOptions {
+        with_release: parsed.has(WorkstationOption::WithRelease),
+        is_confirmed: parsed.has(WorkstationOption::Yes),
+    };
+    let release = data_release::choose(&client.view, &backup.data_release(), options)?;
     match unreachable {
         _ if parsed.has(WorkstationOption::Yes) => {}
         Some(node) => require_answer(&format!("{node} is unreachable, but could still accept writes.\nPower {node} off and remove it from DNS, then type its name: "), node)?,
@@ -215,12 +240,11 @@ fn recover(parsed: &WorkstationArgs) -> CommandResult {
         source: application.into(),
         id: backup.id.clone(),
         is_recovery: true,
+        volumes: Default::default(),
         allows_empty_volumes: parsed.has(WorkstationOption::AllowEmptyVolumes),
+        release,
     };
     let result = client.run(target, DataCommand::Restore(request));
-    if let Some(note) = client.release_note(backup).filter(|_| may_have_restored(&result)) {
-        print_line(note.trim_end());
-    }
     if let Some(node) = unreachable.filter(|_| result.is_ok()) {
         print_line(&format!(
             "If {node} will not return, run: verwalter nodes remove {node}"

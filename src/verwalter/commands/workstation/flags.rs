@@ -28,7 +28,10 @@ pub enum WorkstationOption {
     NoBrowser,
     Backup,
     AllowEmptyVolumes,
+    WithRelease,
     Archive,
+    Checksum,
+    Branch,
 }
 
 pub type WorkstationArgs = ParsedArgs<WorkstationOption>;
@@ -50,7 +53,10 @@ pub const FORCE: WorkstationFlag = CliOption::new(
     "Apply the directory even if that undoes later changes of the cluster's configuration",
 );
 
-pub const APP: PositionalArg = required("APP", "Name of the application");
+pub const APP: PositionalArg = PositionalArg {
+    completion: crate::completion::APPLICATIONS,
+    ..required("APP", "Name of the application")
+};
 
 pub const fn required(name: &'static str, help: &'static str) -> PositionalArg {
     PositionalArg {

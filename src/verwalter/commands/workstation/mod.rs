@@ -5,6 +5,7 @@
 pub mod add_node;
 pub mod apply;
 pub mod apps;
+pub mod ci;
 pub mod clusters;
 pub mod console;
 pub mod data;
@@ -17,30 +18,39 @@ pub mod node_programs;
 pub mod port_forward;
 pub mod remote_ctl;
 mod rotate_key;
-mod session;
 
 use common::cli::columns;
 use serde_json::Value;
-use verwalter_model::distribution::messages::require_upgrade;
+use verwalter_model::distribution::messages::{require_upgrade, ActiveConfiguration};
 use verwalter_model::distribution::sandbox_rules::ApplicationSettingsByName;
 use verwalter_model::failure::{print_text, CommandResult};
 
 use self::flags::{WorkstationArgs, WorkstationOption};
 use crate::cluster_directory::apply::OwnedCluster;
+use crate::session;
 
 fn select_cluster(parsed: &WorkstationArgs) -> Result<OwnedCluster, String> {
     OwnedCluster::select(parsed.last(WorkstationOption::Cluster))
 }
 
-/// Returns the applications that the nodes have, which an outdated checkout may lack, with their actual data nodes.
 fn active_applications(cluster: &OwnedCluster) -> Result<ApplicationSettingsByName, String> {
+    Ok(active_configuration(cluster)?.applications)
+}
+
+/// Returns the applications that the nodes have, which an outdated checkout may lack, with their actual data nodes.
+fn active_configuration(cluster: &OwnedCluster) -> Result<ActiveConfiguration, String> {
     let active = cluster.fetch()?;
     require_upgrade(active.configuration.is_none().then_some(active.node))?;
     let mut active = active.configuration.unwrap_or_default();
     for (name, settings) in &mut active.applications {
-        settings.data = active.data_nodes.remove(name).or(settings.data.take());
+        let is_stateless = active
+            .summaries
+            .get(name)
+            .is_some_and(|summary| summary.is_stateless);
+        let planned = settings.data.take().filter(|_| !is_stateless);
+        settings.data = active.data_nodes.remove(name).or(planned);
     }
-    Ok(active.applications)
+    Ok(active)
 }
 
 /// Prints the `fields` of the objects in `rows` as a table, or the whole objects with `--json`.

@@ -13,17 +13,17 @@ use common::cli::{
 use common::config::YamlDocument;
 use common::lithos_config::application::SandboxApplicationConfig;
 use sys::hostnames;
-use verwalter_decisions::releases::repeat::RedeployAction;
 use verwalter_model::application::sites::{split_route, validate_route};
 use verwalter_model::application::variables::NETWORK_ROLE;
 use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::distribution::release_request::RedeployAction;
 use verwalter_model::distribution::sandbox_rules::{parse_directory, validate_directory, SANDBOXES_DIR};
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 use verwalter_node::host::files::read_optional;
 
 use crate::cluster_directory::apply::{ConfigurationChange, OwnedCluster, PendingClusterFile};
 use crate::cluster_directory::sandbox::{ReservedHostIds, SandboxAllocation};
-use crate::cluster_directory::{clusters, key_files, vagga_settings};
+use crate::cluster_directory::{clusters, key_files};
 use crate::deploy::{redeploy, DeployOptions};
 use crate::inventory::ClusterInventory;
 
@@ -44,7 +44,7 @@ pub enum NewApplicationOption {
 pub const TOOL: CliProgramSpec<NewApplicationOption> = CliProgramSpec {
     flags: &[
         CliOption::new(NewApplicationOption::Domain, &["--domain"], "Serve this domain over HTTPS; may be repeated. Without =SERVICE, requests go to the only web service").takes("DOMAIN[=SERVICE]"),
-        CliOption::new(NewApplicationOption::Data, &["--data"], "Node that stores the volumes (default: the one with the most free disk space)").takes("NODE"),
+        CliOption::new(NewApplicationOption::Data, &["--data"], "Node that stores the volumes (default: the one that has them, or else the most free disk space)").takes("NODE"),
         CliOption::new(NewApplicationOption::DeployKey, &["--deploy-key"], "Public OpenSSH ed25519 key that may deploy this application; may be repeated").takes("FILE"),
         CliOption::new(NewApplicationOption::NoApply, &["--no-apply"], "Only write the files"),
         CliOption::new(NewApplicationOption::DryRun, &["--dry-run"], "Only print the plan"),
@@ -113,14 +113,7 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
     let data = parsed.last(NewApplicationOption::Data);
     let mut host_ids = ReservedHostIds::read(directory)?;
     let reserved_count = host_ids.applications.len();
-    let mut files = vec![sandbox_file(
-        directory,
-        inventory,
-        name,
-        &domains,
-        data,
-        &mut host_ids,
-    )?];
+    let mut files: Vec<PendingClusterFile> = Vec::new();
     for path in parsed.values(NewApplicationOption::DeployKey) {
         let file = key_files::grant(directory, Path::new(&path), None, &[name.into()])?;
         if files
@@ -135,6 +128,23 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
         }
         files.push(file);
     }
+    // The volumes of a removed application stay on their node, and the cluster remembers that node.
+    let fetch_data_node = || -> Result<Option<String>, String> {
+        let active = applies.then(|| cluster.fetch()).transpose()?;
+        Ok(active.and_then(|active| active.configuration?.data_nodes.remove(name)))
+    };
+    files.insert(
+        0,
+        sandbox_file(
+            directory,
+            inventory,
+            name,
+            &domains,
+            data,
+            fetch_data_node,
+            &mut host_ids,
+        )?,
+    );
     let change = ConfigurationChange {
         files,
         restarted_application: Some(name.into()),
@@ -167,11 +177,12 @@ fn run(parsed: &ParsedArgs<NewApplicationOption>) -> CommandResult {
     {
         return restart_services(name, deployment);
     }
-    if let Some(cluster) = clusters::name_of(directory).filter(|_| !vagga_settings::deploys_to(inventory)) {
+    let is_default = clusters::settings().is_ok_and(|settings| inventory.has_any_of(&settings.destinations));
+    if let Some(cluster) = clusters::name_of(directory).filter(|_| !is_default) {
         print_line(&format!("vagga does not deploy to this cluster by default; to switch, run: verwalter clusters use {cluster}"));
     }
     print_line(&format!(
-        "Next, deploy it from its project directory: vagga --on {name} _deploy"
+        "Next, deploy it from its project directory: vagga deploy --on {name}"
     ));
     Ok(())
 }
@@ -231,6 +242,7 @@ fn sandbox_file(
     name: &str,
     domains: &BTreeMap<String, String>,
     data: Option<&str>,
+    fetch_data_node: impl FnOnce() -> Result<Option<String>, String>,
     host_ids: &mut ReservedHostIds,
 ) -> Result<PendingClusterFile, String> {
     let dir = directory.join(SANDBOXES_DIR);
@@ -257,11 +269,21 @@ fn sandbox_file(
     let mut file = PendingClusterFile::new(path, Some(text));
     add_domains(directory, name, &mut file, domains)?;
     if data.is_some() || settings.data.is_none() {
-        let node = data_node(inventory, data)?;
-        if let Some(old) = settings.data.as_ref().filter(|old| **old != node) {
-            print_stderr(&format!(
-                "Warning: if the volumes are on {old}, their services wait until you run `verwalter move {name} {node}`\n"
-            ));
+        let (chosen, recorded) = (data_node(inventory, data)?, fetch_data_node()?);
+        let is_member = |old: &String| data_node(inventory, Some(old.as_str())).is_ok();
+        let node = recorded
+            .clone()
+            .filter(|old| data.is_none() && is_member(old))
+            .unwrap_or(chosen);
+        if let Some(old) = recorded.filter(|old| *old != node) {
+            print_stderr(&if is_member(&old) {
+                format!("Warning: the volumes of {name} stay on {old} until you run `verwalter move {name} {node}`\n")
+            } else {
+                format!(
+                    "Warning: the volumes of {name} were on {old}, which has left the cluster; run `verwalter recover \
+                     {name} {node}`, or start empty with `verwalter action {name} data host={node}`\n"
+                )
+            });
         }
         details.push(format!("data on {node}"));
         file.set(&["application", "data"], node)?;

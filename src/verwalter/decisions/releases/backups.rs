@@ -1,4 +1,4 @@
-//! Requests a snapshot before a release's jobs, and reports failed and stale backups.
+//! Enables the backups of an application, and reports failed and stale ones.
 //!
 //! The data node takes the backups without a leader. The leader judges their age, so a dead timer is noticed.
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::cli::units;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::{DataOutcome, SnapshotRequest, BACKUP_SUBJECT};
+use verwalter_model::application::data::{SnapshotRequest, BACKUP_SUBJECT, OFF_SITE};
 
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
@@ -23,6 +23,7 @@ pub struct BackupRecords {
     /// Whether the candidate was deployed with `--no-backup`.
     pub skips_snapshot: bool,
     pub request: Option<SnapshotRequest>,
+    pub requested_at: Option<UnixTime>,
 }
 
 impl BackupRecords {
@@ -52,7 +53,7 @@ impl ReleaseMachine<'_> {
             .any(|process| process.spec.has_volume);
         // A first backup of a database that is still creating its files would be useless.
         let is_initializing = self.records.backups.enabled_since.is_none()
-            && matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing { .. })
+            && matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing)
             && self
                 .records
                 .services(&self.state.running)
@@ -74,7 +75,13 @@ impl ReleaseMachine<'_> {
         if copies.is_empty() {
             copies.insert("any destination".into(), since);
         }
-        copies.retain(|_, time| self.has_elapsed(since.max(*time), limit));
+        let off_site_limit = config.off_site_interval() * STALE_AFTER_INTERVALS;
+        copies.retain(|name, time| {
+            self.has_elapsed(
+                since.max(*time),
+                if name == OFF_SITE { off_site_limit } else { limit },
+            )
+        });
         let stale = (!copies.is_empty()).then(|| {
             format!(
                 "no backup has reached {} for more than {}; run `vagga --on {} _backup` to see the reason",
@@ -90,44 +97,5 @@ impl ReleaseMachine<'_> {
         {
             self.effects.warn(Some(BACKUP_SUBJECT), problem);
         }
-    }
-
-    /// Returns whether `job` may start. One snapshot serves all jobs of a release, because only the data before
-    /// the first one matches the previous release.
-    pub(super) fn request_snapshot(&mut self, job: &str) -> bool {
-        let records = &mut self.records.backups;
-        if records.enabled_since.is_none() || records.skips_snapshot {
-            return true;
-        }
-        let id = format!("{}@{}", self.state.candidate, self.now.as_millis());
-        records
-            .request
-            .get_or_insert(SnapshotRequest { id, job: job.into() });
-        self.snapshot_outcome()
-            .is_some_and(|outcome| outcome.error.is_none())
-    }
-
-    fn snapshot_outcome(&self) -> Option<&DataOutcome> {
-        let request = self.records.backups.request.as_ref()?;
-        self.data_report()?
-            .requested_snapshot
-            .as_ref()
-            .filter(|outcome| outcome.id == request.id)
-    }
-
-    pub(super) fn pending_snapshot(&self) -> Option<&SnapshotRequest> {
-        self.records
-            .backups
-            .request
-            .as_ref()
-            .filter(|_| matches!(self.state.phase, Phase::Preparing { .. }))
-    }
-
-    pub(super) fn snapshot_failure(&self) -> Option<String> {
-        let (job, error) = (
-            &self.pending_snapshot()?.job,
-            self.snapshot_outcome()?.error.as_ref()?,
-        );
-        Some(format!("job {job} did not run, because the backup before it failed: {error}. To deploy without a backup, pass --no-backup"))
     }
 }

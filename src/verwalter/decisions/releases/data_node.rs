@@ -21,7 +21,7 @@ pub struct DataNodeRecord {
     /// The machine ID, which changes when the node is reinstalled.
     pub id: String,
     pub active: ActiveData,
-    /// The sandbox's `data` at the time of a move. It is ignored, so that an old checkout cannot undo the move.
+    /// The sandbox's `data` at the time of a move. No warning is given while the sandbox still names that node.
     pub overridden: Option<String>,
     /// The former data nodes that have not set their directory aside yet, by machine ID.
     pub retiring: BTreeMap<String, RetirementReason>,
@@ -30,46 +30,29 @@ pub struct DataNodeRecord {
 }
 
 impl DataNodeRecord {
-    /// Returns the part that outlasts the removal of the application. If the application is created again, its
-    /// sandbox may name a former data node, and its backups must not fall behind those of an earlier generation.
-    pub fn after_removal(self) -> Option<DataNodeRecord> {
+    /// Returns the part that outlasts the removal of the application, as its volumes do. If the application is created
+    /// again, its sandbox may name another node, and its backups must not fall behind those of an earlier generation.
+    pub fn after_removal(self) -> DataNodeRecord {
         let active = ActiveData {
             generation: self.active.generation,
             ..ActiveData::default()
         };
-        (active.generation > 0).then_some(DataNodeRecord { active, ..self })
+        DataNodeRecord { active, ..self }
     }
 }
 
 impl<'a> ReleaseMachine<'a> {
-    /// Returns the node on which processes with a volume may run. It may be unreachable.
+    /// Returns the node on which processes with a volume may run. It may be unreachable. The sandbox chooses the
+    /// node only until the data has a record.
     pub(super) fn data_node(&self) -> Result<&'a String, String> {
         let (name, record) = (&self.input.name, self.records.data.as_ref());
-        let moved = record.filter(|data| data.overridden.is_some() && data.overridden == self.settings.data);
-        let Some(host) = moved.map(|data| &data.host).or(self.settings.data.as_ref()) else {
+        let Some(host) = record.map(|data| &data.host).or(self.settings.data.as_ref()) else {
             return Err("it has a volume, but the sandbox names no node as `data`; add one and deploy the configuration".into());
         };
-        let confirm = || {
-            let missing = match self.volumes_missing_on(host) {
-                Some(volumes) => format!(" (it lacks {volumes}; to start empty, add volumes=empty)"),
-                None => ", or to start empty".into(),
-            };
-            format!("After copying the data to {host} yourself{missing}, run: verwalter action {name} data host={host}")
-        };
         match (record, self.input.nodes.get_key_value(host)) {
-            (Some(data), _) if data.host != *host => Err(format!(
-                "its data is on {}, but the sandbox names {host}; run `verwalter {} {name} {host}`. {}",
-                data.host,
-                if self.data_holder().is_some() {
-                    "move"
-                } else {
-                    "recover"
-                },
-                confirm()
-            )),
             (Some(data), Some((_, node))) if node.is_up && node.id != data.id => Err(format!(
                 "{host} was reinstalled and may have lost the data; run `verwalter recover {name}`. {}",
-                confirm()
+                self.confirmation_hint(host)
             )),
             // A node that was excluded from the quorum rejoins when it boots.
             (Some(_), None) => Err(self.unreachable_error(host)),
@@ -79,6 +62,54 @@ impl<'a> ReleaseMachine<'a> {
             (None, Some((_, node))) if !node.is_up => Err(self.unreachable_error(host)),
             (_, Some((host, _))) => Ok(host),
         }
+    }
+
+    fn confirmation_hint(&self, host: &str) -> String {
+        let missing = match self.volumes_missing_on(host) {
+            Some(volumes) => format!(" (it lacks {volumes}; to start empty, add volumes=empty)"),
+            None => ", or to start empty".into(),
+        };
+        format!(
+            "After copying the data to {host} yourself{missing}, run: verwalter action {} data host={host}",
+            self.input.name
+        )
+    }
+
+    /// Returns the node that the sandbox names as `data`, if the data has yet to get there.
+    pub(super) fn requested_data_node(&self) -> Option<&'a String> {
+        let data = self.records.data.as_ref()?;
+        let requested = self.settings.data.as_ref();
+        requested.filter(|host| **host != data.host && data.overridden.as_ref() != Some(*host))
+    }
+
+    fn report_requested_data_node(&mut self) {
+        let Some((host, data)) = self.requested_data_node().zip(self.records.data.as_ref()) else {
+            return;
+        };
+        let (name, current) = (&self.input.name, &data.host);
+        let command = match self.data_holder() {
+            _ if !self.settings.replica_nodes.is_empty() => String::new(),
+            Some(_) => format!("run `verwalter move {name} {host}`, or "),
+            None => format!("run `verwalter recover {name} {host}`, or "),
+        };
+        let text = format!(
+            "the data stays on {current}, although the sandbox names {host}; {command}set `data: {current}`. {}",
+            self.confirmation_hint(host)
+        );
+        self.effects.warn(None, text);
+    }
+
+    /// Returns a service that still writes to the volumes, so that a manual copy of them is incomplete.
+    fn running_writer(&self) -> Option<&String> {
+        let holder = self.data_holder()?;
+        let mut processes = self.records.release(&self.state.running).iter();
+        let (name, _) = processes.find(|(name, process)| {
+            let counts = holder.services.get(*name);
+            process.spec.has_volume
+                && !process.spec.is_replicated
+                && counts.is_some_and(|counts| *counts != Default::default())
+        })?;
+        Some(name)
     }
 
     /// Records the data node before `process` uses it, or reports why the process has to wait.
@@ -158,6 +189,15 @@ impl<'a> ReleaseMachine<'a> {
                 let refusal = format!("{host} was refused as the data node, because it lacks {volumes}");
                 return self.effects.changes.push(refusal);
             }
+            let has_copy = node.data.as_ref().is_some_and(|data| !data.volumes.is_empty());
+            if let Some(service) = self.running_writer().filter(|_| has_copy) {
+                let refusal = format!(
+                    "{host} was refused as the data node, because {service} still writes to the original; run \
+                     `vagga --on {} _stop`, and copy the data again",
+                    input.name
+                );
+                return self.effects.changes.push(refusal);
+            }
         }
         let is_complete = self.data_report().zip(self.records.data.as_ref());
         let is_complete =
@@ -228,6 +268,7 @@ impl<'a> ReleaseMachine<'a> {
 
     /// Records which volumes exist, and reports missing and superseded data.
     pub(super) fn observe_data(&mut self) {
+        self.report_requested_data_node();
         let (input, report, used) = (self.input, self.data_report(), self.used_volumes());
         let has_backups = self
             .data_holder()
@@ -331,8 +372,15 @@ impl<'a> ReleaseMachine<'a> {
             backup: self.settings.backup.clone().unwrap_or_default(),
             last_backup_at: backups.newest_time(),
             backup_copies: backups.newest_copies(),
+            forecasts: self
+                .data_report()
+                .map(|report| report.forecasts.clone())
+                .unwrap_or_default(),
             snapshot_request: self.pending_snapshot().cloned(),
             operation,
+            data_stores: self.data_release().data_stores,
+            backup_releases: self.records.backup_releases.keys().cloned().collect(),
+            restores: self.records.restores.clone(),
         })
     }
 }

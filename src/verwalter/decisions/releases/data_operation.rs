@@ -13,6 +13,8 @@ use verwalter_model::application::data::{
 };
 
 use super::process::ScheduledProcess;
+use super::state::Phase;
+use super::transition::PendingRelease;
 use super::ReleaseMachine;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -20,6 +22,8 @@ pub struct PendingDataOperation {
     pub operation: DataOperation,
     target_id: String,
     renewed_at: UnixTime,
+    #[serde(default)]
+    pub release: Option<PendingRelease>,
 }
 
 impl ReleaseMachine<'_> {
@@ -32,6 +36,7 @@ impl ReleaseMachine<'_> {
         if let Some(outcome) = &mut self.records.data_outcome {
             outcome.is_serving = is_serving;
         }
+        self.expire_reservation();
         // The requests come last, because the reports and `is_replicated` refer to the previous schedule.
         if let Some(pending) = self.records.data_operation.take() {
             self.records.data_operation = self.advance_operation(pending);
@@ -52,63 +57,102 @@ impl ReleaseMachine<'_> {
         pending.is_some_and(|pending| process.spec.has_volume || pending.operation.kind != Move)
     }
 
+    pub(super) fn explain_wait_for_data(&mut self) {
+        let records = &self.records;
+        let pending = records.data_operation.as_ref().map(|pending| &pending.operation);
+        let reserved = records.data_reservation.as_ref().map(|held| &held.operation);
+        if let (Some(operation), Phase::Preparing { .. }) = (pending.or(reserved), &self.state.phase) {
+            self.waiting_for = Some(format!("the {} to finish", operation.kind));
+        }
+    }
+
     fn handle_data_request(&mut self, request: DataRequest) {
-        let id = match &request {
-            DataRequest::Begin(operation) => return self.begin_operation(operation),
-            DataRequest::Renew(id) | DataRequest::Commit(id) | DataRequest::Abort(id) => id,
+        let (operation, result) = match &request {
+            DataRequest::Reserve(operation) => (operation, self.reserve(operation)),
+            DataRequest::Begin(operation) => (operation, self.begin_operation(operation)),
+            DataRequest::Renew(id) | DataRequest::Commit(id) | DataRequest::Abort(id) => {
+                return self.continue_operation(&request, id)
+            }
         };
+        if let Err(reason) = result {
+            self.continue_operation(&DataRequest::Abort(operation.id.clone()), &operation.id);
+            self.record_outcome(operation, Some(reason));
+        }
+    }
+
+    fn continue_operation(&mut self, request: &DataRequest, id: &str) {
+        let reservation = &mut self.records.data_reservation;
+        if let Some(held) = reservation.as_mut().filter(|held| held.operation.id == id) {
+            held.renewed_at = self.now;
+            reservation.take_if(|_| matches!(request, DataRequest::Abort(_)));
+        }
         let Some(pending) = self
             .records
             .data_operation
             .as_mut()
-            .filter(|pending| pending.operation.id == *id)
+            .filter(|pending| pending.operation.id == id)
         else {
             return;
         };
         match (request, pending.operation.phase) {
             (DataRequest::Renew(_), _) => pending.renewed_at = self.now,
-            (DataRequest::Commit(_), Stopped) => pending.operation.phase = Committed,
+            (DataRequest::Commit(_), Stopped) => {
+                pending.operation.phase = Committed;
+                if pending.operation.kind != Move {
+                    // An unreachable node may have a job, which it would run on the new data when it returns.
+                    self.cancel_runs(|_, _| true);
+                }
+            }
             (DataRequest::Abort(_), Stopping | Stopped) => pending.operation.phase = Aborted,
             _ => {}
         }
     }
 
-    fn begin_operation(&mut self, operation: &DataOperation) {
-        match self.check_operation(operation) {
-            Ok(target_id) => {
-                self.effects.wake_at(self.now + OPERATION_LEASE);
-                self.effects.changes.push(format!(
-                    "services stop for a {} to {}",
-                    operation.kind, operation.target
-                ));
-                let operation = DataOperation {
-                    phase: Stopping,
-                    ..operation.clone()
-                };
-                self.records.data_operation = Some(PendingDataOperation {
-                    operation,
-                    target_id,
-                    renewed_at: self.now,
-                });
-            }
-            Err(reason) => self.record_outcome(operation, Some(reason)),
-        }
+    fn begin_operation(&mut self, operation: &DataOperation) -> Result<(), String> {
+        let target_id = self.check_operation(operation)?;
+        let release = self.redeem_reservation(operation)?;
+        self.effects.wake_at(self.now + OPERATION_LEASE);
+        self.effects.changes.push(format!(
+            "services stop for a {} to {}",
+            operation.kind, operation.target
+        ));
+        self.records.data_operation = Some(PendingDataOperation {
+            operation: DataOperation {
+                phase: Stopping,
+                ..operation.clone()
+            },
+            target_id,
+            renewed_at: self.now,
+            release,
+        });
+        Ok(())
     }
 
-    /// Returns the machine ID of the target.
-    fn check_operation(&self, operation: &DataOperation) -> Result<String, String> {
-        let (name, target, data) = (&self.input.name, &operation.target, self.records.data.as_ref());
-        let generation = data.map_or(0, |data| data.active.generation);
+    pub(super) fn check_data_is_unchanged(&self, operation: &DataOperation) -> Result<(), String> {
+        let (name, records) = (&self.input.name, &self.records);
+        let generation = records.data.as_ref().map_or(0, |data| data.active.generation);
         if !self.settings.replica_nodes.is_empty() {
             return Err(format!(
                 "{name} has replicated services, whose data only their own tools can replace"
             ));
         }
-        if self.records.data_operation.is_some() || operation.replaced_generation != generation {
+        // A node drives one operation at a time, so its earlier reservation belongs to a process that has died.
+        let reservation = records.data_reservation.as_ref();
+        if records.data_operation.is_some()
+            || reservation.is_some_and(|held| held.operation.target != operation.target)
+            || operation.replaced_generation != generation
+        {
             return Err(format!(
                 "another restore or move of {name} has begun; wait for its end"
             ));
         }
+        Ok(())
+    }
+
+    /// Returns the machine ID of the target.
+    fn check_operation(&self, operation: &DataOperation) -> Result<String, String> {
+        let (name, target, data) = (&self.input.name, &operation.target, self.records.data.as_ref());
+        self.check_data_is_unchanged(operation)?;
         let mut runs = self.records.runs.iter();
         if let Some((job, _)) =
             runs.find(|(_, run)| run.is_active() && self.input.node_if_up(&run.node).is_some())
@@ -134,6 +178,16 @@ impl ReleaseMachine<'_> {
                 ))
             }
             _ => {}
+        }
+        // An older image may not be able to open the files. A recovery cannot wait for a rollout.
+        if let Some(service) = self
+            .data_store_with_other_image(target)
+            .filter(|_| operation.kind == Move)
+        {
+            return Err(format!(
+                "{target} has another release of {service} than the data node; wait until the rollout has reached \
+                 both nodes"
+            ));
         }
         match self
             .input
@@ -163,7 +217,7 @@ impl ReleaseMachine<'_> {
             Stopping if self.have_services_stopped(operation) => operation.phase = Stopped,
             Stopping | Stopped => {}
             Committed => {
-                self.switch_data(operation, &pending.target_id);
+                self.switch_data(operation, &pending.target_id, pending.release);
                 return None;
             }
             Aborted => {
@@ -202,7 +256,7 @@ impl ReleaseMachine<'_> {
             })
     }
 
-    fn switch_data(&mut self, operation: &DataOperation, target_id: &str) {
+    fn switch_data(&mut self, operation: &DataOperation, target_id: &str, release: Option<PendingRelease>) {
         let DataOperation {
             kind,
             target,
@@ -218,7 +272,7 @@ impl ReleaseMachine<'_> {
         match (kind, &self.records.data) {
             (Move, Some(data)) => active.volumes.clone_from(&data.active.volumes),
             (Move, None) => {}
-            (Restore | Recovery, _) => self.require_jobs(),
+            (Restore | Recovery, _) => self.switch_code(operation, release),
         }
         let retirement = match kind {
             Restore => None,

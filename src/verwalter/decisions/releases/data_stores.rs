@@ -6,6 +6,7 @@ use common::application::data_store;
 use common::application::process::ReleaseProcessKind;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
+use verwalter_model::application::data::DataRelease;
 use verwalter_model::application::status::STABILITY_PERIOD;
 
 use super::process::{ScheduledProcess, ScheduledRelease};
@@ -20,13 +21,50 @@ pub struct ReadyImage {
     was_stable: bool,
 }
 
+/// The definition with which a data store was last stable. Its files may have the format of that image.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StableDataStore {
+    version: String,
+    /// The service and the commands that open its files.
+    pub processes: ScheduledRelease,
+}
+
+/// Returns whether `process` is a command such as a backup, which opens the files of `store` with the same programs.
+fn is_companion(process: &ScheduledProcess, store: &ScheduledProcess) -> bool {
+    process.spec.kind == ReleaseProcessKind::Command
+        && process.spec.has_volume
+        && process.spec.image == store.spec.image
+}
+
+/// Gives the data store `name` and its companions their definitions from `current`, the release `version`.
+pub(super) fn keep_data_store(
+    restored: &mut ScheduledRelease,
+    name: &str,
+    current: &ScheduledRelease,
+    version: &str,
+) {
+    let Some((old, store)) = restored.get(name).cloned().zip(current.get(name)) else {
+        return;
+    };
+    if !data_store::is_image_change(&store.spec, &old.spec) {
+        return;
+    }
+    for (other, process) in restored.iter_mut() {
+        let is_selected = other == name || is_companion(process, &old);
+        if let Some(newer) = current
+            .get(other)
+            .filter(|newer| newer.spec.kind == process.spec.kind && is_selected)
+        {
+            process.keep(newer, version);
+        }
+    }
+}
+
 impl ReleaseMachine<'_> {
     pub(super) fn record_ready_images(&mut self) {
-        let Some((host, role)) = self
-            .settings
-            .data
-            .as_ref()
-            .and_then(|host| self.input.previous.roles.get_key_value(host))
+        let data = self.records.data.as_ref();
+        let Some((host, role)) = data.and_then(|data| self.input.previous.roles.get_key_value(&data.host))
         else {
             return;
         };
@@ -53,8 +91,28 @@ impl ReleaseMachine<'_> {
                 }
                 _ => continue,
             };
+            if record.was_stable {
+                self.record_stable_data_store(name, &entry.image);
+            }
             self.records.ready_images.insert(name.clone(), record);
         }
+    }
+
+    fn record_stable_data_store(&mut self, name: &str, image: &str) {
+        let version = self.scheduled_version(name).to_owned();
+        let release = self.records.release(&version);
+        let store = release.get(name).filter(|store| store.spec.image == image);
+        let Some(store) = store.filter(|_| self.is_data_store(release, name)) else {
+            return;
+        };
+        let selected = release
+            .iter()
+            .filter(|(other, process)| *other == name || is_companion(process, store));
+        let processes = selected
+            .map(|(name, process)| (name.clone(), process.clone()))
+            .collect();
+        let stable = StableDataStore { version, processes };
+        self.records.stable_data_stores.insert(name.into(), stable);
     }
 
     /// Returns whether a service is failing and has never been stable with its image.
@@ -90,6 +148,42 @@ impl ReleaseMachine<'_> {
             })
         });
         scheduled.unwrap_or(&self.state.running)
+    }
+
+    /// Returns the code that has written the current data.
+    pub(super) fn data_release(&self) -> DataRelease {
+        let (running, release) = (&*self.state.running, self.records.release(&self.state.running));
+        let stores = release
+            .iter()
+            .filter(|(name, _)| self.is_data_store(release, name));
+        let versions = stores.map(|(name, own)| {
+            let stable = self.records.stable_data_stores.get(name);
+            let (version, current) = match stable.filter(|_| self.has_broken_image(name)) {
+                Some(stable) => (&*stable.version, &stable.processes),
+                None => {
+                    let version = self.scheduled_version(name);
+                    (version, self.records.release(version))
+                }
+            };
+            let other = current
+                .get(name)
+                .filter(|store| store.spec.image != own.spec.image);
+            let (version, store) = other.map_or((running, own), |store| (version, store));
+            (name.clone(), store.kept_from.clone().unwrap_or(version.into()))
+        });
+        DataRelease {
+            version: running.into(),
+            data_stores: versions.collect(),
+        }
+    }
+
+    /// Protects the data stores on a new data node, which a rollout may have reached later than the former one.
+    pub(super) fn keep_data_stores_on(&mut self, host: &str) {
+        let version = self.node_version(host).unwrap_or(self.state.running.clone());
+        let rollout = self.state.rollout.as_ref();
+        if rollout.is_none_or(|rollout| rollout.to != version) {
+            self.keep_data_stores_of(version);
+        }
     }
 
     /// Protects the data stores in the releases that the nodes run after a failure.
@@ -128,37 +222,28 @@ impl ReleaseMachine<'_> {
         }
     }
 
-    /// Gives the data stores of `restored` their current definitions. A broken image is replaced,
-    /// unless `restored` only repeats the running release.
+    /// Gives the data stores of `restored` their current definitions. A broken image is replaced by the last stable
+    /// one, unless `restored` only repeats the running release.
     pub(super) fn keep_data_stores(&self, restored: &mut ScheduledRelease, is_repetition: bool) {
         for (name, old) in restored
             .clone()
             .iter()
             .filter(|(_, process)| process.spec.has_volume)
         {
-            let version = match (self.has_broken_image(name), is_repetition) {
-                (false, _) => self.scheduled_version(name),
-                (true, true) => &self.state.running,
-                (true, false) => continue,
+            let (version, current) = if self.has_broken_image(name) && !is_repetition {
+                let Some(stable) = self.records.stable_data_stores.get(name) else {
+                    continue;
+                };
+                (&*stable.version, &stable.processes)
+            } else {
+                let version = match self.has_broken_image(name) {
+                    true => &self.state.running,
+                    false => self.scheduled_version(name),
+                };
+                (version, self.records.release(version))
             };
-            let current = self.records.release(version);
-            if !self.is_data_store(current, name)
-                || self.has_replica_with_image(name, &old.spec.image)
-                || !data_store::is_image_change(&current[name].spec, &old.spec)
-            {
-                continue;
-            }
-            for (other, process) in restored.iter_mut() {
-                // A command such as a backup opens the same files with the same programs.
-                let is_companion = process.spec.kind == ReleaseProcessKind::Command
-                    && process.spec.has_volume
-                    && process.spec.image == old.spec.image;
-                if let Some(newer) = current
-                    .get(other)
-                    .filter(|newer| newer.spec.kind == process.spec.kind && (other == name || is_companion))
-                {
-                    process.keep(newer, version);
-                }
+            if self.is_data_store(current, name) && !self.has_replica_with_image(name, &old.spec.image) {
+                keep_data_store(restored, name, current, version);
             }
         }
     }

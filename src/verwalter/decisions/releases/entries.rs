@@ -63,7 +63,7 @@ impl ReleaseMachine<'_> {
     }
 
     /// A node that lacks an image of its new release keeps the previous one.
-    fn node_version(&self, host: &str) -> Option<String> {
+    pub(super) fn node_version(&self, host: &str) -> Option<String> {
         let wanted = self.state.version_for(host);
         if !wanted.is_empty() && self.has_images(host, wanted) {
             return Some(wanted.into());
@@ -96,6 +96,18 @@ impl ReleaseMachine<'_> {
         records.service(version, name).or_else(removed)
     }
 
+    /// Returns a data store that would get another image on `host`, whose release differs from that of the data node.
+    pub(super) fn data_store_with_other_image(&self, host: &str) -> Option<&String> {
+        let source = self.input.previous.roles.get(&self.records.data.as_ref()?.host)?;
+        let version = self.node_version(host).unwrap_or_default();
+        let (name, _) = source.entries.iter().find(|(name, entry)| {
+            let definition = self.service_definition(host, &version, name);
+            self.is_data_store(self.records.release(&version), name)
+                && definition.is_some_and(|service| service.spec.image != entry.image)
+        })?;
+        Some(name)
+    }
+
     fn add_services(&mut self, host: &str, version: &str, role: &mut NodeRole) -> Result<(), String> {
         for (name, daemon) in &mut role.daemons {
             let previous = self.input.previous_entry(host, name);
@@ -110,15 +122,15 @@ impl ReleaseMachine<'_> {
             entry.stops_first |= !service.spec.has_private_config
                 && service.spec.instances == 1
                 && previous.is_some_and(|entry| entry.stops_first);
-            if self.is_public(name, service)
-                && !service.spec.once
-                && (service.spec.is_web || service.spec.port.is_some())
-            {
+            let gets_requests =
+                self.is_public(name, service) && (service.spec.is_web || service.spec.port.is_some());
+            if (service.spec.starts_first || gets_requests) && !service.spec.once {
                 (entry.surge, entry.drains) = (!entry.stops_first, entry.stops_first);
                 entry.keeps_surge = entry.surge && service.may_renumber;
             }
+            entry.restarts_unhealthy = self.restarts_unhealthy(version, name, service);
             entry.instances = daemon.instances;
-            if entry.stops_first && service.spec.instances == 1 {
+            if (entry.stops_first || service.spec.once) && service.spec.instances == 1 {
                 // lithos replaces instances by their number, so a single writer waits for all of its predecessors.
                 let have_exited = self.input.instance_counts(host, name) == Some(Default::default());
                 entry.awaits_exits = previous.is_some_and(|old| {

@@ -1,6 +1,6 @@
 //! Interprets the reports of the nodes, and separates the faults of a release from other outages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
@@ -8,18 +8,45 @@ use sys::time::UnixTime;
 use verwalter_model::application::input::ServiceInstanceCounts;
 use verwalter_model::application::variables::ScheduledProcessKind;
 
+use super::input::ObservedNode;
 use super::process::dependencies;
 use super::{period_start, ReleaseMachine};
 
 /// A failure must last this long to cause a rollback. A node retries a role five seconds after an error.
 pub const MIN_FAILURE_DURATION: Duration = Duration::from_secs(10);
+/// The time that a release gets to repair a failure for which a rollback would not help.
+pub const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that services get to leave their crash loop after a dependency has returned.
-const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
+pub const RECOVERY_PERIOD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DependencyOutage {
     service: String,
     ended_at: Option<UnixTime>,
+}
+
+/// The failures of an application on one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeFailures {
+    pub services: BTreeSet<String>,
+    /// Whether the node cannot apply the role, or cannot determine the state of an instance.
+    pub has_other_errors: bool,
+}
+
+impl NodeFailures {
+    pub fn of(node: &ObservedNode) -> NodeFailures {
+        let failing = node.services.iter().filter(|(_, counts)| counts.failing > 0);
+        let services = BTreeSet::from_iter(failing.map(|(name, _)| name.clone()));
+        NodeFailures {
+            has_other_errors: node.errors as usize > services.len(),
+            services,
+        }
+    }
+
+    pub fn count(&self) -> u32 {
+        self.services.len() as u32 + u32::from(self.has_other_errors)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -32,7 +59,7 @@ pub struct NodeReadiness {
 }
 
 impl ReleaseMachine<'_> {
-    /// Returns the numbers of ready and failing instances of a service on the reachable nodes.
+    /// Sums the instances of a service on the reachable nodes.
     pub(super) fn cluster_counts(&self, service: &str) -> ServiceInstanceCounts {
         let mut sum = ServiceInstanceCounts::default();
         for (host, _) in self
@@ -44,6 +71,8 @@ impl ReleaseMachine<'_> {
         {
             let counts = self.input.instance_counts(host, service).unwrap_or_default();
             sum.ready += counts.ready;
+            sum.starting += counts.starting;
+            sum.stopping += counts.stopping;
             sum.failing += counts.failing;
         }
         sum
@@ -72,23 +101,98 @@ impl ReleaseMachine<'_> {
         sum
     }
 
-    /// Counts the errors of a node, without those of the services that the release has left unchanged.
-    pub(super) fn release_errors(&self, host: &str, changed: &BTreeSet<String>) -> u32 {
-        self.input.node_if_up(host).map_or(0, |node| {
-            let unrelated = node
-                .services
-                .iter()
-                .filter(|(name, counts)| counts.failing > 0 && !changed.contains(*name));
-            node.errors.saturating_sub(unrelated.count() as u32)
-        })
+    /// Tracks the failures that the next release inherits. The record of a service on a node stays as it is while
+    /// the node has another definition of it, and while its instances start.
+    pub(super) fn record_running_failures(&mut self) {
+        let (input, running) = (self.input, &self.state.running);
+        let mut all = std::mem::take(&mut self.records.running_failures);
+        let roles = input.previous.roles.iter();
+        let replaced = BTreeMap::from_iter(roles.map(|(host, role)| {
+            let version = role.version.as_deref().unwrap_or_default();
+            let mut services = self.records.changed_services(running, version);
+            services.extend(self.records.early_services.keys().cloned());
+            (host, services)
+        }));
+        for (host, role) in &input.previous.roles {
+            let failures = all.entry(host.clone()).or_default();
+            let Some(node) = input.node_if_up(host).filter(|node| node.has_reported) else {
+                continue;
+            };
+            if role.version.as_ref() == Some(running) {
+                failures.has_other_errors = NodeFailures::of(node).has_other_errors;
+            }
+            for (name, counts) in node.services.iter().filter(|_| node.is_applied) {
+                match (replaced[host].contains(name), counts.failing, counts.ready) {
+                    (false, 1.., _) => failures.services.insert(name.clone()),
+                    (false, 0, 1..) => failures.services.remove(name),
+                    _ => false,
+                };
+            }
+        }
+        for (name, _) in self.records.services(running) {
+            let hosts = Vec::from_iter(
+                replaced
+                    .keys()
+                    .filter(|host| input.previous_entry(host, name).is_some()),
+            );
+            if hosts.is_empty() || hosts.iter().any(|host| replaced[**host].contains(name)) {
+                continue;
+            }
+            // A service without any ready instance would also fail on each node to which it moves.
+            let has_failed = all.values().any(|failures| failures.services.contains(name));
+            let has_never_worked = self.records.stabilization.is_some() && self.state.watch.is_none();
+            let is_broken = self.is_down(name) && (has_failed || has_never_worked);
+            for (host, failures) in &mut all {
+                if is_broken {
+                    failures.services.insert(name.clone());
+                } else if input.previous_entry(host, name).is_none() {
+                    failures.services.remove(name);
+                }
+            }
+        }
+        all.retain(|host, failures| {
+            let services = &mut failures.services;
+            services.retain(|name| self.records.service(running, name).is_some());
+            failures.count() > 0 && input.members.contains_key(host)
+        });
+        self.records.running_failures = all;
     }
 
-    /// Returns an unchanged dependency that is down or has just recovered, which explains failures of the
-    /// `changed` services. A data store counts as a dependency even if no `after` names it.
+    /// Excuses the failures that follow a restore or a move, during which the services were stopped.
+    pub(super) fn record_data_outage(&mut self) {
+        self.records.outage = Some(DependencyOutage {
+            service: "the data".into(),
+            ended_at: None,
+        });
+    }
+
+    pub(super) fn has_failed_before(&self, host: &str, service: &str) -> bool {
+        let before = self.records.failures_before.get(host);
+        before.is_some_and(|before| before.services.contains(service))
+    }
+
+    /// Returns the failures that have appeared on a node since its update, apart from those of unchanged services.
+    pub(super) fn new_failures(&self, host: &str, changed: &BTreeSet<String>) -> NodeFailures {
+        let mut failures = self
+            .input
+            .node_if_up(host)
+            .map(NodeFailures::of)
+            .unwrap_or_default();
+        let before = self.records.failures_before.get(host);
+        failures.has_other_errors &= !before.is_some_and(|before| before.has_other_errors);
+        failures
+            .services
+            .retain(|name| changed.contains(name) && !self.has_failed_before(host, name));
+        failures
+    }
+
+    /// Returns a dependency that is down or has just recovered, which explains failures of the `changed` services.
+    /// A changed dependency counts only if its node is unreachable. A data store counts as a dependency even if no
+    /// `after` names it.
     pub(super) fn track_outage(&mut self, version: &str, changed: &BTreeSet<String>) -> Option<String> {
         let release = self.records.release(version);
         let down = self.records.services(version).map(|(name, _)| name).find(|name| {
-            !changed.contains(*name)
+            (!changed.contains(*name) || self.has_unreachable_instances(name))
                 && self.is_down(name)
                 && (self.is_data_store(release, name)
                     || changed
@@ -112,11 +216,18 @@ impl ReleaseMachine<'_> {
                 }
             }
         };
+        self.waiting_for = Some(format!("the recovery from an outage of {}", outage.service));
         Some(self.records.outage.insert(outage).service.clone())
     }
 
+    /// Returns whether the outage that `track_outage` has found still lasts.
+    pub(super) fn is_dependency_down(&self) -> bool {
+        let outage = self.records.outage.as_ref();
+        outage.is_some_and(|outage| outage.ended_at.is_none())
+    }
+
     /// A report that a new leader has not fetched yet is not an outage.
-    fn is_down(&self, service: &str) -> bool {
+    pub(super) fn is_down(&self, service: &str) -> bool {
         let mut unreported = self
             .input
             .nodes
@@ -126,17 +237,25 @@ impl ReleaseMachine<'_> {
             && !unreported.any(|(host, _)| self.input.previous_entry(host, service).is_some())
     }
 
+    pub(super) fn describe_service_failure(&self, host: &str, service: &str) -> String {
+        if self
+            .input
+            .node_if_up(host)
+            .is_some_and(|node| node.has_crash_loop)
+        {
+            format!("{service} is in a crash loop on {host}")
+        } else {
+            format!("{service} does not become ready on {host}")
+        }
+    }
+
     /// Describes the new errors of a node.
     pub(super) fn failure_reason(&self, host: &str, changed: &BTreeSet<String>) -> String {
-        let Some(node) = self.input.node_if_up(host) else {
+        if self.input.node_if_up(host).is_none() {
             return format!("{host} became unreachable after the update");
-        };
-        match changed
-            .iter()
-            .find(|name| node.services.get(*name).is_some_and(|counts| counts.failing > 0))
-        {
-            Some(service) if node.has_crash_loop => format!("{service} is in a crash loop on {host}"),
-            Some(service) => format!("{service} does not become ready on {host}"),
+        }
+        match self.new_failures(host, changed).services.first() {
+            Some(service) => self.describe_service_failure(host, service),
             None => format!(
                 "new errors appeared on {host}; see `verwalter logs --node {host} {}`",
                 self.input.name

@@ -6,6 +6,7 @@ use serde_derive::Deserialize;
 use sys::time::UnixTime;
 use verwalter_model::application::data::DataReport;
 use verwalter_model::application::input::{ApplicationSettings, ReportedJobRun, ServiceInstanceCounts};
+use verwalter_model::application::requests::RequestReport;
 use verwalter_model::application::variables::ScheduledProcessEntry;
 
 use super::output::ApplicationSchedule;
@@ -32,7 +33,8 @@ pub struct StepInput {
     pub images: BTreeMap<String, BTreeMap<String, f64>>,
     /// The releases whose images exist, oldest first.
     pub versions: Vec<String>,
-    /// The last of `versions`, and the newest release from before a removal of the application.
+    /// The last of `versions`, and the newest release from before a removal of the application. A step with a
+    /// request for a data operation gets all of `versions`.
     pub uploaded: BTreeMap<String, UploadedRelease>,
     pub actions: Vec<NodeAction>,
 }
@@ -57,6 +59,7 @@ pub struct ObservedNode {
     pub services: BTreeMap<String, ServiceInstanceCounts>,
     pub jobs: BTreeMap<String, ReportedJobRun>,
     pub data: Option<DataReport>,
+    pub requests: RequestReport,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -81,6 +84,8 @@ pub struct UploadedRelease {
     pub rollback_of: Option<String>,
     pub restart_of: Option<String>,
     pub stopped_services: BTreeSet<String>,
+    /// `false` keeps the release although requests start failing with it.
+    pub rollback_on_errors: Option<bool>,
     pub skip_jobs: bool,
     pub skip_backup: bool,
     pub downgrade_data_stores: bool,

@@ -9,7 +9,9 @@ mod backups;
 mod data_node;
 mod data_operation;
 mod data_stores;
+mod deadline;
 mod entries;
+mod error_rate;
 mod health;
 mod input;
 mod jobs;
@@ -24,11 +26,16 @@ mod replica_updates;
 mod replicas;
 mod requests;
 mod rollout;
+mod snapshot;
+mod stability;
 mod state;
+mod status;
 mod stored;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod transition;
+mod unhealthy_restarts;
 mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +59,8 @@ struct ReleaseMachine<'a> {
     records: ApplicationRecords,
     /// The nodes of each service, once this step has chosen them.
     placements: BTreeMap<String, ServicePlacement>,
+    /// The reason for a delay that this step has found. It completes "The release is waiting for".
+    waiting_for: Option<String>,
     effects: StepEffects,
 }
 
@@ -68,10 +77,12 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
         state,
         records,
         placements: BTreeMap::new(),
+        waiting_for: None,
         effects: StepEffects::default(),
     };
     machine.record_connected_nodes();
     machine.record_ready_images();
+    machine.record_running_failures();
     machine.observe_jobs();
     machine.handle_requests();
     machine.observe_data();
@@ -83,13 +94,19 @@ pub fn step(input: &StepInput, placer: &mut dyn ServicePlacer) -> Result<StepOut
     if !is_suspended {
         machine.prepare();
     }
+    machine.explain_wait_for_data();
     machine.keep_recovered_data_stores();
     machine.assign_replicas();
     machine.observe_replica_restarts();
     machine.place_services(placer)?;
-    if !is_suspended {
+    if is_suspended {
+        machine.record_data_outage();
+        machine.excuse_failing_requests();
+        machine.records.stall = None;
+    } else {
         machine.judge_running_release();
         machine.roll_out();
+        machine.enforce_deadline();
         machine.run_scheduled_commands();
     }
     machine.into_output()
@@ -100,11 +117,24 @@ impl ReleaseMachine<'_> {
         let roles = self.build_roles()?;
         let network = self.build_network(&roles)?;
         self.forget_unused_releases(roles.values().filter_map(|role| role.version.as_ref()));
+        self.end_request_observation();
+        self.record_backup_releases();
+        self.report_skipped_snapshot();
         let status = self.status();
 
         // The schedule has each variable set once, in the role.
         let mut variable_sets = self.records.variable_sets.take().unwrap_or_default();
-        let processes = self.records.releases.values().flat_map(BTreeMap::values);
+        let stores = self
+            .records
+            .stable_data_stores
+            .values()
+            .map(|store| &store.processes);
+        let processes = self
+            .records
+            .releases
+            .values()
+            .chain(stores)
+            .flat_map(BTreeMap::values);
         let entries = roles.values().flat_map(|role| role.entries.values());
         let mut used = BTreeSet::from_iter(processes.flat_map(|process| &process.variable_sets));
         used.extend(entries.flat_map(|entry| &entry.variable_sets));
@@ -156,6 +186,7 @@ impl ReleaseMachine<'_> {
                 .any(|release| release.contains_key(name))
         };
         records.runs.retain(|name, _| exists(name));
+        records.stable_data_stores.retain(|name, _| exists(name));
         records.succeeded.retain(|name, _| exists(name));
     }
 

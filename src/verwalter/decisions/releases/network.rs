@@ -142,8 +142,7 @@ impl ReleaseMachine<'_> {
             .nodes
             .keys()
             .filter_map(|host| self.input.instance_counts(host, name));
-        let is_mixed =
-            matches!(self.state.phase, Phase::Stabilizing { .. }) || counts.any(|counts| counts.stopping > 0);
+        let is_mixed = self.state.phase == Phase::Stabilizing || counts.any(|counts| counts.stopping > 0);
         previous.filter(|_| is_mixed)
     }
 

@@ -8,7 +8,7 @@ use sys::time::UnixTime;
 use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
 
 use super::jobs::JobRun;
-use super::process::{ScheduledProcess, ScheduledRelease};
+use super::process::{dependencies, ScheduledProcess, ScheduledRelease};
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
 
@@ -41,7 +41,11 @@ impl ReleaseMachine<'_> {
         if let Some(reason) = self.job_failure().or_else(|| self.snapshot_failure()) {
             return self.fail(&candidate, ApplicationReleaseOutcome::JobFailed, reason);
         }
+        if self.records.data_reservation.is_some() || self.awaits_snapshot() {
+            return;
+        }
         if self.awaits_first_placement(since) {
+            self.waiting_for = Some("the nodes to get the images and the network".into());
             return;
         }
         let release = self.records.release(&candidate).clone();
@@ -82,6 +86,33 @@ impl ReleaseMachine<'_> {
             .runs
             .get(name)
             .filter(|run| run.version == self.state.candidate && !run.is_outdated)
+    }
+
+    fn is_skipped(&self, name: &str, job: &ScheduledProcess) -> bool {
+        let records = &self.records;
+        // A setup step may erase data, so it must not run on the data of a release or of a restored backup.
+        let is_set_up = !self.state.running.is_empty()
+            || records.succeeded.contains_key(name)
+            || records
+                .data
+                .as_ref()
+                .is_some_and(|data| data.active.generation > 0);
+        records.skips_jobs
+            || job.spec.is_setup && is_set_up
+            || records.succeeded.get(name) == Some(&job.fingerprint(records.variable_sets.as_ref()))
+    }
+
+    /// Returns the first job of the candidate that has yet to run.
+    pub(super) fn next_job(&self) -> Option<&String> {
+        let release = self.records.release(&self.state.candidate);
+        let jobs = release.iter().filter(|(name, process)| {
+            process.spec.kind == ReleaseProcessKind::Job
+                && self.candidate_run(name).is_none()
+                && !self.is_skipped(name, process)
+        });
+        // A job has more dependencies than any job that it comes after.
+        jobs.map(|(name, _)| name)
+            .min_by_key(|name| dependencies(release, name).len())
     }
 
     fn job_failure(&self) -> Option<String> {
@@ -143,6 +174,10 @@ impl ReleaseMachine<'_> {
         if is_broken && self.records.early_services.contains_key(name) {
             walk.unhealthy_service = Some(name.into());
         }
+        if counts.ready == 0 {
+            self.waiting_for
+                .get_or_insert_with(|| format!("service {name}, which must start first"));
+        }
         counts.ready > 0
     }
 
@@ -153,10 +188,9 @@ impl ReleaseMachine<'_> {
                 ApplicationJobState::Done | ApplicationJobState::Skipped
             );
         }
-        let (records, version) = (&mut self.records, self.state.candidate.clone());
-        if records.skips_jobs
-            || records.succeeded.get(name) == Some(&job.fingerprint(records.variable_sets.as_ref()))
-        {
+        let (is_skipped, version) = (self.is_skipped(name, job), self.state.candidate.clone());
+        let records = &mut self.records;
+        if is_skipped {
             if !records.runs.get(name).is_some_and(JobRun::is_busy) {
                 records.runs.insert(
                     name.into(),
@@ -174,7 +208,7 @@ impl ReleaseMachine<'_> {
             .runs
             .iter()
             .any(|(other, run)| run.is_busy() && (other == name || run.is_release_job(other)));
-        if !must_wait && self.start_dependencies(job, walk) && self.request_snapshot(name) {
+        if !must_wait && self.start_dependencies(job, walk) {
             self.announce_run(name, &job.spec, &version);
         }
         false

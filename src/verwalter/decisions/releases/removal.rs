@@ -49,7 +49,7 @@ pub fn step(input: &StepInput) -> StepOutput {
     let network = retire_network(input, &mut records);
     let mut remaining = ApplicationRecords {
         is_removed: true,
-        data: records.data.and_then(DataNodeRecord::after_removal),
+        data: records.data.map(DataNodeRecord::after_removal),
         retained: records.retained.filter(|retained| retained.is_valid(input.now)),
         ..ApplicationRecords::default()
     };

@@ -6,29 +6,45 @@ use common::application::process::{ReleaseProcessKind, ReleaseProcesses, PROCESS
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 use verwalter_model::distribution::manifest::ReleaseManifest;
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
+use verwalter_model::distribution::release_request::RedeployAction;
 use verwalter_model::distribution::release_rules::{
     decode_processes, repeatable_variables, stopped_services, CANCEL_JOB_VARIABLE, CANCEL_VARIABLE,
     RESTART_VARIABLE, ROLLBACK_VARIABLE, STOPPED_VARIABLE,
 };
 
-/// An operation that repeats a stored release.
-#[derive(Clone, Copy)]
-pub enum RedeployAction<'a> {
-    /// Restores a version, by default the last successful one that differs from the current one.
-    Rollback(Option<&'a str>),
-    /// Restarts a service, by default all that are not stopped.
-    Restart(Option<&'a str>),
-    Stop(&'a [String]),
-    Start(&'a [String]),
-    /// Stops the run of a job, or by default the release in progress and its jobs.
-    Cancel(Option<&'a str>),
+/// Removes the services that already have the requested state. Returns `None` if nothing is left to do.
+pub fn remaining_action(
+    history: &ApplicationReleaseHistory,
+    mut action: RedeployAction,
+) -> Option<RedeployAction> {
+    let is_stop = matches!(action, RedeployAction::Stop(_));
+    let settled = history
+        .rollout
+        .as_ref()
+        .filter(|_| history.release_in_progress().is_none());
+    let current = settled.and_then(|rollout| {
+        history
+            .releases
+            .iter()
+            .find(|release| release.version == rollout.to)
+    });
+    if let (RedeployAction::Stop(services) | RedeployAction::Start(services), Some(current)) =
+        (&mut action, current)
+    {
+        let stopped = stopped_services(current);
+        services.retain(|name| stopped.contains(name) != is_stop);
+        if services.is_empty() {
+            return None;
+        }
+    }
+    Some(action)
 }
 
 /// Returns a copy of the chosen release with the variables of the new one, and a line that describes it.
 pub fn repeat(
     history: &ApplicationReleaseHistory,
     application: &str,
-    action: RedeployAction,
+    action: &RedeployAction,
     new_version: &str,
 ) -> Result<(ReleaseManifest, String), String> {
     let original = release_to_repeat(history, application, action)?;
@@ -45,7 +61,7 @@ pub fn repeat(
     let mut manifest = original.clone();
     manifest.variables = repeatable_variables(original);
     manifest.based_on = history.releases.first().map(|newest| newest.version.clone());
-    manifest.detached_volumes = Some(BTreeSet::new());
+    (manifest.detached_volumes, manifest.downgrades_rules) = (Some(BTreeSet::new()), false);
     let mut stopped = stopped_services(original);
     let (marker, summary) = match action {
         RedeployAction::Rollback(_) => {
@@ -56,6 +72,7 @@ pub fn repeat(
             )
         }
         RedeployAction::Restart(service) => {
+            let service = service.as_deref();
             stopped.retain(|name| Some(&**name) != service);
             let mut services = services_to_restart(&processes, application, service)?;
             services.retain(|name| !stopped.contains(*name));
@@ -69,7 +86,10 @@ pub fn repeat(
             }
             (RESTART_VARIABLE, format!("restarting {}", services.join(", ")))
         }
-        RedeployAction::Cancel(job) => (RESTART_VARIABLE, mark_cancellation(history, job, &mut manifest)?),
+        RedeployAction::Cancel(job) => (
+            RESTART_VARIABLE,
+            mark_cancellation(history, job.as_deref(), &mut manifest)?,
+        ),
         RedeployAction::Stop(services) => {
             stopped.extend(services.iter().cloned());
             (RESTART_VARIABLE, format!("stopping {}", services.join(", ")))
@@ -97,7 +117,7 @@ pub fn repeat(
 fn release_to_repeat<'a>(
     history: &'a ApplicationReleaseHistory,
     application: &str,
-    action: RedeployAction,
+    action: &RedeployAction,
 ) -> Result<&'a ReleaseManifest, String> {
     let list_hint = format!("`vagga --on {application} _releases` lists the releases");
     let find = |version: &str| history.releases.iter().find(|release| release.version == version);
@@ -256,7 +276,14 @@ mod tests {
 
     #[test]
     fn rollback_skips_restarts_and_failed_releases() {
-        let rollback = |version| repeat(&history(), "shop", RedeployAction::Rollback(version), "v6");
+        let rollback = |version: Option<&str>| {
+            repeat(
+                &history(),
+                "shop",
+                &RedeployAction::Rollback(version.map(Into::into)),
+                "v6",
+            )
+        };
         let variables = rollback(None).unwrap().0.variables;
         assert_eq!(variables[ROLLBACK_VARIABLE], "v1");
         assert_eq!(
@@ -291,7 +318,14 @@ mod tests {
 
     #[test]
     fn restart_marks_only_the_chosen_service() {
-        let restart = |service| repeat(&history(), "shop", RedeployAction::Restart(service), "v6");
+        let restart = |service: Option<&str>| {
+            repeat(
+                &history(),
+                "shop",
+                &RedeployAction::Restart(service.map(Into::into)),
+                "v6",
+            )
+        };
         let variables = restart(Some("db")).unwrap().0.variables;
         assert_eq!(variables[RESTART_VARIABLE], "v4");
         assert_eq!(variables["processes"]["db"]["restart"], "v6");
@@ -303,7 +337,7 @@ mod tests {
     fn a_rollback_during_a_migration_keeps_the_running_release() {
         let mut history = history();
         history.status.preparing = Some("v5".into());
-        let (manifest, _) = repeat(&history, "shop", RedeployAction::Rollback(None), "v6").unwrap();
+        let (manifest, _) = repeat(&history, "shop", &RedeployAction::Rollback(None), "v6").unwrap();
         assert_eq!(manifest.variables[ROLLBACK_VARIABLE], "v4");
     }
 
@@ -312,8 +346,14 @@ mod tests {
         let mut history = history();
         let report = json!({"report": {"state": "running", "node": "a", "next_run_at": 1}});
         history.status.jobs = serde_json::from_value(report).unwrap();
-        let cancel = |history: &_, job| {
-            repeat(history, "shop", RedeployAction::Cancel(job), "v6").map(|(copy, _)| copy.variables)
+        let cancel = |history: &_, job: Option<&str>| {
+            repeat(
+                history,
+                "shop",
+                &RedeployAction::Cancel(job.map(Into::into)),
+                "v6",
+            )
+            .map(|(copy, _)| copy.variables)
         };
         assert!(cancel(&history, None)
             .unwrap_err()
@@ -336,21 +376,35 @@ mod tests {
 
     #[test]
     fn a_service_stays_stopped_until_it_is_named_or_rolled_back() {
-        let (mut history, db, web) = (history(), ["db".to_string()], ["web".to_string()]);
-        history.releases[1] = repeat(&history, "shop", RedeployAction::Stop(&db), "v6")
+        let (mut history, db, web) = (history(), vec!["db".to_string()], vec!["web".to_string()]);
+        history.releases[1] = repeat(&history, "shop", &RedeployAction::Stop(db.clone()), "v6")
             .unwrap()
             .0;
         for (action, expected) in [
-            (RedeployAction::Stop(&web), "db web"),
+            (RedeployAction::Stop(web.clone()), "db web"),
             (RedeployAction::Restart(None), "db"),
-            (RedeployAction::Start(&web), "db"),
-            (RedeployAction::Start(&db), ""),
-            (RedeployAction::Restart(Some("db")), ""),
-            (RedeployAction::Rollback(Some("v4")), ""),
+            (RedeployAction::Start(web.clone()), "db"),
+            (RedeployAction::Start(db.clone()), ""),
+            (RedeployAction::Restart(Some("db".into())), ""),
+            (RedeployAction::Rollback(Some("v4".into())), ""),
         ] {
-            let (manifest, summary) = repeat(&history, "shop", action, "v7").unwrap();
+            let (manifest, summary) = repeat(&history, "shop", &action, "v7").unwrap();
             assert_eq!(Vec::from_iter(stopped_services(&manifest)).join(" "), expected);
             assert_eq!(summary.ends_with("db stays stopped"), !expected.is_empty());
         }
+    }
+
+    #[test]
+    fn a_request_for_the_current_state_needs_no_release() {
+        let names = |names: &[&str]| Vec::from_iter(names.iter().map(ToString::to_string));
+        let (mut history, stop_db) = (history(), RedeployAction::Stop(names(&["db"])));
+        history.releases[1] = repeat(&history, "shop", &stop_db, "v6").unwrap().0;
+        assert_eq!(remaining_action(&history, stop_db.clone()), None);
+        assert_eq!(
+            remaining_action(&history, RedeployAction::Start(names(&["db", "web"]))),
+            Some(RedeployAction::Start(names(&["db"])))
+        );
+        history.status.preparing = Some("v5".into());
+        assert_eq!(remaining_action(&history, stop_db.clone()), Some(stop_db));
     }
 }

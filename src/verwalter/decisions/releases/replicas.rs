@@ -137,7 +137,7 @@ impl ReleaseMachine<'_> {
 
     /// Replaces the usual advice to run `move` or `recover`, which both refuse an application with replicas.
     fn claim_backed_up_replica(&mut self, service: &str, host: &str) -> bool {
-        if self.data_node().is_ok() {
+        if self.data_node().is_ok() && self.requested_data_node().is_none() {
             return self.claim_data_node(service).is_some();
         }
         let name = &self.input.name;

@@ -65,7 +65,7 @@ impl ReleaseMachine<'_> {
     fn end_candidate(&mut self, request: Request) {
         let candidate = self.state.candidate.clone();
         match (request, &self.state.phase) {
-            (_, Phase::Empty | Phase::Stabilizing { .. } | Phase::Deployed | Phase::Failed { .. }) => {}
+            (_, Phase::Empty | Phase::Stabilizing | Phase::Deployed | Phase::Failed { .. }) => {}
             // A running job finishes, and the jobs of the new release wait for it.
             (Request::Deploy | Request::Restart, Phase::Preparing { .. }) => {
                 self.record_result(&candidate, ApplicationReleaseOutcome::Superseded, None)
@@ -137,6 +137,11 @@ impl ReleaseMachine<'_> {
             .archived_results
             .retain(|(archived, _)| archived != version);
         records.skips_jobs = request != Request::Deploy || release.skip_jobs;
+        // A restart runs the same code, and a stopped service is meant to fail its requests. A cancellation changes
+        // services only if it repeats a release whose verdict is open.
+        records.judges_requests = request != Request::Restart
+            && release.stopped_services.is_empty()
+            && release.rollback_on_errors != Some(false);
         records.backups.skips_snapshot = release.skip_backup;
         self.state.candidate = version.into();
         self.start_preparing();
@@ -165,10 +170,14 @@ impl ReleaseMachine<'_> {
             Phase::Empty
             | Phase::Preparing { .. }
             | Phase::RollingOut
-            | Phase::Stabilizing { .. }
+            | Phase::Stabilizing
             | Phase::Deployed => return,
         }
         self.records.results.remove(&self.state.candidate);
+        if self.state.candidate == self.state.running {
+            // The earlier attempt must not give the new one its result.
+            (self.records.stabilization, self.state.watch) = (None, None);
+        }
         for (name, run) in &mut self.records.runs {
             run.is_outdated |= run.is_release_job(name)
                 && matches!(
@@ -200,7 +209,8 @@ impl ReleaseMachine<'_> {
             .saturating_sub(MAX_ARCHIVED_RESULTS);
         records.archived_results.drain(..excess);
         for version in versions {
-            let is_open = *version == self.state.candidate || version == self.state.target();
+            let is_open =
+                [&*self.state.candidate, self.state.target(), &self.state.running].contains(&&**version);
             if !is_open && !self.records.results.contains_key(version) {
                 self.record_result(version, ApplicationReleaseOutcome::Superseded, None);
             }

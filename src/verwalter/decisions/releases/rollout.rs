@@ -7,7 +7,9 @@ use std::time::Duration;
 use sys::time::UnixTime;
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 
-use super::health::MIN_FAILURE_DURATION;
+use super::health::{MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::process::dependencies;
+use super::stability::Stabilization;
 use super::state::{CrashWatch, Phase, Rollout, SupersededNode};
 use super::{period_start, ReleaseMachine};
 
@@ -26,8 +28,11 @@ impl ReleaseMachine<'_> {
         let Some(mut rollout) = self.state.rollout.take() else {
             return;
         };
-        if self.state.running.is_empty() {
-            return self.finish_rollout(rollout, None);
+        self.records.failures_before = self.records.running_failures.clone();
+        // A retry of the running release has no predecessor either.
+        if self.state.running.is_empty() || self.state.running == rollout.to {
+            let services = self.records.changed_services("", &rollout.to);
+            return self.finish_rollout(rollout, services, None);
         }
         let mut changed = self.records.changed_services(&self.state.running, &rollout.to);
         changed.extend(rollout.superseded_services.iter().cloned());
@@ -45,11 +50,16 @@ impl ReleaseMachine<'_> {
             if matches!(self.state.phase, Phase::Failed { .. }) {
                 return;
             }
+        } else if let Some(reason) = self.judge_requests(&rollout.to, &changed) {
+            return self.fail(&rollout.to, ApplicationReleaseOutcome::RolledBack, reason);
         } else if self.are_updated_nodes_healthy(&rollout) {
             let pending = self.pending_hosts(&rollout, &changed);
             if pending.is_empty() {
+                if !self.is_deployed(&self.state.running) {
+                    changed.extend(self.services_to_prove(&rollout.to, changed.is_empty()));
+                }
                 let ready_since = self.stability_start(&rollout, &changed);
-                return self.finish_rollout(rollout, ready_since);
+                return self.finish_rollout(rollout, changed, ready_since);
             }
             self.update_next_nodes(&mut rollout, &changed, &pending);
         }
@@ -70,7 +80,13 @@ impl ReleaseMachine<'_> {
             to: self.state.candidate.clone(),
             ..Rollout::default()
         };
-        if let Some(earlier) = self.state.rollout.take() {
+        let earlier = self
+            .state
+            .rollout
+            .take()
+            .or_else(|| self.reopen_unproven_rollout());
+        self.start_request_observation(earlier.is_some());
+        if let Some(earlier) = earlier {
             rollout.superseded_services = &earlier.superseded_services
                 | &self.records.changed_services(&self.state.running, &earlier.to);
             rollout.superseded_nodes = earlier.superseded_nodes;
@@ -91,6 +107,36 @@ impl ReleaseMachine<'_> {
         (self.state.watch, self.state.last_failure, self.records.outage) = (None, None, None);
     }
 
+    /// Treats the running release as an unfinished rollout if its verdict is still open, so that a failure of its
+    /// successor returns to the last release that has worked.
+    fn reopen_unproven_rollout(&mut self) -> Option<Rollout> {
+        let watch = self.state.watch.clone()?;
+        let is_unproven = !self.records.results.contains_key(&watch.version)
+            || !watch.crashing.is_empty()
+            || self.has_conclusive_failures();
+        // A release that only stops or scales services has nothing to prove.
+        let has_changes = !self
+            .records
+            .changed_services(&watch.previous, &watch.version)
+            .is_empty();
+        if !is_unproven || !has_changes || !self.input.versions.contains(&watch.previous) {
+            return None;
+        }
+        self.return_to(watch.previous);
+        let hosts = self
+            .input
+            .previous
+            .roles
+            .iter()
+            .filter(|(_, role)| !role.daemons.is_empty());
+        let errors = |host| watch.errors.get(host).copied().unwrap_or_default();
+        Some(Rollout {
+            updated_nodes: hosts.map(|(host, _)| (host.clone(), errors(host))).collect(),
+            to: watch.version,
+            ..Rollout::default()
+        })
+    }
+
     fn observe_updated_nodes(&mut self, rollout: &mut Rollout, changed: &BTreeSet<String>) {
         let (now, outage) = (self.now, self.track_outage(&rollout.to, changed));
         let (was_ready, was_failing) = (
@@ -98,7 +144,7 @@ impl ReleaseMachine<'_> {
             std::mem::take(&mut rollout.failing_since),
         );
         rollout.wait_reason = None;
-        for (host, errors_before) in &rollout.updated_nodes {
+        for host in rollout.updated_nodes.keys() {
             let Some(node) = self
                 .input
                 .nodes
@@ -110,11 +156,16 @@ impl ReleaseMachine<'_> {
             let updated_at = period_start(rollout.updated_at.get(host).copied(), now);
             rollout.updated_at.insert(host.clone(), updated_at);
             let is_failing = if node.is_up {
-                outage.is_none() && self.release_errors(host, changed) > *errors_before
+                outage.is_none() && self.new_failures(host, changed).count() > 0
             } else {
                 was_failing.contains_key(host) || now < updated_at + NODE_FAILURE_WINDOW
             };
-            let readiness = self.readiness(host, |service| changed.contains(service));
+            // A service that was already failing must not keep the other changes from the remaining nodes.
+            let skips_old_failures = self.records.failures_before.contains_key(host)
+                && self.has_elapsed(updated_at, REPAIR_TIMEOUT);
+            let readiness = self.readiness(host, |service| {
+                changed.contains(service) && !(skips_old_failures && self.has_failed_before(host, service))
+            });
             let is_ready = readiness.ready == readiness.total;
             // Later schedules, which other applications may cause, do not make the node repeat this step.
             let is_applied = node.is_applied || was_ready.contains_key(host);
@@ -185,7 +236,7 @@ impl ReleaseMachine<'_> {
                 is_superseded(host),
                 changes_data,
                 services.count(),
-                self.settings.data.as_ref() == Some(host),
+                self.data_node() == Ok(host),
             ))
         });
         hosts
@@ -242,15 +293,28 @@ impl ReleaseMachine<'_> {
             });
         }
         for host in batch {
-            let errors = rollout
-                .superseded_nodes
-                .remove(host)
-                .map_or(self.release_errors(host, changed), |node| node.errors);
+            rollout.superseded_nodes.remove(host);
+            let errors = self.records.failures_before.get(host).map_or(0, |before| {
+                before.services.intersection(changed).count() as u32 + u32::from(before.has_other_errors)
+            });
             rollout.updated_nodes.insert(host.clone(), errors);
             rollout.updated_at.insert(host.clone(), self.now);
             rollout.last_update_at = self.now;
             self.effects.changes.push(format!("{} on {host}", rollout.to));
         }
+    }
+
+    /// Returns the services that must work before the successor of a release that was never stable counts as
+    /// deployed: those that visitors need, or all of them in a mere copy.
+    fn services_to_prove(&self, version: &str, is_copy: bool) -> BTreeSet<String> {
+        let services = self.records.services(version);
+        let selected = services.filter(|(name, service)| is_copy || self.is_public(name, service));
+        let needed = selected.flat_map(|(name, _)| {
+            let needed = dependencies(self.records.release(version), name);
+            needed.into_iter().chain([name.as_str()])
+        });
+        let needed = needed.filter(|name| self.records.service(version, name).is_some());
+        needed.map(String::from).collect()
     }
 
     /// Returns the time since which every changed service has had a ready instance of the release.
@@ -264,23 +328,27 @@ impl ReleaseMachine<'_> {
         })
     }
 
-    fn finish_rollout(&mut self, rollout: Rollout, ready_since: Option<UnixTime>) {
+    fn finish_rollout(&mut self, rollout: Rollout, changed: BTreeSet<String>, ready_since: Option<UnixTime>) {
         let version = rollout.to;
-        self.record_result(&version, ApplicationReleaseOutcome::Deployed, None);
         if version == self.state.candidate {
-            self.state.phase = Phase::Stabilizing { ready_since };
+            self.state.phase = Phase::Stabilizing;
             self.records.early_services.clear();
         }
+        self.records.stabilization = Some(Stabilization::new(&version, changed, ready_since));
         let previous = std::mem::replace(&mut self.state.running, version.clone());
-        if !previous.is_empty() {
-            self.effects.changes.push(format!("{version} is on all nodes"));
-            self.state.watch = Some(CrashWatch {
-                version,
-                previous,
-                since: self.now,
-                errors: rollout.updated_nodes,
-                ..CrashWatch::default()
-            });
+        if previous.is_empty() || previous == version {
+            return;
         }
+        if !self.records.results.contains_key(&previous) {
+            self.record_result(&previous, ApplicationReleaseOutcome::Superseded, None);
+        }
+        self.effects.changes.push(format!("{version} is on all nodes"));
+        self.state.watch = Some(CrashWatch {
+            version,
+            previous,
+            since: self.now,
+            errors: rollout.updated_nodes,
+            ..CrashWatch::default()
+        });
     }
 }

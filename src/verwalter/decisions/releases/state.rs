@@ -1,29 +1,34 @@
 //! The state that an application keeps from one step to the next.
 //!
-//! The serialized names are those of 0.11, because the leader can have either version during an upgrade.
+//! The serialized names must not change, because the leader can have an older version during an upgrade.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::DataOutcome;
+use verwalter_model::application::data::{DataOutcome, RestoreRecord};
 use verwalter_model::application::status::ApplicationReleaseResult;
 
 use super::backups::BackupRecords;
 use super::data_node::DataNodeRecord;
 use super::data_operation::PendingDataOperation;
-use super::data_stores::ReadyImage;
-use super::health::DependencyOutage;
+use super::data_stores::{ReadyImage, StableDataStore};
+use super::deadline::Stall;
+use super::error_rate::RequestObservation;
+use super::health::{DependencyOutage, NodeFailures};
 use super::jobs::JobRun;
 use super::placement::VacatedNode;
 use super::process::{ScheduledRelease, VariableSets};
 use super::removal::RetainedState;
 use super::replica_updates::ReplicaRestart;
 use super::replicas::ReplicaRecord;
+use super::stability::Stabilization;
 use super::timers::CommandTimer;
+use super::transition::DataReservation;
 
 /// The progress of the newest release.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "name", rename_all = "snake_case")]
 pub enum Phase {
     /// The application has no release.
     #[default]
@@ -36,11 +41,9 @@ pub enum Phase {
     },
     RollingOut,
     /// Every node has the release, whose instances must now stay ready.
-    Stabilizing {
-        ready_since: Option<UnixTime>,
-    },
+    Stabilizing,
     Deployed,
-    /// Only a request leaves this phase.
+    /// Only a request leaves this phase, unless the release still runs and becomes stable.
     Failed {
         reason: String,
     },
@@ -94,7 +97,8 @@ pub struct FailedRelease {
 pub struct Rollout {
     #[serde(skip)]
     pub to: String,
-    /// The nodes that have `to`, each with its number of errors before the update.
+    /// The nodes that have `to`, each with its number of errors before the update. Only a leader of 0.13 uses
+    /// that number.
     #[serde(rename = "done")]
     pub updated_nodes: BTreeMap<String, u32>,
     #[serde(rename = "at")]
@@ -120,16 +124,16 @@ pub struct SupersededNode {
     pub errors: u32,
 }
 
-/// The period after a rollout in which a crash loop still causes a rollback.
+/// The period after a rollout in which failing instances or requests still cause a rollback.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CrashWatch {
     pub version: String,
     pub previous: String,
     pub since: UnixTime,
-    /// The number of errors of each updated node before the rollout.
+    /// The `updated_nodes` of the rollout.
     pub errors: BTreeMap<String, u32>,
-    /// The start of the crash loop on each node.
+    /// The start of the failure on each node.
     pub crashing: BTreeMap<String, UnixTime>,
 }
 
@@ -151,9 +155,20 @@ pub struct ApplicationRecords {
     /// The time of each recent automatic rollback, by the failed release.
     pub rolled_back_at: BTreeMap<String, UnixTime>,
     pub ready_images: BTreeMap<String, ReadyImage>,
+    pub stable_data_stores: BTreeMap<String, StableDataStore>,
     /// The last copy of an earlier release that must not downgrade a data store.
     pub restored_release: Option<String>,
     pub outage: Option<DependencyOutage>,
+    /// Set until the running release has been stable.
+    pub stabilization: Option<Stabilization>,
+    pub stall: Option<Stall>,
+    /// The failures of the running release by node.
+    pub running_failures: BTreeMap<String, NodeFailures>,
+    /// The `running_failures` of the release that the latest rollout has replaced.
+    pub failures_before: BTreeMap<String, NodeFailures>,
+    /// Whether failing requests can roll the candidate back.
+    pub judges_requests: bool,
+    pub request_observation: Option<RequestObservation>,
 
     /// The latest run of each job and scheduled command.
     pub runs: BTreeMap<String, JobRun>,
@@ -178,7 +193,13 @@ pub struct ApplicationRecords {
     /// The node and the time of an `action APP data` that waits for the node's next report.
     pub data_confirmation: Option<(String, UnixTime)>,
     pub data_operation: Option<PendingDataOperation>,
+    pub data_reservation: Option<DataReservation>,
     pub data_outcome: Option<DataOutcome>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub restores: Vec<RestoreRecord>,
+    /// The time until which a backup may need the images of each release.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub backup_releases: BTreeMap<String, UnixTime>,
     pub backups: BackupRecords,
     /// The machine ID of each node that has created the application's network.
     pub connected: BTreeMap<String, String>,

@@ -1,21 +1,16 @@
-//! Decides whether a release has succeeded or failed, and publishes the result.
+//! Records the results of releases, and rolls back a release that fails soon after its rollout.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sys::time::UnixTime;
-use verwalter_model::application::status::{
-    ApplicationJobStatus, ApplicationReleaseOutcome, ApplicationReleaseResult, ApplicationStatus,
-    NewestRelease, ReleasePhase, STABILITY_PERIOD,
-};
+use verwalter_model::application::status::{ApplicationReleaseOutcome, ApplicationReleaseResult};
 
-use super::health::MIN_FAILURE_DURATION;
-use super::state::{FailedRelease, Phase};
+use super::health::{MIN_FAILURE_DURATION, REPAIR_TIMEOUT};
+use super::state::{CrashWatch, FailedRelease, Phase};
 use super::{period_start, ReleaseMachine};
 
-/// A crash loop that starts within this time after the rollout still causes a rollback.
+/// A failure that starts within this time after the rollout still causes a rollback.
 const WATCH_PERIOD: Duration = Duration::from_secs(180);
-/// An automatic rollback raises an alert for this long, even if a fix follows at once.
-const ROLLBACK_ALERT_PERIOD: Duration = Duration::from_secs(300);
 
 impl ReleaseMachine<'_> {
     pub(super) fn record_result(
@@ -58,42 +53,29 @@ impl ReleaseMachine<'_> {
         });
     }
 
+    /// Makes `version` the running release again.
+    pub(super) fn return_to(&mut self, version: String) {
+        let records = &mut self.records;
+        let changed = records.changed_services(&version, &self.state.running);
+        for failures in records.running_failures.values_mut() {
+            failures.services.retain(|name| !changed.contains(name));
+        }
+        for (host, before) in &records.failures_before {
+            let failures = records.running_failures.entry(host.clone()).or_default();
+            failures.services.extend(&before.services & &changed);
+        }
+        (self.state.running, records.stabilization) = (version, None);
+    }
+
     pub(super) fn judge_running_release(&mut self) {
-        self.watch_for_crash_loops();
-        if let Phase::Stabilizing { ready_since } = self.state.phase {
-            self.state.phase = self.stabilize(ready_since);
+        self.watch_running_release();
+        // The instances of a successor do not count against the running release.
+        if self.state.rollout.is_none() {
+            self.stabilize();
         }
     }
 
-    fn stabilize(&mut self, ready_since: Option<UnixTime>) -> Phase {
-        let mut is_settled = true;
-        for (host, role) in &self.input.previous.roles {
-            if let Some(node) = self.input.node_if_up(host) {
-                let readiness = self.readiness(host, |_| true);
-                if readiness.is_degraded {
-                    return Phase::Stabilizing { ready_since: None };
-                }
-                is_settled &= node.is_applied && readiness.ready == readiness.total;
-                // Between two steps of its rolling update, a node has only ready and stopping instances.
-                is_settled &= node.services.values().all(|counts| counts.stopping == 0);
-                is_settled &= role.daemons.is_empty() || role.version.as_ref() == Some(&self.state.running);
-                is_settled &= !self
-                    .records
-                    .runs
-                    .values()
-                    .any(|run| run.node == *host && run.is_stopping());
-            }
-        }
-        let since = period_start(ready_since, self.now);
-        if self.has_elapsed(since, STABILITY_PERIOD) && is_settled && self.input.is_replicated {
-            return Phase::Deployed;
-        }
-        Phase::Stabilizing {
-            ready_since: Some(since),
-        }
-    }
-
-    fn watch_for_crash_loops(&mut self) {
+    fn watch_running_release(&mut self) {
         let Some(mut watch) = self
             .state
             .watch
@@ -103,98 +85,56 @@ impl ReleaseMachine<'_> {
             return;
         };
         watch.since = watch.since.min(self.now);
-        let is_open = self.now < watch.since + WATCH_PERIOD;
+        let is_open = !self.has_elapsed(watch.since, WATCH_PERIOD);
         if !is_open && watch.crashing.is_empty() {
             // The watch is dropped, so that a clock that goes back cannot reopen it.
             return;
         }
         let changed = self.records.changed_services(&watch.previous, &watch.version);
-        let has_outage = self.track_outage(&watch.version, &changed).is_some();
-        for (host, errors_before) in &watch.errors {
+        let mut reason = None;
+        if self.track_outage(&watch.version, &changed).is_none() {
+            reason = self.lasting_failure(&mut watch, &changed, is_open);
+        } else {
+            watch.crashing.clear();
+            // An outage must not use up the period of a release that has never worked.
+            if self.records.stabilization.is_some() && self.has_elapsed(watch.since, REPAIR_TIMEOUT) {
+                watch.since = self.now;
+            }
+        }
+        match reason.or_else(|| self.judge_requests(&watch.version, &changed)) {
+            Some(reason) => {
+                self.return_to(watch.previous);
+                self.fail(&watch.version, ApplicationReleaseOutcome::RolledBack, reason);
+            }
+            None => self.state.watch = Some(watch),
+        }
+    }
+
+    /// Describes a new failure of a changed service, once it has lasted long enough for a rollback.
+    fn lasting_failure(
+        &mut self,
+        watch: &mut CrashWatch,
+        changed: &BTreeSet<String>,
+        is_open: bool,
+    ) -> Option<String> {
+        let has_been_stable = self.records.stabilization.is_none();
+        for host in watch.errors.keys() {
             let started_at = watch.crashing.remove(host);
-            let is_crashing = self
+            let has_crash_loop = self
                 .input
                 .node_if_up(host)
-                .is_some_and(|node| node.has_crash_loop)
-                && self.release_errors(host, &changed) > *errors_before;
-            if is_crashing && !has_outage && (is_open || started_at.is_some()) {
+                .is_some_and(|node| node.has_crash_loop);
+            // A restart can repair one unhealthy instance of a release that has worked.
+            let is_serious = |name: &String| !has_been_stable || has_crash_loop || self.is_down(name);
+            let is_failing = self.new_failures(host, changed).services.iter().any(is_serious);
+            if is_failing && (is_open || started_at.is_some()) {
                 let since = period_start(started_at, self.now);
                 if self.has_elapsed(since, MIN_FAILURE_DURATION) {
-                    self.state.running = watch.previous;
-                    let reason = self.failure_reason(host, &changed);
-                    return self.fail(&watch.version, ApplicationReleaseOutcome::RolledBack, reason);
+                    return Some(self.failure_reason(host, changed));
                 }
                 watch.crashing.insert(host.clone(), since);
             }
         }
-        self.state.watch = Some(watch);
-    }
-
-    fn expire_rollback_alerts(&mut self) {
-        for (version, time) in std::mem::take(&mut self.records.rolled_back_at) {
-            let since = time.min(self.now);
-            if !self.has_elapsed(since, ROLLBACK_ALERT_PERIOD) {
-                self.records.rolled_back_at.insert(version, since);
-            }
-        }
-    }
-
-    /// Returns the status without its problems, to which the toolbox adds those of the placement.
-    pub(super) fn status(&mut self) -> ApplicationStatus {
-        self.expire_rollback_alerts();
-        let (state, records) = (&self.state, &self.records);
-        let phase = match state.phase {
-            Phase::Empty => None,
-            Phase::Preparing { .. } => Some(ReleasePhase::Preparing),
-            Phase::RollingOut => Some(ReleasePhase::RollingOut),
-            Phase::Stabilizing { .. } => Some(ReleasePhase::Stabilizing),
-            Phase::Deployed => Some(ReleasePhase::Deployed),
-            Phase::Failed { .. } => Some(ReleasePhase::Failed),
-        };
-        let kept = records
-            .services(state.target())
-            .filter_map(|(name, service)| Some((name.clone(), service.kept_from.clone()?)));
-        let mut status = ApplicationStatus {
-            preparing: (phase == Some(ReleasePhase::Preparing)).then(|| state.candidate.clone()),
-            newest: phase.map(|phase| NewestRelease {
-                version: state.candidate.clone(),
-                phase,
-            }),
-            kept_services: kept.collect(),
-            results: records
-                .archived_results
-                .iter()
-                .cloned()
-                .chain(records.results.clone())
-                .collect(),
-            recent_rollbacks: records.rolled_back_at.keys().cloned().collect(),
-            needs_jobs: records.needs_jobs,
-            data: self.data_status(),
-            data_outcome: records.data_outcome.clone(),
-            ..ApplicationStatus::default()
-        };
-        for (name, run) in records
-            .runs
-            .iter()
-            .filter(|(_, run)| run.is_active() || !run.is_outdated)
-        {
-            let job = ApplicationJobStatus {
-                version: run.version.clone(),
-                node: run.node.clone(),
-                state: run.state,
-                exit_code: run.exit_code,
-                since: Some(run.since),
-                next_run_at: None,
-            };
-            status.jobs.insert(name.clone(), job);
-        }
-        for (name, timer) in &records.timers {
-            let first = ApplicationJobStatus {
-                version: state.running.clone(),
-                ..ApplicationJobStatus::default()
-            };
-            status.jobs.entry(name.clone()).or_insert(first).next_run_at = Some(timer.next_run_at);
-        }
-        status
+        None
     }
 }

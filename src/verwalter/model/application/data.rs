@@ -15,6 +15,8 @@ pub const OPERATION_ACTION: &str = "data-operation";
 pub const OPERATION_LEASE: Duration = Duration::from_secs(30);
 /// Problems of backups appear under this name, which no process can have.
 pub const BACKUP_SUBJECT: &str = "volume backups";
+/// The name of the off-site storage in lists of destinations.
+pub const OFF_SITE: &str = "off-site";
 
 /// The field `data` of an application's status.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -35,12 +37,86 @@ pub struct DataStatus {
     pub backup_copies: BTreeSet<String>,
     pub snapshot_request: Option<SnapshotRequest>,
     pub operation: Option<DataOperation>,
+    /// The data node's [`DataReport::forecasts`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub forecasts: Vec<String>,
+    /// See [`DataRelease::data_stores`].
+    pub data_stores: BTreeMap<String, String>,
+    /// The releases to which the backups of the last week may belong.
+    pub backup_releases: BTreeSet<String>,
+    /// The latest restores and recoveries, oldest first.
+    pub restores: Vec<RestoreRecord>,
 }
 
-/// The snapshot for which a release job waits.
+impl DataStatus {
+    /// Returns the record of the restore that has created `generation`, by default the current one. Older leaders
+    /// keep no records.
+    pub fn restore_to_undo(&self, generation: Option<u64>) -> Result<Option<&RestoreRecord>, String> {
+        let number = generation.unwrap_or(self.generation);
+        match self.restores.iter().find(|record| record.generation == number) {
+            Some(record) if record.details.is_undo && generation.is_none() => Err(format!(
+                "the last restore was already undone; to return to the restored data, pass --undo {number}"
+            )),
+            record => Ok(record),
+        }
+    }
+}
+
+/// The code that has written a backup or a data directory.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DataRelease {
+    /// Empty if the release is unknown.
+    pub version: String,
+    /// The release from which each data store has its image. It differs from `version` after a rollback and during
+    /// a rollout. Backups from before 0.14 do not record it.
+    pub data_stores: BTreeMap<String, String>,
+}
+
+impl DataRelease {
+    pub fn versions(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.version).chain(self.data_stores.values())
+    }
+}
+
+/// The effect that the owner wants a restore or a recovery to have on the code.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReleaseChoice {
+    /// Whether the release of the data replaces the running one.
+    pub with_release: bool,
+    /// The release that was running or being rolled out when the owner decided.
+    pub seen_release: Option<String>,
+}
+
+/// The part of a [`DataOperation`] that a move does not have.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestoreDetails {
+    /// The release of the new data.
+    pub release: DataRelease,
+    pub choice: ReleaseChoice,
+    pub is_undo: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestoreRecord {
+    /// The generation that the restore has created.
+    pub generation: u64,
+    pub details: RestoreDetails,
+    /// The release of the replaced data.
+    pub replaced: DataRelease,
+}
+
+/// The [`SnapshotRequest::job`] of a release that runs no job.
+pub const WHOLE_RELEASE: &str = "release";
+
+/// The snapshot for which a release waits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SnapshotRequest {
     pub id: String,
+    /// The first job of the release, or [`WHOLE_RELEASE`].
     pub job: String,
 }
 
@@ -56,6 +132,8 @@ pub struct DataOperation {
     pub generation: u64,
     #[serde(default)]
     pub phase: DataOperationPhase,
+    #[serde(default)]
+    pub restore: RestoreDetails,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,10 +160,13 @@ pub enum DataOperationPhase {
     Aborted,
 }
 
-/// The variants other than `Begin` hold the ID of the operation.
+/// A string is the ID of an operation.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DataRequest {
+    /// Holds back releases while the services keep running. A leader before 0.14 ignores this request.
+    Reserve(DataOperation),
+    /// Stops the services.
     Begin(DataOperation),
     Renew(String),
     Commit(String),
@@ -142,6 +223,12 @@ pub struct DataReport {
     pub superseded: Vec<String>,
     /// Whether `verwalter setup` has enabled backups on the node.
     pub has_backups: bool,
+    /// The warnings about a restore or snapshot that is likely to fail, each with its remedy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub forecasts: Vec<String>,
+    /// The size of each volume in the last snapshot.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_bytes: BTreeMap<String, u64>,
     pub requested_snapshot: Option<DataOutcome>,
     pub backup_errors: Vec<String>,
     /// The time of the newest backup that each destination has.

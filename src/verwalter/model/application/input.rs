@@ -11,6 +11,7 @@ use sys::time::UnixTime;
 
 use super::data::DataReport;
 use super::published_ports::PublishedPort;
+use super::requests::RequestReport;
 
 /// An entry of `state.applications`: the settings from a sandbox file that has the key `application`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -91,6 +92,9 @@ pub struct NodeApplicationReport {
     /// Indexed by application.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub data_directories: BTreeMap<String, DataReport>,
+    /// Indexed by application.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub requests: BTreeMap<String, RequestReport>,
 }
 
 impl NodeApplicationReport {

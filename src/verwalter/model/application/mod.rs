@@ -1,6 +1,7 @@
 //! The data that the scheduler and the nodes exchange about an application.
 
 pub mod data;
+pub mod health;
 pub mod input;
 pub mod network_settings;
 pub mod output_log;
@@ -8,7 +9,9 @@ pub mod own_certificate;
 pub mod published_ports;
 pub mod replica_rules;
 pub mod request_log;
+pub mod requests;
 pub mod sites;
 pub mod status;
+pub mod summary;
 pub mod variable_sets;
 pub mod variables;

@@ -71,6 +71,22 @@ impl ApplicationLogLine {
     }
 }
 
+/// The response of `GET /v1/job_output/APPLICATION/JOB/CURSOR`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobOutputPage {
+    pub lines: Vec<String>,
+    /// The cursor of the next request. `None` if the run has not appeared in the log yet.
+    pub cursor: Option<String>,
+    /// Whether the log already continues after `cursor`.
+    pub has_more: bool,
+}
+
+impl JobOutputPage {
+    /// The cursor that selects the start of the job's latest run.
+    pub const FIRST_CURSOR: &str = "start";
+}
+
 /// Returns the path of the output log of `application` on this node.
 pub fn path(application: &str) -> PathBuf {
     LithosDirectories::of_this_host()

@@ -67,6 +67,8 @@ pub struct LoggedRequest<'a> {
 #[derive(Deserialize)]
 struct RequestLine<'a> {
     remote_ip: &'a str,
+    #[serde(default, borrow)]
+    proto: Cow<'a, str>,
     #[serde(borrow)]
     method: Cow<'a, str>,
     #[serde(borrow)]
@@ -90,6 +92,29 @@ impl LoggedRequest<'_> {
             .to_ascii_lowercase()
     }
 
+    pub fn client(&self) -> &str {
+        self.request.remote_ip
+    }
+
+    pub fn method(&self) -> &str {
+        &self.request.method
+    }
+
+    /// Returns the path. The log has no query strings.
+    pub fn path(&self) -> &str {
+        &self.request.uri
+    }
+
+    /// Returns whether the protocol allows an upgrade to a WebSocket.
+    pub fn is_http_1(&self) -> bool {
+        self.request.proto.starts_with("HTTP/1")
+    }
+
+    pub fn started_at(&self) -> UnixTime {
+        UnixTime::from_millis(((self.unix_seconds - self.duration_secs) * 1000.0) as u64)
+    }
+
+    /// Returns the time at which the request ended.
     pub fn time(&self) -> UnixTime {
         UnixTime::from_millis((self.unix_seconds * 1000.0) as u64)
     }
@@ -100,6 +125,7 @@ impl LoggedRequest<'_> {
             method,
             host,
             uri,
+            ..
         } = &self.request;
         let milliseconds = self.duration_secs * 1000.0;
         format!(

@@ -11,7 +11,9 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use sys::time::UnixTime;
 
-use super::data::{DataOutcome, DataStatus};
+use super::data::{DataOperation, DataOutcome, DataStatus};
+use super::health::{ApplicationState, ServiceHealth};
+use super::requests::RequestWatch;
 use crate::events::ClusterEvent;
 
 /// The schedule key that maps application names to [`ApplicationStatus`].
@@ -41,6 +43,21 @@ pub fn recent_changes(schedule: &Map<String, Value>) -> Vec<ClusterEvent> {
         .unwrap_or_default()
 }
 
+/// Returns the node on which each removed application has left its volumes.
+pub fn former_data_nodes(schedule: &Map<String, Value>) -> BTreeMap<String, String> {
+    let state = schedule
+        .get(STATE_KEY)
+        .filter(|_| has_application_state(schedule));
+    let applications = state.and_then(|state| state["applications"].as_object());
+    let removed = applications
+        .into_iter()
+        .flatten()
+        .filter(|(_, records)| records["is_removed"] == true);
+    removed
+        .filter_map(|(name, records)| Some((name.clone(), records["data"]["host"].as_str()?.into())))
+        .collect()
+}
+
 /// Returns the time at which the next scheduled command or timeout of any application is due.
 pub fn next_command_time(schedule: &Map<String, Value>) -> Option<UnixTime> {
     schedule.get(STATE_KEY)?["next_run_at"]
@@ -58,6 +75,15 @@ pub fn has_release_in_progress(schedule: &Map<String, Value>) -> bool {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ApplicationStatus {
+    /// `None` while the leader is older than 0.14.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<ApplicationState>,
+    /// The services of the release that runs or is being rolled out. Empty while the leader is older than 0.14.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub services: BTreeMap<String, ServiceHealth>,
+    /// Set while failing requests can cause a rollback.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_watch: Option<RequestWatch>,
     /// The release whose jobs are running or waiting, before its rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preparing: Option<String>,
@@ -82,15 +108,24 @@ pub struct ApplicationStatus {
     /// `None` until the application has used a volume.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<DataStatus>,
+    /// Whether the application is deployed without volumes. It then has no data node, whatever its sandbox says.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stateless: bool,
     /// The result of the last restore, move or recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_outcome: Option<DataOutcome>,
+    /// The restore or recovery that is unpacking its backup, while the services keep running.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data_reservation: Option<DataOperation>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewestRelease {
     pub version: String,
     pub phase: ReleasePhase,
+    /// Completes the sentence "The release is waiting for". For display only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting_for: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,6 +172,9 @@ pub struct ApplicationJobStatus {
     /// Empty before the first run.
     pub node: String,
     pub state: ApplicationJobState,
+    /// Whether the node has reported that the run is in progress. `state` is `Running` as soon as the node may start it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_started: bool,
     pub exit_code: Option<i32>,
     pub since: Option<UnixTime>,
     /// Set only for a scheduled command.
@@ -187,7 +225,11 @@ pub struct ApplicationReleaseResult {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ApplicationReleaseOutcome {
+    /// The release has reached all nodes and has been stable.
     Deployed,
+    /// The release has reached all nodes without becoming stable. It keeps running, because a rollback would not
+    /// help, and counts as deployed if it recovers.
+    Unstable,
     #[serde(rename = "rolled back")]
     RolledBack,
     /// A release job, or a service that must start before it, failed. The rollout did not begin.

@@ -13,6 +13,8 @@ use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
 
 pub const VARIABLE_SETS_KEY: &str = "variable_sets";
+/// The scheduler stores these fields next to those of a process, so a release must not set them.
+const RESERVED_FIELDS: [&str; 3] = ["is_stopped", "may_renumber", "kept_from"];
 const DIGEST_BYTES: usize = 12;
 /// Bounds the memory that a node needs for one release.
 const MAX_EXPANDED_BYTES: usize = 8 << 20;
@@ -39,16 +41,14 @@ impl VariableField {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct VariableSet {
     pub field: VariableField,
     pub values: BTreeMap<String, String>,
 }
 
-impl VariableSet {
-    fn digest(&self) -> String {
-        block_digest(json!(self).to_string().as_bytes())[..DIGEST_BYTES].to_hex()
-    }
+/// The digest covers the serialized set, including the fields of later versions.
+fn digest_of(set: &Value) -> String {
+    block_digest(set.to_string().as_bytes())[..DIGEST_BYTES].to_hex()
 }
 
 /// Returns the release variables `processes` and `variable_sets`.
@@ -67,15 +67,15 @@ pub fn pack(mut processes: ReleaseProcesses) -> Map<String, Value> {
     }
     let (mut packed, mut sets) = (json!(processes), Map::new());
     for ((field, names), values) in groups {
-        let set = VariableSet { field, values };
-        let digest = set.digest();
+        let set = json!(VariableSet { field, values });
+        let digest = digest_of(&set);
         for name in names {
             match &mut packed[name][VARIABLE_SETS_KEY] {
                 Value::Array(digests) => digests.push(json!(digest)),
                 missing => *missing = json!([digest]),
             }
         }
-        sets.insert(digest, json!(set));
+        sets.insert(digest, set);
     }
     Map::from_iter([
         (PROCESSES_VARIABLE.into(), packed),
@@ -91,10 +91,9 @@ pub fn unpack(variables: &Map<String, Value>) -> Result<ReleaseProcesses, String
         .map(BTreeMap::<String, VariableSet>::deserialize);
     let sets = sets.transpose().map_err(invalid)?.unwrap_or_default();
     // The scheduler merges the sets of all releases, so a false digest could change a running one.
-    if let Some((digest, _)) = sets
-        .iter()
-        .find(|(digest, set)| set.values.is_empty() || set.digest() != **digest)
-    {
+    if let Some((digest, _)) = sets.iter().find(|(digest, set)| {
+        set.values.is_empty() || digest_of(&variables[VARIABLE_SETS_KEY][digest]) != **digest
+    }) {
         return Err(format!(
             "invalid variable set {digest:?}; deploy with `vagga --on APP _deploy`"
         ));
@@ -102,6 +101,11 @@ pub fn unpack(variables: &Map<String, Value>) -> Result<ReleaseProcesses, String
     let packed = variables.get(PROCESSES_VARIABLE).unwrap_or(&Value::Null);
     let (mut processes, mut expanded_bytes) = (ReleaseProcesses::new(), 0);
     for (name, mut fields) in BTreeMap::<String, Map<String, Value>>::deserialize(packed).map_err(invalid)? {
+        if let Some(field) = RESERVED_FIELDS.iter().find(|field| fields.contains_key(**field)) {
+            return Err(format!(
+                "process {name:?}: the field `{field}` is reserved; remove it"
+            ));
+        }
         let digests = fields.remove(VARIABLE_SETS_KEY).map(Vec::<String>::deserialize);
         let mut process = ReleaseProcess::deserialize(Value::Object(fields)).map_err(invalid)?;
         for digest in digests.transpose().map_err(invalid)?.unwrap_or_default() {
@@ -134,9 +138,43 @@ pub fn unpack(variables: &Map<String, Value>) -> Result<ReleaseProcesses, String
     Ok(processes)
 }
 
+/// Fails if a process has a setting that this version would ignore, such as a typo in a release file.
+pub fn check_known_fields(variables: &Map<String, Value>, decoded: &ReleaseProcesses) -> Result<(), String> {
+    // A known field is missing from the serialized process only if it has its default value.
+    let defaults = [json!(null), json!(false), json!([]), json!({})];
+    for (name, process) in decoded {
+        let known = json!(process);
+        let given = variables
+            .get(PROCESSES_VARIABLE)
+            .and_then(|all| all[name].as_object());
+        let is_unknown = |(field, value): &(&String, &Value)| {
+            *field != VARIABLE_SETS_KEY && known.get(field).is_none() && !defaults.contains(value)
+        };
+        if let Some((field, _)) = given.into_iter().flatten().find(is_unknown) {
+            return Err(format!(
+                "process {name:?}: unknown field `{field}`; correct it, or upgrade verwalter on this computer"
+            ));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn additions_of_later_versions_are_read_but_not_deployed() {
+        let set = json!({"field": "environ", "values": {"A": "b"}, "later": 1});
+        let digest = digest_of(&set);
+        let web = json!({"later": 1, "once": false, "variable_sets": [digest]});
+        let variables = json!({"processes": {"web": web}, "variable_sets": {digest: set}});
+        let variables = variables.as_object().unwrap();
+        let processes = unpack(variables).unwrap();
+        assert_eq!(processes["web"].environ["A"], "b");
+        let error = check_known_fields(variables, &processes).unwrap_err();
+        assert!(error.contains("unknown field `later`"), "{error}");
+    }
 
     #[test]
     fn each_value_is_stored_once_and_reaches_only_its_processes() {

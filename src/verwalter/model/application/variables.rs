@@ -16,6 +16,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use common::lithos_config::sites::SiteConfig;
 use serde_derive::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use sys::time::UnixTime;
 
 use super::data::DataAssignment;
@@ -28,6 +29,22 @@ pub const APPLICATION_TEMPLATE: &str = "builtin/application";
 pub const NETWORK_TEMPLATE: &str = "builtin/network";
 /// The role that configures bridges, WireGuard, nftables and Caddy on every node.
 pub const NETWORK_ROLE: &str = "application-network";
+
+/// Returns whether `role` is an application in the data of `schedule`.
+pub fn is_application(schedule: &Map<String, Value>, role: &str) -> bool {
+    let roles = schedule.get("roles");
+    roles.is_some_and(|roles| roles[role]["template"] == APPLICATION_TEMPLATE)
+}
+
+/// Returns the error of `restore` for an application. Its earlier variables would run old code under the current
+/// release's name, or stop all services.
+pub fn restore_refusal(application: &str) -> String {
+    format!(
+        "cannot restore the rendered files of {application}, because it is an application; to restore a backup of \
+         its data, run `vagga restore --on {application}`; to return to its previous release, run `vagga rollback \
+         --on {application}`"
+    )
+}
 
 /// The variables of an application's role on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -64,6 +81,9 @@ pub struct ScheduledProcessEntry {
     pub keeps_surge: bool,
     /// Whether an instance gets time to finish its requests before SIGTERM, which `surge` implies.
     pub drains: bool,
+    /// Whether lithos restarts the instances that are reported as unhealthy. A change replaces no instance.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restarts_unhealthy: bool,
     /// Whether two instances must not overlap. It keeps the scheduler from setting `surge`.
     pub stops_first: bool,
     /// Whether `instances` is 0 only until the predecessors of a single writer have exited.

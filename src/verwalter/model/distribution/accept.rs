@@ -446,6 +446,12 @@ pub fn check_replaceable<'a>(
     }
 }
 
+/// Returns the fingerprint of the key in a file of `keys/`, or `None` if the file is invalid.
+pub fn key_file_fingerprint(content: &[u8]) -> Option<String> {
+    let file: DeployKeyConfig = decode(Path::new(""), content).ok()?;
+    Some(openssh::fingerprint(&openssh::parse_public_key(&file.key).ok()?))
+}
+
 fn read_deploy_key(path: &Path, name: &str) -> Result<AuthorizedSigner, String> {
     let bytes = read_limited(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
     check_file_permissions(path)?;

@@ -102,12 +102,14 @@ pub struct ApplicationReportRelease {
 }
 
 impl ApplicationReportRelease {
-    /// Returns the rollback with which an operator replaced this release after its successful rollout.
+    /// Returns the rollback with which an operator replaced this release after its rollout.
     /// `releases` is sorted newest first.
     pub fn undone_by<'a>(&self, releases: &'a [Self]) -> Option<&'a Self> {
-        let is_deployed = |release: &Self| release.result == Some(ApplicationReleaseOutcome::Deployed);
+        use ApplicationReleaseOutcome::{Deployed, Unstable};
+        let has_run = |release: &Self| matches!(release.result, Some(Deployed | Unstable));
         let newer = releases.iter().take_while(|other| other.version != self.version);
-        let successor = newer.filter(|other| is_deployed(other)).last();
-        successor.filter(|successor| is_deployed(self) && successor.rollback_of.is_some())
+        let successor = newer.filter(|other| has_run(other)).last()?;
+        // A rollback to this release has replaced another one that never became stable.
+        (has_run(self) && *successor.rollback_of.as_ref()? != self.version).then_some(successor)
     }
 }

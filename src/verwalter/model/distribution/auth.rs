@@ -6,9 +6,10 @@
 //!
 //! Responses to other nodes carry a MAC computed with the cluster key. See `add_response_mac`.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use cluster::http::HttpRequest;
+use cluster::http::{HttpMethod, HttpRequest, OutgoingHttpRequest};
 use cluster::ClusterSecretKey;
 use common::cli::units;
 use common::image::layout::block_digest;
@@ -19,6 +20,8 @@ use sys::time::UnixTime;
 use super::accept::{AuthorizedSigner, DeployAcceptanceRules};
 
 pub const AUTH_SCHEME: &str = "Deploy ";
+/// The header with the client's version. Clients before 0.14 do not send it.
+pub const CLIENT_VERSION_HEADER: &str = "verwalter-client";
 /// Lifetime of a request signature.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(60);
 
@@ -31,7 +34,7 @@ fn signing_input(method: &str, path: &str, until_secs: u64, body: &[u8]) -> Vec<
 }
 
 /// Returns the value of the `Authorization` header for a request, or `None` if the key is invalid.
-pub fn sign_request(
+fn sign_request(
     key: &Ed25519PrivateKey,
     method: &str,
     path: &str,
@@ -45,6 +48,20 @@ pub fn sign_request(
         "{AUTH_SCHEME}{fingerprint} {until_secs} {}",
         base64::encode(&signature)
     ))
+}
+
+/// Returns a request for the deployment port. The caller adds `body`, which the signature covers.
+pub fn signed_request(
+    key: &Ed25519PrivateKey,
+    method: HttpMethod,
+    address: SocketAddr,
+    path: &str,
+    body: &[u8],
+) -> OutgoingHttpRequest {
+    let authorization = sign_request(key, &method.to_string(), path, body, UnixTime::now());
+    OutgoingHttpRequest::new(method, address, path)
+        .header("Authorization", &authorization.unwrap_or_default())
+        .header(CLIENT_VERSION_HEADER, env!("CARGO_PKG_VERSION"))
 }
 
 /// Verifies the signature of `request` and returns its signer. Error messages include a hint for the user.
@@ -136,7 +153,7 @@ pub fn verify_response_mac<'a>(
 
 #[cfg(test)]
 mod tests {
-    use cluster::http::{headers, HttpMethod};
+    use cluster::http::headers;
     use sys::testing::TestTempDir;
 
     use super::*;

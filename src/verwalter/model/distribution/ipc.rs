@@ -76,6 +76,12 @@ pub struct DaemonToDistributionUpdate {
     /// The jobs, release results and problems of each application, from the schedule.
     #[serde(default)]
     pub application_status: BTreeMap<String, ApplicationStatus>,
+    /// The node on which each removed application has left its volumes.
+    #[serde(default)]
+    pub former_data_nodes: BTreeMap<String, String>,
+    /// Whether lithos has exited or is frozen. Only the daemon observes it long enough to detect a freeze.
+    #[serde(default)]
+    pub has_unknown_instances: bool,
     /// Hash of the schedule.
     pub schedule: String,
     /// The reason why the cluster has no leader. `None` if there is one.
@@ -151,6 +157,9 @@ pub struct RoleImagesAndHealth {
     pub state: RoleHealthLevel,
     /// Whether an instance of the role started too recently to count as stable.
     pub is_observed: bool,
+    /// For each service with a new instance that is not ready yet, the check that fails and its reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pending_checks: BTreeMap<String, String>,
 }
 
 impl RoleImagesAndHealth {

@@ -86,6 +86,12 @@ pub struct ReleaseManifest {
     /// The volumes of the running release that this release may detach. A client of 0.11 does not send this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detached_volumes: Option<BTreeSet<String>>,
+    /// Whether the release may have older deployment rules than the running one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub downgrades_rules: bool,
+    /// For a configuration deployment, the deploy keys that the owner has named. Only these end a revocation.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub added_keys: BTreeSet<String>,
 }
 
 impl ReleaseManifest {
@@ -295,12 +301,15 @@ impl SignedReleaseManifest {
     }
 }
 
+/// Returns whether a deploy key may use `c` in an untyped variable.
+pub fn is_shell_safe(c: char) -> bool {
+    c.is_ascii_alphanumeric() || " ._/:@+,=~-".contains(c)
+}
+
 fn check_shell_safe_value(variable: &str, value: &Value) -> Result<(), String> {
     match value {
         Value::String(text) => {
-            let bad = text
-                .chars()
-                .find(|c| !(c.is_ascii_alphanumeric() || " ._/:@+,=~-".contains(*c)));
+            let bad = text.chars().find(|c| !is_shell_safe(*c));
             match bad {
                 Some(bad) => Err(format!(
                     "variable {variable:?}: {bad:?} is not allowed with a deploy key; use only letters, \

@@ -11,8 +11,10 @@ use super::accept::DeployKeyGrants;
 use super::ipc::{ConfigActivationReport, NodeProxyStatus, RoleHealthLevel, StatefulContainerConfigPaths};
 use super::manifest::ReleaseManifest;
 use super::revisions::{ConfigListings, ConfigRevisions};
+use super::revocation::KeyRevocations;
 use super::sandbox::SandboxIdMaps;
 use crate::application::status::ApplicationStatus;
+use crate::application::summary::ApplicationSummary;
 use crate::distribution::sandbox_rules::ApplicationSettingsByName;
 use crate::schedule::rollout::RolloutSummary;
 
@@ -60,6 +62,9 @@ pub struct NodeReleaseAnnouncement {
     pub active_versions: BTreeMap<String, ActiveAppVersionHealth>,
     /// The permissions of the deploy keys that the node accepts. verwalter 0.10.0 does not send this field.
     pub grants: Option<DeployKeyGrants>,
+    /// Nodes before 0.14 ignore this field.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub key_revocations: KeyRevocations,
     /// Whether the node's scheduler and roles (applications) work with its most recently installed
     /// configuration. verwalter 0.10.0 does not send this field.
     pub activation: Option<ConfigActivationReport>,
@@ -105,6 +110,9 @@ pub struct ActiveAppVersionHealth {
     /// Whether an instance started too recently to count as stable.
     #[serde(default)]
     pub is_observed: bool,
+    /// For each service with a new instance that is not ready yet, the check that fails and its reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pending_checks: BTreeMap<String, String>,
 }
 
 /// The information that a client needs before it deploys an application to a node.
@@ -147,6 +155,8 @@ pub struct DeployPreflightResponse {
     pub nodes_before_0_12: Option<BTreeSet<String>>,
     /// The nodes that are older than 0.13.0. `None` if the responding node is one of them.
     pub nodes_before_0_13: Option<BTreeSet<String>>,
+    /// The nodes that are older than 0.14.0. `None` if the responding node is one of them.
+    pub nodes_before_0_14: Option<BTreeSet<String>>,
     /// Whether the sandbox has the key `application`.
     pub is_application: bool,
     /// The stopped services of the running release.
@@ -175,6 +185,8 @@ pub struct ActiveConfiguration {
     pub applications: ApplicationSettingsByName,
     /// The node that has the volumes of each application, which differs from its `data` after a move.
     pub data_nodes: BTreeMap<String, String>,
+    /// The state of each application. A node before 0.14 does not send this field.
+    pub summaries: BTreeMap<String, ApplicationSummary>,
     /// For each application that has a release, the hash of the sandbox settings that containers read at their start.
     pub startup_fingerprints: BTreeMap<String, u64>,
     /// The applications with containers that still use an earlier sandbox, on any reachable node.

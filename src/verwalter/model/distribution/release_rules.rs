@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 
 use common::application::job_schedule;
-use common::application::process::{self, ReleaseProcessKind, ReleaseProcesses, PROCESSES_VARIABLE};
+use common::application::process::{
+    self, MountKinds, ReleaseProcessKind, ReleaseProcesses, MOUNT_KINDS_VARIABLE, PROCESSES_VARIABLE,
+    ROLLBACK_ON_ERRORS_VARIABLE, RULES_VARIABLE,
+};
+use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
 use crate::application::input::ApplicationSettings;
@@ -16,7 +20,7 @@ pub const RESTART_VARIABLE: &str = "restart_of";
 /// Lists the services that get no instances. It applies only together with [`RESTART_VARIABLE`].
 pub const STOPPED_VARIABLE: &str = "stopped_services";
 pub const SKIP_JOBS_VARIABLE: &str = "skip_jobs";
-/// Lets the jobs run without a backup. Nodes without backups treat it as an ordinary variable.
+/// Lets the release start without a backup. Nodes without backups treat it as an ordinary variable.
 pub const SKIP_BACKUP_VARIABLE: &str = "skip_backup";
 /// Lets a rollback restore the images of data stores too.
 pub const DOWNGRADE_VARIABLE: &str = "downgrade_data_stores";
@@ -29,7 +33,8 @@ const MAX_AUTHOR_BYTES: usize = 256;
 
 /// The variables that [`decode_processes`] validates by type. The built-in templates never pass them to a
 /// shell, so they are exempt from the character limits of a deploy key.
-pub const TYPED_VARIABLES: [&str; 12] = [
+pub const TYPED_VARIABLES: [&str; 13] = [
+    ROLLBACK_ON_ERRORS_VARIABLE,
     SKIP_JOBS_VARIABLE,
     SKIP_BACKUP_VARIABLE,
     DOWNGRADE_VARIABLE,
@@ -69,7 +74,7 @@ pub fn decode_processes(manifest: &ReleaseManifest) -> Result<Option<ReleaseProc
     for (name, value) in variables {
         let text = value.as_str();
         let expected = match &**name {
-            DIRTY_VARIABLE if !value.is_boolean() => "true or false",
+            DIRTY_VARIABLE | ROLLBACK_ON_ERRORS_VARIABLE if !value.is_boolean() => "true or false",
             SKIP_JOBS_VARIABLE | SKIP_BACKUP_VARIABLE | DOWNGRADE_VARIABLE | CANCEL_VARIABLE
                 if *value != true =>
             {
@@ -158,6 +163,7 @@ pub fn has_0_11_format(processes: &ReleaseProcesses) -> bool {
     processes.values().all(|one| {
         !one.has_private_config
             && !one.stops_first
+            && !one.needs_0_14()
             && !one.is_replicated
             && one.volumes.is_empty()
             && one.time_zone.is_none()
@@ -165,6 +171,44 @@ pub fn has_0_11_format(processes: &ReleaseProcesses) -> bool {
             && !one.schedule.as_deref().is_some_and(job_schedule::is_cron)
             && one.secret_variables.is_empty()
     })
+}
+
+/// Returns the version of vagga whose deployment rules the release has. The releases of 0.11 do not record it.
+pub fn rules(manifest: &ReleaseManifest) -> &str {
+    let name = manifest.variables.get(RULES_VARIABLE);
+    name.and_then(Value::as_str).unwrap_or("0.11")
+}
+
+/// Compares the names of two sets of deployment rules, such as `0.12`.
+pub fn are_older_rules(name: &str, other: &str) -> bool {
+    let numbers = |name: &str| Vec::from_iter(name.split('.').map(|number| number.parse::<u32>().ok()));
+    numbers(name) < numbers(other)
+}
+
+/// Refuses a deployment that has older rules than `running`, unless its sender has confirmed that. A rollback
+/// restores the rules together with everything else.
+pub fn check_rules(manifest: &ReleaseManifest, running: &ReleaseManifest) -> Result<(), String> {
+    let (new, current) = (rules(manifest), rules(running));
+    if manifest.downgrades_rules || repeated_version(manifest).is_some() || !are_older_rules(new, current) {
+        return Ok(());
+    }
+    let next_step = if manifest.variables.contains_key(RULES_VARIABLE) {
+        "update the checkout with `git pull`, or confirm with `--downgrade-rules` (needs vagga 0.14.0 or later)"
+    } else {
+        "upgrade vagga and verwalter on this computer"
+    };
+    Err(format!(
+        "nothing was deployed, because {} runs with the rules of {current}, and this release would return to \
+         those of {new}; {next_step}",
+        manifest.application
+    ))
+}
+
+pub fn mount_kinds(manifest: &ReleaseManifest) -> MountKinds {
+    let kinds = manifest.variables.get(MOUNT_KINDS_VARIABLE);
+    kinds
+        .and_then(|kinds| MountKinds::deserialize(kinds).ok())
+        .unwrap_or_default()
 }
 
 pub fn stopped_services(manifest: &ReleaseManifest) -> BTreeSet<String> {
@@ -258,6 +302,35 @@ mod tests {
     }
 
     #[test]
+    fn older_rules_need_a_confirmation_or_a_rollback() {
+        let with_rules = |name: Option<&str>| {
+            let mut manifest = sample_manifest("v1");
+            manifest
+                .variables
+                .extend(name.map(|name| (RULES_VARIABLE.into(), name.into())));
+            manifest
+        };
+        let running = with_rules(Some("0.14"));
+        for name in ["0.14", "0.100", "1.0"] {
+            assert_eq!(check_rules(&with_rules(Some(name)), &running), Ok(()));
+        }
+        assert_eq!(check_rules(&with_rules(None), &with_rules(Some("0.11"))), Ok(()));
+        assert!(check_rules(&with_rules(None), &running)
+            .unwrap_err()
+            .contains("upgrade vagga"));
+        let [mut confirmed, mut rollback] = [Some("0.12"); 2].map(with_rules);
+        assert!(check_rules(&confirmed, &running)
+            .unwrap_err()
+            .contains("--downgrade-rules"));
+        confirmed.downgrades_rules = true;
+        rollback.variables.insert(ROLLBACK_VARIABLE.into(), "v0".into());
+        assert_eq!(
+            check_rules(&confirmed, &running).and(check_rules(&rollback, &running)),
+            Ok(())
+        );
+    }
+
+    #[test]
     fn processes_are_validated_by_type() {
         for (processes, expected) in [
             (
@@ -274,8 +347,8 @@ mod tests {
             ),
             (json!({"../web": {"image": WEB_IMAGE}}), "invalid name"),
             (
-                json!({"web": {"image": WEB_IMAGE, "config": "/x"}}),
-                "unknown field",
+                json!({"web": {"image": WEB_IMAGE, "kept_from": "v0"}}),
+                "is reserved",
             ),
             (
                 json!({"web": {"image": WEB_IMAGE, "instances": -1}}),

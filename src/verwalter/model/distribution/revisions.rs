@@ -99,6 +99,10 @@ impl ConfigRevisions {
             .unwrap_or_default()
     }
 
+    pub fn was_removed(&self, path: &str) -> bool {
+        self.0.get(path).is_some_and(|part| part.digest.is_none())
+    }
+
     /// Returns the changes with which a checkout of revision `base` would undo a later revision.
     pub fn conflicts(&self, checkout: &ConfigListings, base: u64) -> BTreeMap<String, ConfigChange> {
         let mut changes = self.changes_by(checkout);

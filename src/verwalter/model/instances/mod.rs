@@ -43,6 +43,9 @@ pub struct ServiceInstanceStatus {
     pub cause: Option<ReportedInstanceExitCause>,
     /// Whether the instance is in a crash loop.
     pub crashes: bool,
+    /// Describes the check that is failing now, such as `readiness check: nothing listens on port 8000`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
 }
 
 impl ServiceInstanceStatus {
@@ -52,9 +55,17 @@ impl ServiceInstanceStatus {
         self.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Ready) && !self.crashes
     }
 
-    /// Returns whether the instance is in a crash loop or has missed its readiness timeout.
+    /// Returns whether the instance was ready and still runs, but fails its health check.
+    pub fn is_unhealthy(&self) -> bool {
+        self.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Unhealthy)
+    }
+
+    /// Returns whether the instance is unhealthy, has missed its readiness timeout or is in a crash loop. Repeated
+    /// restarts after failed health checks are a crash loop too.
     pub fn is_failing(&self) -> bool {
-        self.crashes || self.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Unready)
+        self.crashes
+            || self.is_unhealthy()
+            || self.state == ReportedInstancePhase::Reported(ServiceInstancePhase::Unready)
     }
 }
 
@@ -238,6 +249,7 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
         format!(" ({} of {} instances)", failing.len(), instances.len())
     };
     let text = match (worst.crashes, &worst.cause) {
+        (false, _) if worst.is_unhealthy() => "is unhealthy".into(),
         (false, _) => "did not become ready in time".into(),
         (true, Some(ReportedInstanceExitCause::Reported(InstanceExitCause::Setup))) => {
             format!("cannot start, {restarts} attempts")
@@ -245,7 +257,17 @@ fn describe_problem(instances: &[ServiceInstanceStatus]) -> Option<String> {
         (true, Some(cause)) => format!("is in a crash loop: {cause}, {restarts} restarts"),
         (true, None) => format!("is in a crash loop: {restarts} restarts"),
     };
-    Some(text + &count_suffix)
+    // A process that exits by itself fails its check only as a consequence.
+    Some(
+        match worst
+            .check
+            .as_ref()
+            .filter(|_| !worst.crashes || worst.is_unhealthy())
+        {
+            Some(check) => format!("{text}{count_suffix}; {check}"),
+            None => text + &count_suffix,
+        },
+    )
 }
 
 /// Summarizes the instances of each role (application) on a node for the scheduler. The summary has the
@@ -292,6 +314,16 @@ mod tests {
         let crashing = instance("restarting", 27, "exit code 1");
         for (instances, text) in [
             (vec![], None),
+            (
+                vec![
+                    healthy.clone(),
+                    ServiceInstanceStatus {
+                        check: Some("health check: timed out".into()),
+                        ..instance("unhealthy", 0, "")
+                    },
+                ],
+                Some("is unhealthy (1 of 2 instances); health check: timed out"),
+            ),
             (
                 vec![healthy.clone(), instance("restarting", 1, "exit code 1")],
                 None,

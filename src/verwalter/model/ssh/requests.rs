@@ -3,11 +3,14 @@
 //! The ssh command is a request as base64-encoded JSON, so it means nothing to a shell. The response to a logs
 //! request is one JSON message per line. A command uses the ssh session's own streams and exit code.
 
+use std::collections::BTreeSet;
+
 use common::application::process::is_process_name;
 use common::secrets::base64;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
 
+use crate::application::data::ReleaseChoice;
 use crate::application::output_log::ApplicationLogLine;
 use crate::distribution::manifest::is_application_name;
 
@@ -58,10 +61,23 @@ pub enum DataCommand {
     Dump {
         id: String,
     },
+    Download {
+        /// The default is the latest backup.
+        id: Option<String>,
+        /// Starts with the name of a volume.
+        path: String,
+    },
+    #[serde(alias = "restore-volumes")]
     Restore(RestoreRequest),
+    /// A request with `volumes`. A node of 0.13 refuses this command, whereas it would ignore the field and replace all
+    /// volumes. Later nodes decode it as `Restore`.
+    #[serde(rename = "restore-volumes", skip_deserializing)]
+    RestoreVolumes(RestoreRequest),
     Undo {
         generation: Option<u64>,
         allows_empty_volumes: bool,
+        #[serde(default)]
+        release: ReleaseChoice,
     },
     Move {
         target: String,
@@ -75,7 +91,23 @@ pub struct RestoreRequest {
     pub id: String,
     /// Whether the node that gets the request replaces a lost data node.
     pub is_recovery: bool,
+    /// The volumes to replace. Empty for all of them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
     pub allows_empty_volumes: bool,
+    /// A node before 0.14 ignores this field.
+    #[serde(default)]
+    pub release: ReleaseChoice,
+}
+
+impl RestoreRequest {
+    pub fn into_command(self) -> DataCommand {
+        if self.volumes.is_empty() {
+            DataCommand::Restore(self)
+        } else {
+            DataCommand::RestoreVolumes(self)
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -155,7 +187,14 @@ impl ApplicationSshRequest {
                 DataCommand::Backup { .. } => format!("back up {application}"),
                 DataCommand::List => format!("list the backups of {application}"),
                 DataCommand::Dump { id } => format!("download backup {id:?} of {application}"),
-                DataCommand::Restore(RestoreRequest { source, id, .. }) => {
+                DataCommand::Download { id, path } => {
+                    format!(
+                        "download {path:?} from backup {:?} of {application}",
+                        id.as_deref().unwrap_or("latest")
+                    )
+                }
+                DataCommand::Restore(RestoreRequest { source, id, .. })
+                | DataCommand::RestoreVolumes(RestoreRequest { source, id, .. }) => {
                     format!("restore backup {id:?} of {source} into {application}")
                 }
                 DataCommand::Undo { .. } => format!("undo the restore of {application}"),
@@ -251,6 +290,18 @@ mod tests {
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn a_restore_of_single_volumes_has_its_own_name_but_is_authorized_like_any_restore() {
+        let json = serde_json::json!({"source": "shop", "id": "1", "is_recovery": false, "allows_empty_volumes": false, "volumes": ["db"]});
+        let request: RestoreRequest = serde_json::from_value(json).unwrap();
+        let sent = serde_json::json!(request.clone().into_command());
+        assert!(sent.get("restore").is_none());
+        assert_eq!(
+            serde_json::from_value(sent).ok(),
+            Some(DataCommand::Restore(request))
+        );
     }
 
     #[test]

@@ -8,12 +8,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::lithos_config::ids::IdMappingConfig;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
+use verwalter_model::application::data::DataRelease;
 
 use super::child::{time_limit, ProgressCheck, WatchedChild};
+use super::layout::BackupLayout;
 use super::repository::{is_missing_repository, ResticRepository, QUERY_TIMEOUT};
 
 pub const SCHEDULED: &str = "scheduled";
 pub const MANUAL: &str = "manual";
+/// The first backup after a restore.
+pub const AFTER_RESTORE: &str = "after restore";
+/// The first backup after a move, a recovery or a rebuild.
+pub const NEW_DATA_NODE: &str = "new data node";
+/// The data that a restore on a small disk has replaced.
+pub const BEFORE_RESTORE: &str = "before restore";
 /// The job's name follows.
 pub const BEFORE_JOB: &str = "before ";
 /// Each restic process needs about 100 MB of memory.
@@ -29,10 +37,13 @@ pub struct VolumeBackup {
     pub bytes: u64,
     pub generation: u64,
     pub release: String,
+    /// See [`DataRelease::data_stores`].
+    pub data_stores: BTreeMap<String, String>,
     pub architecture: String,
     pub volumes: BTreeSet<String>,
     pub uid_map: Vec<IdMappingConfig>,
     pub gid_map: Vec<IdMappingConfig>,
+    pub layout: BackupLayout,
     /// The ID of the restic snapshot at each destination.
     pub copies: BTreeMap<String, String>,
     /// The last successful check of a repository that has this backup.
@@ -58,6 +69,13 @@ struct ResticSnapshot {
 }
 
 impl VolumeBackup {
+    pub fn data_release(&self) -> DataRelease {
+        DataRelease {
+            version: self.release.clone(),
+            data_stores: self.data_stores.clone(),
+        }
+    }
+
     pub fn tags(&self) -> Vec<String> {
         let mut tags = vec![
             format!("id={}", self.id),
@@ -70,14 +88,22 @@ impl VolumeBackup {
             format!("architecture={}", self.architecture),
         ];
         tags.extend(self.volumes.iter().map(|name| format!("volume={name}")));
+        let stores = self.data_stores.iter();
+        tags.extend(stores.map(|(service, version)| format!("data-store={service}:{version}")));
         for (name, map) in [("uid-map", &self.uid_map), ("gid-map", &self.gid_map)] {
             tags.extend(
                 map.iter()
                     .map(|ids| format!("{name}={}:{}:{}", ids.inside, ids.outside, ids.count)),
             );
         }
+        tags.extend(self.layout.tags());
         // restic splits a tag at each comma, with which a file name could otherwise forge an ID map.
         tags.into_iter().map(|tag| tag.replace(',', "_")).collect()
+    }
+
+    /// Returns whether a person or a release has asked for this backup, so that a later one is no substitute.
+    pub fn is_requested(&self) -> bool {
+        self.reason == MANUAL || self.reason.starts_with(BEFORE_JOB)
     }
 
     /// Returns `None` for a snapshot that another program has added to the repository.
@@ -104,10 +130,15 @@ impl VolumeBackup {
             bytes: number("bytes")?,
             generation: number("generation")?,
             release: text("release")?,
+            data_stores: values("data-store")
+                .filter_map(|tag| tag.split_once(':'))
+                .map(|(service, version)| (service.into(), version.into()))
+                .collect(),
             architecture: text("architecture")?,
             volumes: values("volume").map(String::from).collect(),
             uid_map: values("uid-map").map(mapping).collect::<Option<_>>()?,
             gid_map: values("gid-map").map(mapping).collect::<Option<_>>()?,
+            layout: BackupLayout::from_tags(tags),
             ..VolumeBackup::default()
         })
     }
@@ -142,7 +173,7 @@ impl BackupCatalog {
         catalog
     }
 
-    fn add(&mut self, destination: &str, json: &str) -> Result<(), String> {
+    pub(super) fn add(&mut self, destination: &str, json: &str) -> Result<(), String> {
         let snapshots: Option<Vec<ResticSnapshot>> =
             serde_json::from_str(json).map_err(|e| format!("invalid output of restic: {e}"))?;
         for snapshot in snapshots.into_iter().flatten() {
@@ -198,6 +229,7 @@ mod tests {
             time: UnixTime::from_secs(secs),
             generation,
             volumes: ["db".into()].into(),
+            data_stores: [("db".into(), "v1".into())].into(),
             uid_map: vec![IdMappingConfig {
                 inside: 0,
                 outside: 2_000_000_000,

@@ -58,6 +58,12 @@ impl WatchedChild {
         })
     }
 
+    /// Makes the program the first choice of the OOM killer, so that a backup cannot cost a service its memory.
+    pub fn expendable(self) -> WatchedChild {
+        let _ = std::fs::write(format!("/proc/{}/oom_score_adj", self.0.id()), "1000");
+        self
+    }
+
     pub fn take_stdin(&mut self) -> Option<std::process::ChildStdin> {
         self.0.stdin.take()
     }
@@ -143,11 +149,23 @@ fn check_open_retries(stderr: &str) -> Result<(), String> {
 }
 
 fn summarize(stderr: &str) -> String {
+    if stderr.contains("REMOTE HOST IDENTIFICATION HAS CHANGED") {
+        return "its SSH host key has changed; if you expect that, update your known_hosts and run `verwalter setup`, \
+                with --backup-to for off-site storage"
+            .into();
+    }
     let lines = stderr
         .lines()
         .map(|line| line.trim().trim_start_matches("Fatal error: "))
         .filter(|line| !line.is_empty());
-    Vec::from_iter(lines.take(MAX_ERROR_LINES)).join("; ")
+    Vec::from_iter(lines.take(MAX_ERROR_LINES).map(without_json)).join("; ")
+}
+
+/// With `--json`, newer versions of restic also print their errors as JSON.
+fn without_json(line: &str) -> String {
+    let error: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
+    let message = error["message"].as_str().or(error["error"]["message"].as_str());
+    message.unwrap_or(line).replace('\n', "; ")
 }
 
 /// Runs `command` and returns its standard output.

@@ -1,60 +1,100 @@
-//! Serializes the backups of one application, and lets routine work yield to a requested backup.
+//! The locks of an application's snapshot directory and of its destinations.
+//!
+//! A process that waits for a lock announces that, and the holder then stops any work that can be repeated later.
 
 use std::fs::File;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use sys::fs::{lock, lock_waiting, FileLock};
+use sys::fs::{lock, FileLock};
 
+use super::child::ProgressCheck;
 use super::state::runtime_file;
 use crate::host::data_directory::io_error;
 
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// An upload or a check yields within this time, which is not worth a message.
+const QUIET_POLLS: u32 = 40;
+
 pub struct BackupLock {
-    held: FileLock,
+    application: String,
+    path: PathBuf,
     /// Each waiting process holds a shared lock on this file.
     waiters: PathBuf,
+    held: Option<FileLock>,
 }
 
 impl BackupLock {
-    /// Waits for the lock, and asks its holder to stop any work that can be repeated later.
-    pub fn acquire(application: &str) -> Result<BackupLock, String> {
-        let [path, waiters] = paths(application)?;
-        let _waiting = lock(&waiters, false, true);
-        let held = lock_waiting(&path, || {
-            common::report!("waiting for the previous backup of {application}")
-        });
+    /// The lock of the snapshot directory, not yet held. Uploads share it.
+    pub(super) fn of_snapshot(application: &str) -> Result<BackupLock, String> {
+        BackupLock::new(application, "backup.lock", "waiters.lock")
+    }
+
+    /// The lock of the application's repository at `destination`, not yet held.
+    pub(super) fn of_destination(application: &str, destination: &str) -> Result<BackupLock, String> {
+        let [name, waiters] = ["lock", "waiters"].map(|kind| format!("destination-{destination}.{kind}"));
+        BackupLock::new(application, &name, &waiters)
+    }
+
+    fn new(application: &str, name: &str, waiters: &str) -> Result<BackupLock, String> {
         Ok(BackupLock {
-            held: held.map_err(io_error("lock", &path))?,
-            waiters,
+            application: application.into(),
+            path: runtime_file(application, name)?,
+            waiters: runtime_file(application, waiters)?,
+            held: None,
         })
     }
 
-    pub fn try_acquire(application: &str) -> Result<Option<BackupLock>, String> {
-        let [path, waiters] = paths(application)?;
-        Ok(lock(&path, true, false)
-            .map_err(io_error("lock", &path))?
-            .map(|held| BackupLock { held, waiters }))
+    /// Waits for the exclusive use of the snapshot directory.
+    pub fn acquire(application: &str) -> Result<BackupLock, String> {
+        let mut lock = BackupLock::of_snapshot(application)?;
+        lock.wait(&mut || Ok(()))?;
+        Ok(lock)
     }
 
-    pub fn check_waiters(&self) -> Result<(), String> {
-        match lock(&self.waiters, true, false) {
-            Ok(None) => Err("another backup is waiting".into()),
-            _ => Ok(()),
+    /// Waits until no other process works on the repository at `destination`.
+    pub fn acquire_destination(application: &str, destination: &str) -> Result<BackupLock, String> {
+        let mut lock = BackupLock::of_destination(application, destination)?;
+        lock.wait(&mut || Ok(()))?;
+        Ok(lock)
+    }
+
+    /// Returns whether this process now holds the lock.
+    pub(super) fn try_lock(&mut self, is_exclusive: bool) -> Result<bool, String> {
+        self.release();
+        self.held = lock(&self.path, is_exclusive, false).map_err(io_error("lock", &self.path))?;
+        Ok(self.held.is_some())
+    }
+
+    pub(super) fn wait(&mut self, check: ProgressCheck) -> Result<(), String> {
+        let (_waiting, mut polls) = (lock(&self.waiters, false, true), 0);
+        while !self.try_lock(true)? {
+            check()?;
+            polls += 1;
+            if polls == QUIET_POLLS {
+                common::report!("waiting for the previous backup of {}", self.application);
+            }
+            std::thread::sleep(POLL_INTERVAL);
         }
+        Ok(())
+    }
+
+    pub(super) fn release(&mut self) {
+        self.held = None;
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        // Without this turn, the test of another upload would look like a waiter.
+        let _turn = lock(&self.waiters.with_extension("test"), true, true);
+        matches!(lock(&self.waiters, true, false), Ok(None))
     }
 
     /// Returns a standard input that keeps the lock. If this process is killed, the next one must not change the
     /// snapshot while an orphaned restic still reads it.
     pub fn share(&self) -> Result<File, String> {
-        self.held
-            .file()
+        let held = self.held.as_ref().ok_or("the backup lock is not held")?;
+        held.file()
             .try_clone()
             .map_err(|e| format!("cannot duplicate the backup lock: {e}"))
     }
-}
-
-fn paths(application: &str) -> Result<[PathBuf; 2], String> {
-    Ok([
-        runtime_file(application, "backup.lock")?,
-        runtime_file(application, "waiters.lock")?,
-    ])
 }

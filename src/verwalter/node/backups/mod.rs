@@ -1,14 +1,34 @@
 //! Backups of the applications' volumes, which restic stores on other nodes and off-site.
+//!
+//! The data node keeps one snapshot of the volumes. Every destination has its own worker, which makes one condition
+//! true: the destination has every retained backup.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `monitor`, `worker` | the daemon's part, and the processes that it starts |
+//! | `run` | takes a snapshot |
+//! | `state`, `records` | the data node's records of the snapshot and of the repositories |
+//! | `plan`, `retention` | the condition, and each destination's next step towards it |
+//! | `destination`, `upload`, `maintenance` | execute those steps |
+//! | `evacuation` | copies the backups of a node that leaves the cluster |
+//! | `repository`, `catalog`, `sftp_relay` | run restic, read its snapshots, and make its writes durable |
 
 pub mod catalog;
 pub(crate) mod child;
+mod destination;
+pub mod evacuation;
+pub(crate) mod forecast;
+pub mod layout;
 pub(crate) mod lock;
 mod maintenance;
 pub(crate) mod monitor;
+mod plan;
+mod records;
 pub mod repository;
 mod retention;
 pub(crate) mod run;
 pub mod settings;
+pub mod sftp_relay;
 pub(crate) mod state;
 mod upload;
 pub mod worker;

@@ -1,6 +1,6 @@
 //! The daemon's part of backups: reports this node's data directories, and starts a worker when work is due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -11,13 +11,16 @@ use verwalter_model::application::data::{DataReport, DataStatus};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::schedule::ClusterSchedule;
 
-use super::settings::{BackupSettings, OFF_SITE};
+use super::plan::{CopyGoal, CopyPlan};
+use super::settings::BackupSettings;
 use super::state::BackupState;
 use super::worker::{WorkerTask, PROCESS_NAME};
 use crate::host::data_directory::{self, DataDirectory, SUPERSEDED};
 
-/// One slow destination must not stop the backups of all applications. A release's snapshot does not count.
+/// The limit for each [`WorkerQueue`]. A release's snapshot does not count.
 const MAX_ROUTINE_WORKERS: usize = 2;
+/// restic needs about 150 MB, so a destination gets a second worker only if its first one runs for this long.
+const SLOW_WORKER: Duration = Duration::from_secs(60);
 /// Limits the load from a worker that fails without recording it.
 const RESPAWN_DELAY: Duration = Duration::from_secs(15);
 /// After a boot, the saved schedule may still name this node as the data node. It is used only after this time.
@@ -33,8 +36,19 @@ pub struct DataMonitor {
     warning: Option<String>,
 }
 
+/// Workers wait only for those of their own queue, so a hanging destination delays no other work.
+#[derive(Clone, PartialEq)]
+enum WorkerQueue {
+    Snapshots,
+    Destination(String),
+    /// All repositories that are no destination, of which a large cluster has many.
+    OtherRepositories,
+}
+
 struct Worker {
     application: String,
+    queue: WorkerQueue,
+    destination: Option<String>,
     request_id: Option<String>,
     child: Option<Child>,
     started_at: MonotonicTime,
@@ -72,15 +86,20 @@ impl DataMonitor {
     ) -> BTreeMap<String, DataReport> {
         self.read_schedule(schedule);
         self.workers.retain_mut(|worker| {
-            worker
+            let status = worker
                 .child
-                .take_if(|child| !matches!(child.try_wait(), Ok(None)));
-            worker.child.is_some() || now.monotonic < worker.started_at + RESPAWN_DELAY
+                .as_mut()
+                .and_then(|child| child.try_wait().transpose());
+            worker.child.take_if(|_| status.is_some());
+            // A destination's worker records its failures, and the next snapshot may already wait for it.
+            let is_done =
+                worker.destination.is_some() && matches!(status, Some(Ok(status)) if status.success());
+            worker.child.is_some() || !is_done && now.monotonic < worker.started_at + RESPAWN_DELAY
         });
         let has_backups = !self.applications.is_empty() && BackupSettings::are_installed();
         let settings = has_backups.then(BackupSettings::load);
         let may_start = is_applied || now.monotonic > self.started_at + STARTUP_DELAY;
-        let (mut reports, mut tasks) = (BTreeMap::new(), Vec::new());
+        let (mut reports, mut tasks, mut warnings) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         (self.has_open_request, self.warning) = (false, None);
         for (name, (status, directory)) in &mut self.applications {
             if directory.is_err() {
@@ -101,15 +120,17 @@ impl DataMonitor {
             match settings.as_ref().filter(|_| takes_backups) {
                 Some(Ok(settings)) => {
                     let mut state = BackupState::load(directory);
-                    let has_new_destination = state.set_destinations(settings, &status.node);
-                    state.add_to(&mut report);
-                    self.warning = self
-                        .warning
-                        .take()
-                        .or_else(|| storage_warning(settings, &status.node));
+                    state.set_repositories(settings);
+                    let destinations = settings.destinations(&status.node);
+                    let plan = CopyPlan::new(&state, status, &destinations, now.wall);
+                    plan.add_to(&mut report);
+                    warnings.extend(plan.warnings(name).into_iter().chain(storage_warning(settings)));
+                    super::forecast::add_to(&mut report, directory, status);
                     let is_requested = state.has_open_request(status);
                     self.has_open_request |= is_requested;
-                    let is_due = is_requested || has_new_destination || state.is_due(status, now.wall);
+                    let is_due = is_requested
+                        || state.is_snapshot_due(status, now.wall)
+                            && !state.has_irreplaceable_snapshot(directory);
                     if is_due
                         && may_start
                         && status.operation.is_none()
@@ -119,7 +140,13 @@ impl DataMonitor {
                             state.attempted_at,
                             name.clone(),
                             backup_task(status, is_requested),
+                            WorkerQueue::Snapshots,
                         ));
+                    }
+                    if may_start && status.operation.is_none() {
+                        let due = destination_tasks(&plan, &state, status).into_iter();
+                        tasks
+                            .extend(due.map(|(task, queue)| (state.attempted_at, name.clone(), task, queue)));
                     }
                 }
                 Some(Err(reason)) => report.backup_errors.push(reason.clone()),
@@ -127,15 +154,18 @@ impl DataMonitor {
             }
             if is_applied && status.operation.is_none() {
                 tasks.extend(
-                    cleanup_task(directory, takes_backups, now).map(|task| (now.wall, name.clone(), task)),
+                    cleanup_task(directory, takes_backups, now)
+                        .map(|task| (now.wall, name.clone(), task, WorkerQueue::Snapshots)),
                 );
             }
             reports.insert(name.clone(), report);
         }
         tasks.sort_by_key(|(attempted_at, ..)| *attempted_at);
-        for (_, application, task) in tasks {
-            self.start(application, &task, now.monotonic);
+        for (_, application, task, queue) in tasks {
+            self.start(application, &task, queue, now.monotonic);
         }
+        warnings.extend(self.warning.take());
+        self.warning = (!warnings.is_empty()).then(|| Vec::from_iter(warnings).join(". "));
         reports
     }
 
@@ -150,20 +180,26 @@ impl DataMonitor {
             .collect();
     }
 
-    fn start(&mut self, application: String, task: &WorkerTask, now: MonotonicTime) {
+    fn start(&mut self, application: String, task: &WorkerTask, queue: WorkerQueue, now: MonotonicTime) {
         let request_id = task.request_id().map(String::from);
+        let destination = match task {
+            WorkerTask::Serve { destination, .. } => Some(destination.clone()),
+            _ => None,
+        };
         let mut own = self
             .workers
             .iter()
-            .filter(|worker| worker.application == application);
-        let running = self
-            .workers
-            .iter()
-            .filter(|worker| worker.child.is_some())
-            .count();
+            .filter(|worker| worker.application == application && worker.destination == destination);
+        let running = Vec::from_iter(
+            self.workers
+                .iter()
+                .filter(|worker| worker.child.is_some() && worker.queue == queue),
+        );
+        let is_busy = running.len() >= MAX_ROUTINE_WORKERS
+            || destination.is_some() && running.iter().any(|worker| now < worker.started_at + SLOW_WORKER);
         let must_wait = match request_id {
             Some(_) => own.any(|worker| worker.request_id == request_id),
-            None => own.next().is_some() || running >= MAX_ROUTINE_WORKERS,
+            None => own.next().is_some() || is_busy,
         };
         if must_wait {
             return;
@@ -182,6 +218,8 @@ impl DataMonitor {
             .ok();
         self.workers.push(Worker {
             application,
+            queue,
+            destination,
             request_id,
             child,
             started_at: now,
@@ -197,10 +235,30 @@ fn backup_task(status: &DataStatus, is_requested: bool) -> WorkerTask {
     }))
 }
 
+fn destination_tasks(
+    plan: &CopyPlan,
+    state: &BackupState,
+    status: &DataStatus,
+) -> Vec<(WorkerTask, WorkerQueue)> {
+    let names = state.destinations.keys();
+    let due = names.filter(|name| plan.next_step(name, CopyGoal::Routine).is_some());
+    due.map(|name| {
+        let task = WorkerTask::Serve {
+            destination: name.clone(),
+            status: Box::new(status.clone()),
+        };
+        if plan.is_destination(name) || plan.is_fallback(name) {
+            return (task, WorkerQueue::Destination(name.clone()));
+        }
+        (task, WorkerQueue::OtherRepositories)
+    })
+    .collect()
+}
+
 fn cleanup_task(directory: &DataDirectory, takes_backups: bool, now: ClockReading) -> Option<WorkerTask> {
     let removes_snapshot = !takes_backups
         && directory.snapshot_dir().exists()
-        && !BackupState::load(directory).has_irreplaceable_snapshot(directory);
+        && !BackupState::load(directory).needs_snapshot_dir(directory, now.wall);
     (removes_snapshot || !directory.expired_versions(now.wall).is_empty())
         .then_some(WorkerTask::Clean { removes_snapshot })
 }
@@ -218,8 +276,15 @@ fn read_report(directory: &DataDirectory, has_backups: bool) -> DataReport {
     }
 }
 
-fn storage_warning(settings: &BackupSettings, node: &str) -> Option<String> {
-    (settings.nodes.len() == 1 && !settings.destinations(node).iter().any(|name| name == OFF_SITE)).then(|| {
-        "the backups are on the same server as the data; add off-site storage with `verwalter setup --backup-to URL`".into()
-    })
+fn storage_warning(settings: &BackupSettings) -> Option<String> {
+    let text = match &settings.off_site {
+        Some(storage) if storage.is_read_only => {
+            "this rebuilt cluster stores no backups off-site; unless it is a rehearsal, run `verwalter setup --backup-to URL`"
+        }
+        None if settings.nodes.len() == 1 => {
+            "the backups are on the same server as the data; add off-site storage with `verwalter setup --backup-to URL`"
+        }
+        _ => return None,
+    };
+    Some(text.into())
 }

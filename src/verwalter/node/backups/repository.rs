@@ -5,11 +5,12 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use super::child::{self, time_limit, ProgressCheck, WatchedChild};
+use super::child::{time_limit, ChildOutput, ProgressCheck, WatchedChild};
 use super::settings::{
     ssh_options, BackupSettings, OffSiteLocation, OFF_SITE, OFF_SITE_KEY_FILE, PASSWORD_FILE,
     REPOSITORIES_DIR, STORAGE_DIR, STORAGE_USER,
 };
+use super::sftp_relay;
 use crate::host::programs::SYSTEM_PATH;
 
 /// The limit for a command that transfers no file contents. restic itself retries for up to 15 minutes.
@@ -81,53 +82,72 @@ impl ResticRepository {
     }
 
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut restic = Command::new("restic");
+        let mut restic = restic_command(&[self]);
+        restic.env("RESTIC_REPOSITORY", &self.url).args(arguments);
         restic
-            .env_clear()
-            .envs(&self.environment)
-            .env("PATH", SYSTEM_PATH)
-            .env("RESTIC_REPOSITORY", &self.url)
-            .env("RESTIC_PASSWORD_FILE", PASSWORD_FILE)
-            .env("RESTIC_CACHE_DIR", format!("{STORAGE_DIR}/cache"))
-            .stdin(Stdio::null());
-        if !self.ssh_options.is_empty() {
-            let (options, destination) = (self.ssh_options.join(" "), &self.destination);
-            restic.arg(format!(
-                "--option=sftp.command=ssh {options} -s {destination} sftp"
-            ));
-        }
-        restic.args(arguments);
+    }
+
+    /// Returns a command that also reads `source`, without locking it.
+    pub fn command_from(&self, source: &ResticRepository, arguments: &[&str]) -> Command {
+        let mut restic = restic_command(&[self, source]);
+        restic.env("RESTIC_REPOSITORY", &self.url).args(arguments);
+        restic.args([
+            "--no-lock",
+            "--from-repo",
+            &source.url,
+            "--from-password-file",
+            PASSWORD_FILE,
+        ]);
         restic
     }
 
     /// Runs one of this repository's commands, and returns its output. A lock that a crash has left is removed.
     pub fn run(&self, command: &mut Command, check: ProgressCheck) -> Result<String, String> {
-        match child::run(command, check) {
-            Err(reason) if is_locked(&reason) => {
-                self.query(&["unlock"])?;
-                child::run(command, check).map_err(|reason| {
-                    let hint = is_locked(&reason)
-                        .then_some("; the lock of a node that has died expires after 30 minutes");
-                    reason + hint.unwrap_or_default()
-                })
-            }
-            result => result,
+        self.output(command, check)?.into_result()
+    }
+
+    /// Like [`ResticRepository::run`], but leaves the exit code to the caller.
+    pub fn output(&self, command: &mut Command, check: ProgressCheck) -> Result<ChildOutput, String> {
+        let is_blocked = |output: &ChildOutput| output.exit_code != Some(0) && is_locked(&output.stderr);
+        let mut output = WatchedChild::spawn(command)?.expendable().finish(check)?;
+        if is_blocked(&output) {
+            self.query_with(&["unlock"], check)?;
+            output = WatchedChild::spawn(command)?.expendable().finish(check)?;
         }
+        if is_blocked(&output) {
+            return Err(
+                "the repository is already locked; the lock of a node that has died expires after 30 minutes"
+                    .into(),
+            );
+        }
+        Ok(output)
     }
 
     pub fn query(&self, arguments: &[&str]) -> Result<String, String> {
-        child::run(&mut self.command(arguments), &mut time_limit(QUERY_TIMEOUT))
+        self.query_with(arguments, &mut || Ok(()))
     }
 
-    pub fn create_if_missing(&self) -> Result<(), String> {
-        match self.query(&["--no-lock", "cat", "config"]) {
-            Err(reason) if is_missing_repository(&reason) => self.query(&["init"]).map(drop),
-            result => result.map(drop),
+    pub fn query_with(&self, arguments: &[&str], check: ProgressCheck) -> Result<String, String> {
+        finish_query(
+            WatchedChild::spawn(&mut self.command(arguments))?.expendable(),
+            check,
+        )
+    }
+
+    /// Fails if the storage does not respond.
+    pub fn probe(&self, check: ProgressCheck) -> Result<(), String> {
+        if self.destination == OFF_SITE {
+            return self.query_with(&["--no-lock", "cat", "config"], check).map(drop);
         }
+        self.space_with(check).map(drop)
+    }
+
+    pub fn space(&self) -> Result<Option<StorageSpace>, String> {
+        self.space_with(&mut || Ok(()))
     }
 
     /// Returns `None` for off-site storage, which no application shares.
-    pub fn space(&self) -> Result<Option<StorageSpace>, String> {
+    pub fn space_with(&self, check: ProgressCheck) -> Result<Option<StorageSpace>, String> {
         if self.destination == OFF_SITE {
             return Ok(None);
         }
@@ -140,7 +160,7 @@ impl ResticRepository {
         let _ = sftp
             .take_stdin()
             .map(|mut stdin| writeln!(stdin, "df /{REPOSITORIES_DIR}"));
-        let table = sftp.finish(&mut time_limit(QUERY_TIMEOUT))?.into_result()?;
+        let table = finish_query(sftp, check)?;
         let cells = table.lines().last().unwrap_or_default().split_whitespace();
         match Vec::from_iter(cells.map_while(|kib| kib.parse::<u64>().ok()?.checked_mul(1024)))[..] {
             [size, _, available, ..] => Ok(Some(StorageSpace { size, available })),
@@ -149,6 +169,46 @@ impl ResticRepository {
             )),
         }
     }
+}
+
+fn restic_command(repositories: &[&ResticRepository]) -> Command {
+    let mut restic = Command::new("restic");
+    restic
+        .env_clear()
+        .envs(repositories.iter().flat_map(|repository| &repository.environment))
+        .env("PATH", SYSTEM_PATH)
+        .env("RESTIC_PASSWORD_FILE", PASSWORD_FILE)
+        .env("RESTIC_CACHE_DIR", format!("{STORAGE_DIR}/cache"))
+        .stdin(Stdio::null());
+    let over_sftp = repositories
+        .iter()
+        .filter(|repository| !repository.ssh_options.is_empty());
+    let options =
+        BTreeMap::from_iter(over_sftp.map(|repository| (&repository.destination, &repository.ssh_options)));
+    if options.is_empty() {
+        return restic;
+    }
+    match sftp_relay::install() {
+        Ok(dir) => restic
+            .env("PATH", format!("{}:{SYSTEM_PATH}", dir.display()))
+            .env(
+                sftp_relay::OPTIONS_VARIABLE,
+                serde_json::json!(options).to_string(),
+            ),
+        // The real ssh must not connect without the options.
+        Err(reason) => {
+            common::report!("warning: {reason}");
+            restic.arg("--option=sftp.command=false")
+        }
+    };
+    restic
+}
+
+fn finish_query(child: WatchedChild, check: ProgressCheck) -> Result<String, String> {
+    let mut limit = time_limit(QUERY_TIMEOUT);
+    child
+        .finish(&mut || limit().and_then(|()| check()))?
+        .into_result()
 }
 
 pub fn is_locked(error: &str) -> bool {

@@ -1,12 +1,12 @@
 //! Selects the backups to keep.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::lithos_config::backup::BackupRetentionConfig;
 use sys::time::UnixTime;
 
-use super::catalog::{VolumeBackup, BEFORE_JOB, MANUAL};
+use super::catalog::{VolumeBackup, BEFORE_JOB, MANUAL, SCHEDULED};
 
 const HOUR_SECS: u64 = 3600;
 const DAY_SECS: u64 = 24 * HOUR_SECS;
@@ -14,17 +14,19 @@ const DAY_SECS: u64 = 24 * HOUR_SECS;
 const PROTECTION_PERIOD: Duration = Duration::from_secs(30 * DAY_SECS);
 
 /// Returns the IDs to keep among `backups`, which are sorted newest first. Only periods that have a backup count,
-/// so an outage expires nothing.
+/// so an outage expires nothing. `keep.recent` does not protect the scheduled backups up to `thinned_at`.
 pub fn kept<'a>(
     backups: &[&'a VolumeBackup],
     keep: &BackupRetentionConfig,
+    thinned_at: UnixTime,
     now: UnixTime,
 ) -> BTreeSet<&'a str> {
+    let oldest_per_generation =
+        BTreeMap::from_iter(backups.iter().map(|backup| (backup.generation, backup.time)));
     // A superseded node that is cut off keeps taking backups, which must not displace those of its successor.
     let is_diverged = |backup: &VolumeBackup| {
-        backups
-            .iter()
-            .any(|other| other.generation > backup.generation && other.time < backup.time)
+        let mut others = oldest_per_generation.iter();
+        others.any(|(generation, time)| *generation > backup.generation && *time < backup.time)
     };
     let all = || backups.iter().copied();
     let newest_per = |key: &dyn Fn(&VolumeBackup) -> u64| {
@@ -35,6 +37,10 @@ pub fn kept<'a>(
         newest
     };
     let mut kept = Vec::from_iter(all().take(1));
+    kept.extend(all().filter(|backup| {
+        now.duration_since(backup.time) < keep.recent_period()
+            && (backup.reason != SCHEDULED || backup.time > thinned_at)
+    }));
     // With a short interval, the backup from just before a mistake must outlast the next one.
     kept.extend(all().filter(|backup| {
         !backup.reason.starts_with(BEFORE_JOB) && now.duration_since(backup.time).as_secs() < HOUR_SECS
@@ -78,13 +84,14 @@ mod tests {
             ..VolumeBackup::default()
         });
         let keep = BackupRetentionConfig {
+            recent: Some(0),
             hourly: 2,
             daily: 0,
             weekly: 0,
             before_jobs: 0,
         };
         assert_eq!(
-            kept(&backups.each_ref(), &keep, backups[0].time),
+            kept(&backups.each_ref(), &keep, UnixTime::default(), backups[0].time),
             ["2", "3", "5"].into()
         );
     }
@@ -112,12 +119,36 @@ mod tests {
                 },
             );
             let all = backups.clone();
-            let kept = kept(&Vec::from_iter(&all), &BackupConfig::default().retention(), time);
+            let kept = kept(
+                &Vec::from_iter(&all),
+                &BackupConfig::default().retention(),
+                UnixTime::default(),
+                time,
+            );
             backups.retain(|backup| kept.contains(&*backup.id));
         }
+        let ids = Vec::from_iter(backups.into_iter().map(|backup| backup.id));
         assert_eq!(
-            Vec::from_iter(backups.into_iter().map(|backup| backup.id)).join(" "),
-            "999 998 997 996 995 994 983 959 935 911 887 863 839 700 671 503 500 400 14 13 12"
+            ids[..48],
+            Vec::from_iter((952..1000).rev().map(|hour| hour.to_string()))
         );
+        assert_eq!(
+            ids[48..].join(" "),
+            "935 911 887 863 839 700 671 503 500 400 14 13 12"
+        );
+    }
+
+    #[test]
+    fn a_lack_of_space_thins_scheduled_backups_but_not_those_before_a_release() {
+        let backups = Vec::from_iter((1..=20).rev().map(|hour| VolumeBackup {
+            id: hour.to_string(),
+            time: UnixTime::from_secs(hour * HOUR_SECS),
+            reason: if hour <= 5 { "before migrate" } else { SCHEDULED }.into(),
+            ..VolumeBackup::default()
+        }));
+        let (keep, now) = (BackupConfig::default().retention(), backups[0].time);
+        let kept = |thinned_at| kept(&Vec::from_iter(&backups), &keep, thinned_at, now);
+        assert_eq!(kept(UnixTime::default()).len(), 20);
+        assert_eq!(kept(now), "1 2 3 4 5 15 16 17 18 19 20".split(' ').collect());
     }
 }

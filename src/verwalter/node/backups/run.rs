@@ -1,28 +1,31 @@
-//! Takes one backup on the data node: a snapshot, followed by an upload to each destination.
+//! Takes a snapshot on the data node. The workers of the destinations then store it.
 
 use std::process::Command;
-use std::time::Duration;
 
 use common::cli::units;
 use common::daemon::executable;
 use serde_derive::Deserialize;
 use sys::fs::space;
+use sys::random;
 use sys::time::UnixTime;
-use sys::{inheritance, random};
 use verwalter_model::application::data::{DataOutcome, DataStatus};
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
-use super::catalog::{VolumeBackup, BEFORE_JOB, MANUAL, SCHEDULED};
+use super::catalog::{
+    VolumeBackup, AFTER_RESTORE, BEFORE_JOB, BEFORE_RESTORE, MANUAL, NEW_DATA_NODE, SCHEDULED,
+};
 use super::child::{self, ProgressCheck, WatchedChild};
+use super::destination::ApplicationCopies;
+use super::forecast::SnapshotMeasurements;
+use super::layout::BackupLayout;
 use super::lock::BackupLock;
 use super::settings::BackupSettings;
 use super::state::BackupState;
-use crate::host::data_directory::{self, io_error, DataDirectory};
+use crate::host::data_directory::{self, io_error, DataDirectory, PREVIOUS};
 
 const LITHOS_EXIT_PAUSE_EXCEEDED: i32 = 10;
 /// A release or a person waits for these attempts. Each one has less to copy than the one before.
 const URGENT_SNAPSHOT_ATTEMPTS: u32 = 3;
-pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const CTIME_MARGIN_SECS: u64 = 2;
 
 pub struct BackupRun {
@@ -55,8 +58,9 @@ impl BackupRun {
         reserve: DiskSpaceReserve,
         lock: BackupLock,
     ) -> Result<BackupRun, String> {
-        let (settings, mut state) = (BackupSettings::load()?, BackupState::load(&directory));
-        state.set_destinations(&settings, &status.node);
+        let settings = BackupSettings::load()?;
+        BackupState::update_copies(&directory, |state| state.set_repositories(&settings))?;
+        let state = BackupState::load(&directory);
         Ok(BackupRun {
             directory,
             status,
@@ -67,7 +71,11 @@ impl BackupRun {
         })
     }
 
-    /// Does the work that is due, for the daemon.
+    fn copies(&self) -> ApplicationCopies<'_> {
+        ApplicationCopies::new(&self.directory, &self.status, &self.settings, self.reserve)
+    }
+
+    /// Takes the snapshot that is due, for the daemon.
     pub fn run_unattended(&mut self) -> Result<(), String> {
         let request = self
             .status
@@ -75,7 +83,7 @@ impl BackupRun {
             .clone()
             .filter(|_| self.state.has_open_request(&self.status));
         if let Some(request) = request {
-            let error = self.store_irreplaceable_snapshot().err().or_else(|| {
+            let error = self.store_previous_snapshot(&mut || Ok(())).err().or_else(|| {
                 self.take_snapshot(&format!("{BEFORE_JOB}{}", request.job), &mut || Ok(()));
                 self.state.snapshot_error.clone()
             });
@@ -85,56 +93,63 @@ impl BackupRun {
                 is_serving: false,
             });
         } else if self.state.needs_snapshot(&self.status, UnixTime::now())
-            && self.store_irreplaceable_snapshot().is_ok()
+            && !self.state.has_irreplaceable_snapshot(&self.directory)
         {
-            self.take_snapshot(SCHEDULED, &mut || Ok(()));
+            self.take_snapshot(self.routine_reason(), &mut || Ok(()));
         }
         self.save();
-        inheritance::lower_priority();
-        self.upload(&mut || Ok(()));
-        self.count_failure();
-        self.maintain_if_due();
-        self.result()
+        self.state.snapshot_error.clone().map_or(Ok(()), Err)
     }
 
-    /// Takes a backup for a person, and optionally reads and prunes all repositories.
+    fn routine_reason(&self) -> &'static str {
+        let (generation, state) = (self.status.generation, &self.state);
+        let mut known = state.snapshot.iter().chain(&state.backups);
+        let replaced = self.directory.versions(PREVIOUS);
+        if generation == 0 || known.any(|backup| backup.generation == generation) {
+            SCHEDULED
+        } else if state
+            .snapshot
+            .as_ref()
+            .is_some_and(|backup| backup.reason == BEFORE_RESTORE)
+            || replaced
+                .iter()
+                .any(|name| name.ends_with(&format!("-{generation}")))
+        {
+            AFTER_RESTORE
+        } else {
+            NEW_DATA_NODE
+        }
+    }
+
+    /// Takes and stores a backup for a person, and optionally completes, reads and prunes all repositories.
     pub fn run_manually(&mut self, with_check: bool, check: ProgressCheck) -> Result<(), String> {
-        self.store_irreplaceable_snapshot()?;
+        self.store_previous_snapshot(check)?;
         self.take_snapshot(MANUAL, check);
         check()?;
         self.save();
-        if let Some(backup) = &self.state.snapshot {
-            let names = self.state.outdated_destinations().join(", ");
-            common::report!("storing {} on {names}", units::size(backup.bytes));
+        self.lock.release();
+        let (copies, mut errors) = (self.copies(), Vec::from_iter(self.state.snapshot_error.clone()));
+        if with_check {
+            copies.list(&copies.repository_names(), check)?;
         }
-        self.upload(check);
-        check()?;
-        self.count_failure();
+        if let Some(backup) = &self.state.snapshot {
+            let names = copies.destinations.join(", ");
+            common::report!("storing {} on {names}", units::size(backup.bytes));
+            errors.extend(copies.store(&backup.id, check)?);
+        }
         if with_check {
             common::report!("checking the repositories");
-            self.maintain(true, check)?;
+            errors.extend(copies.verify(check)?);
         }
-        self.result()
-    }
-
-    fn result(&self) -> Result<(), String> {
-        match [self.state.run_errors(), self.state.repository_errors()]
-            .concat()
-            .join("\n")
-        {
-            errors if errors.is_empty() => Ok(()),
-            errors => Err(errors),
+        let current = copies.load();
+        errors.extend(copies.plan(&current).repository_errors());
+        self.state.backups = current.backups;
+        errors.sort();
+        errors.dedup();
+        if errors.is_empty() {
+            return Ok(());
         }
-    }
-
-    fn count_failure(&mut self) {
-        self.state.failures = if self.state.run_errors().is_empty() {
-            0
-        } else {
-            self.state.failures.saturating_add(1)
-        };
-        self.state.attempted_at = UnixTime::now();
-        self.save();
+        Err(errors.join("\n"))
     }
 
     /// On a full disk, the copy of the state in memory still reaches the daemon.
@@ -144,19 +159,29 @@ impl BackupRun {
         }
     }
 
-    /// Fails unless the snapshot directory can be overwritten without a loss.
-    fn store_irreplaceable_snapshot(&mut self) -> Result<(), String> {
-        if self.state.has_irreplaceable_snapshot(&self.directory) {
-            self.upload(&mut || Ok(()));
+    /// Fails unless the snapshot directory can be overwritten without a loss. One copy is enough for that.
+    fn store_previous_snapshot(&mut self, check: ProgressCheck) -> Result<(), String> {
+        let (mut attempted, mut errors) = (String::new(), Vec::new());
+        // Another process may take a snapshot while the lock is released.
+        while let Some(backup) = self
+            .state
+            .unstored_backup()
+            .filter(|backup| backup.is_requested() && backup.id != attempted)
+        {
+            attempted.clone_from(&backup.id);
+            self.lock.release();
+            errors = self.copies().store_anywhere(&attempted, check)?;
+            self.lock.wait(check)?;
+            self.state = self.copies().load();
         }
         if !self.state.has_irreplaceable_snapshot(&self.directory) {
             return Ok(());
         }
         Err(format!(
-            "{} on {} has the only copy of the data from before the last release job, and no destination accepts it: {}",
+            "{} on {} has the only copy of the data from before the last release, and no destination accepts it: {}",
             self.directory.snapshot_dir().display(),
             self.status.node,
-            self.state.run_errors().join("; ")
+            errors.join("; ")
         ))
     }
 
@@ -171,6 +196,10 @@ impl BackupRun {
             .as_ref()
             .err()
             .map(|e| format!("cannot take a snapshot on {node}: {e}"));
+        self.state.failures = result
+            .as_ref()
+            .map_or(self.state.failures.saturating_add(1), |_| 0);
+        self.state.attempted_at = UnixTime::now();
         self.state.snapshot = result.ok();
     }
 
@@ -186,7 +215,7 @@ impl BackupRun {
                 .max_pause
                 .map(|millis| format!("--max-pause={millis}ms")),
         );
-        let mut attempts = if reason == SCHEDULED {
+        let mut attempts = if [SCHEDULED, AFTER_RESTORE, NEW_DATA_NODE].contains(&reason) {
             1
         } else {
             URGENT_SNAPSHOT_ATTEMPTS
@@ -204,13 +233,16 @@ impl BackupRun {
             serde_json::from_str(&json).map_err(|e| format!("invalid output of lithos: {e}"))?;
         let ctimes = summary.taken_at.as_secs().saturating_sub(CTIME_MARGIN_SECS)..=UnixTime::now().as_secs();
         self.state.unsettled_ctimes = (summary.method == "btrfs").then_some(ctimes);
-        self.state
-            .destinations
-            .values_mut()
-            .for_each(|destination| destination.needed_bytes = 0);
         let (files, ids) = (directory.snapshot_dir().join("data"), directory.id_maps()?);
         // A restore may have replaced the data directory meanwhile.
         directory.verify(&files, status.generation, &status.volumes)?;
+        let measured = SnapshotMeasurements {
+            layout: BackupLayout::measure(&files).map_err(io_error("read", &files))?,
+            pause_ms: summary.pause_ms,
+            reserve_bytes: self.reserve.bytes_for(disk.size),
+            is_mirror: summary.method != "btrfs",
+        };
+        measured.save(directory)?;
         Ok(VolumeBackup {
             id: random_id()?,
             time: summary.taken_at,
@@ -219,10 +251,12 @@ impl BackupRun {
             bytes: summary.bytes,
             generation: status.generation,
             release: status.release.clone(),
+            data_stores: status.data_stores.clone(),
             architecture: std::env::consts::ARCH.into(),
             volumes: data_directory::volumes(&files),
             uid_map: ids.uid_map,
             gid_map: ids.gid_map,
+            layout: measured.layout,
             ..VolumeBackup::default()
         })
     }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
+pub use verwalter_model::application::data::OFF_SITE;
 
 pub const SETTINGS_DIR: &str = "/etc/verwalter-backup";
 /// A node without this file takes no backups.
@@ -24,8 +25,6 @@ pub const STORAGE_USER: &str = "verwalter-backup";
 pub const STORAGE_DIR: &str = "/var/lib/verwalter-backup";
 /// The subdirectory of [`STORAGE_DIR`] that [`STORAGE_USER`] owns. It has one repository per application.
 pub const REPOSITORIES_DIR: &str = "repositories";
-/// The name of the off-site storage in lists of destinations.
-pub const OFF_SITE: &str = "off-site";
 
 const COPIES_ON_NODES: usize = 2;
 
@@ -106,6 +105,12 @@ impl BackupSettings {
         }
     }
 
+    pub fn writes_off_site(&self) -> bool {
+        self.off_site
+            .as_ref()
+            .is_some_and(|storage| !storage.is_read_only)
+    }
+
     /// Returns the destinations of the backups that `data_node` takes: the next two nodes by name, and the
     /// off-site storage. A single server uses its own disk.
     pub fn destinations(&self, data_node: &str) -> Vec<String> {
@@ -113,13 +118,7 @@ impl BackupSettings {
         names.retain(|name| name != data_node || self.nodes.len() == 1);
         names.sort_by_key(|name| name.as_str() < data_node);
         names.truncate(COPIES_ON_NODES);
-        if self
-            .off_site
-            .as_ref()
-            .is_some_and(|storage| !storage.is_read_only)
-        {
-            names.push(OFF_SITE.into());
-        }
+        names.extend(self.writes_off_site().then(|| OFF_SITE.into()));
         names
     }
 }

@@ -7,22 +7,24 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde_derive::{Deserialize, Serialize};
-use sys::fs::replace;
+use sys::fs::{lock_waiting, replace};
 use sys::time::UnixTime;
-use verwalter_model::application::data::{DataOutcome, DataReport, DataStatus};
+use verwalter_model::application::data::{DataOutcome, DataStatus};
 
 use super::catalog::{BackupCatalog, VolumeBackup, BEFORE_JOB};
-use super::settings::BackupSettings;
+use super::records::{CopyRecords, DestinationState};
 use crate::host::data_directory::{io_error, DataDirectory};
 
 /// This directory is in memory, so that a full disk can be reported.
-const RUNTIME_DIR: &str = "/run/verwalter-backup";
+pub const RUNTIME_DIR: &str = "/run/verwalter-backup";
 const STATE_FILE: &str = "backups.json";
+const COPIES_FILE: &str = "copies.json";
 const FIRST_RETRY_DELAY: Duration = Duration::from_secs(15);
-const MAX_UPLOAD_RETRY_DELAY: Duration = Duration::from_secs(300);
+const UPLOAD_START_TIMEOUT: Duration = Duration::from_secs(600);
 /// A single failure, such as a reboot of a destination, needs no operator.
-const FAILURES_BEFORE_ALERT: u32 = 2;
+pub(super) const FAILURES_BEFORE_ALERT: u32 = 2;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -35,27 +37,14 @@ pub struct BackupState {
     pub snapshot_error: Option<String>,
     pub requested_snapshot: Option<DataOutcome>,
     pub attempted_at: UnixTime,
-    /// The number of consecutive runs that have failed.
+    /// The number of consecutive snapshots that have failed.
     pub failures: u32,
-    pub maintained_at: UnixTime,
+    /// Every repository, including those that are no destination now. [`COPIES_FILE`] has this field and the next.
+    #[serde(skip_serializing)]
     pub destinations: BTreeMap<String, DestinationState>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DestinationState {
-    identity: String,
-    /// The time of the newest backup that the destination has.
-    pub newest: Option<UnixTime>,
-    pub unsettled_ctimes: Option<RangeInclusive<u64>>,
-    /// The free space for which the next attempt waits, after an upload of this snapshot has filled the disk.
-    pub needed_bytes: u64,
-    pub upload_error: Option<String>,
-    pub checked_at: Option<UnixTime>,
-    /// The number of successful checks, which selects the part of the repository that the next one reads.
-    pub checks: u32,
-    pub check_error: Option<String>,
-    pub prune_error: Option<String>,
+    /// The stored backups, newest first.
+    #[serde(skip)]
+    pub backups: Vec<VolumeBackup>,
 }
 
 /// Returns the path of one of the application's runtime files, and creates its directory.
@@ -69,7 +58,7 @@ pub fn runtime_file(application: &str, name: &str) -> Result<PathBuf, String> {
     Ok(dir.join(name))
 }
 
-fn runtime_dir(application: &str) -> PathBuf {
+pub(super) fn runtime_dir(application: &str) -> PathBuf {
     [RUNTIME_DIR, application].iter().collect()
 }
 
@@ -78,47 +67,69 @@ pub fn has_elapsed(start: UnixTime, period: Duration, now: UnixTime) -> bool {
     now.duration_since(start).max(start.duration_since(now)) >= period
 }
 
+pub(super) fn retry_delay(failures: u32) -> Duration {
+    FIRST_RETRY_DELAY * (1 << failures.saturating_sub(1).min(16))
+}
+
+fn read_file<T: DeserializeOwned>(directory: &DataDirectory, name: &str) -> Option<T> {
+    [&runtime_dir(&directory.application), &directory.work_dir]
+        .into_iter()
+        .find_map(|dir| serde_json::from_slice(&fs::read(dir.join(name)).ok()?).ok())
+}
+
+fn write_in_memory(directory: &DataDirectory, name: &str, json: &str) -> Result<(), String> {
+    let path = runtime_file(&directory.application, name)?;
+    replace(&path, json.as_bytes(), 0o600).map_err(io_error("write", &path))
+}
+
+fn write_on_disk(directory: &DataDirectory, name: &str, json: &str) -> Result<(), String> {
+    directory.create_work_dir()?;
+    let path = directory.work_dir.join(name);
+    replace(&path, json.as_bytes(), 0o600).map_err(io_error("write", &path))
+}
+
 impl BackupState {
-    fn paths(directory: &DataDirectory) -> [PathBuf; 2] {
-        [
-            runtime_dir(&directory.application).join(STATE_FILE),
-            directory.work_dir.join(STATE_FILE),
-        ]
-    }
-
-    /// A lost record only causes an early backup.
+    /// A lost record only causes an early backup, and a listing of the repositories.
     pub fn load(directory: &DataDirectory) -> BackupState {
-        let read = |path| serde_json::from_slice(&fs::read(path).ok()?).ok();
-        BackupState::paths(directory)
-            .into_iter()
-            .find_map(read)
-            .unwrap_or_default()
+        let mut state: BackupState = read_file(directory, STATE_FILE).unwrap_or_default();
+        if let Some(records) = read_file::<CopyRecords>(directory, COPIES_FILE) {
+            (state.destinations, state.backups) = (records.destinations, records.backups);
+        }
+        state
     }
 
+    /// Writes the fields that describe the snapshot. The caller has the exclusive use of the snapshot directory.
     pub fn save(&self, directory: &DataDirectory) -> Result<(), String> {
         let json = serde_json::json!(self).to_string();
-        let [in_memory, on_disk] = BackupState::paths(directory);
-        replace(&in_memory, json.as_bytes(), 0o600).map_err(io_error("write", &in_memory))?;
-        directory.create_work_dir()?;
-        replace(&on_disk, json.as_bytes(), 0o600).map_err(io_error("write", &on_disk))
+        write_in_memory(directory, STATE_FILE, &json)?;
+        write_on_disk(directory, STATE_FILE, &json)
     }
 
-    /// Returns whether a destination is new.
-    pub fn set_destinations(&mut self, settings: &BackupSettings, data_node: &str) -> bool {
-        let (mut previous, mut has_new) = (std::mem::take(&mut self.destinations), false);
-        for name in settings.destinations(data_node) {
-            let identity = settings.identity(&name);
-            let known = previous.remove(&name).filter(|state| state.identity == identity);
-            has_new |= known.is_none();
-            self.destinations.insert(
-                name,
-                known.unwrap_or(DestinationState {
-                    identity,
-                    ..DestinationState::default()
-                }),
-            );
+    /// Changes `destinations` and `backups`, which several processes write.
+    pub(super) fn update_copies(
+        directory: &DataDirectory,
+        change: impl FnOnce(&mut BackupState),
+    ) -> Result<(), String> {
+        let path = runtime_file(&directory.application, "copies.lock")?;
+        let _lock = lock_waiting(&path, || ()).map_err(io_error("lock", &path))?;
+        let mut state = BackupState::load(directory);
+        change(&mut state);
+        let mut catalog = BackupCatalog {
+            backups: std::mem::take(&mut state.backups),
+            ..BackupCatalog::default()
+        };
+        state.mark_verified(&mut catalog);
+        let records = CopyRecords {
+            destinations: state.destinations,
+            backups: catalog.backups,
+        };
+        let json = serde_json::json!(records).to_string();
+        write_in_memory(directory, COPIES_FILE, &json)?;
+        // A full disk must not stop the uploads.
+        if let Err(reason) = write_on_disk(directory, COPIES_FILE, &json) {
+            common::report!("warning: {reason}");
         }
-        has_new
+        Ok(())
     }
 
     pub fn has_open_request(&self, status: &DataStatus) -> bool {
@@ -135,79 +146,36 @@ impl BackupState {
         })
     }
 
-    /// Returns the destinations that lack the backup in the snapshot directory.
-    pub fn outdated_destinations(&self) -> Vec<String> {
-        let time = self.snapshot.as_ref().map(|backup| backup.time);
-        let outdated = self
-            .destinations
-            .iter()
-            .filter(|(_, state)| time.is_some() && state.newest != time);
-        outdated.map(|(name, _)| name.clone()).collect()
-    }
-
     /// Returns the last backup and the destinations that have it, if any has.
     pub fn stored_backup(&self) -> Option<(&VolumeBackup, Vec<&str>)> {
         let backup = self.snapshot.as_ref()?;
-        let copies = self
-            .destinations
-            .iter()
-            .filter(|(_, state)| state.newest == Some(backup.time));
-        Some((backup, Vec::from_iter(copies.map(|(name, _)| &**name))))
-            .filter(|(_, copies)| !copies.is_empty())
+        let stored = self.backups.iter().find(|stored| stored.id == backup.id)?;
+        Some((backup, stored.copies.keys().map(String::as_str).collect()))
     }
 
-    /// The snapshot from before a job may be the only copy of the data that the job has destroyed.
+    /// Returns the backup that exists only in the snapshot directory.
+    pub fn unstored_backup(&self) -> Option<&VolumeBackup> {
+        self.snapshot.as_ref().filter(|_| self.stored_backup().is_none())
+    }
+
+    /// The snapshot from before a release may be the only copy of the data that the release has destroyed.
     pub fn has_irreplaceable_snapshot(&self, directory: &DataDirectory) -> bool {
-        self.snapshot
-            .as_ref()
+        self.unstored_backup()
             .is_some_and(|backup| backup.reason.starts_with(BEFORE_JOB))
-            && self.stored_backup().is_none()
             && directory.snapshot_dir().exists()
     }
 
-    pub fn is_due(&self, status: &DataStatus, now: UnixTime) -> bool {
-        // A snapshot that exceeds `max-pause` freezes the services in vain, so it backs off further than an upload.
-        let delay = FIRST_RETRY_DELAY * (1 << self.failures.saturating_sub(1).min(16));
-        let has_waited = |limit| self.failures == 0 || has_elapsed(self.attempted_at, delay.min(limit), now);
-        if self.needs_snapshot(status, now) {
-            let limit = self
-                .snapshot_error
-                .as_ref()
-                .map_or(FIRST_RETRY_DELAY * 4, |_| status.backup.interval());
-            return has_waited(limit);
-        }
-        !self.outdated_destinations().is_empty() && has_waited(MAX_UPLOAD_RETRY_DELAY)
+    /// With `backup: off`, the snapshot of a manual backup must still outlast the start of its upload.
+    pub fn needs_snapshot_dir(&self, directory: &DataDirectory, now: UnixTime) -> bool {
+        let is_new = |backup: &VolumeBackup| !has_elapsed(backup.time, UPLOAD_START_TIMEOUT, now);
+        self.has_irreplaceable_snapshot(directory) || self.unstored_backup().is_some_and(is_new)
     }
 
-    /// Returns the errors of the snapshot and the uploads.
-    pub fn run_errors(&self) -> Vec<String> {
-        let uploads = self
-            .destinations
-            .values()
-            .filter_map(|state| state.upload_error.clone());
-        self.snapshot_error.clone().into_iter().chain(uploads).collect()
-    }
-
-    pub fn repository_errors(&self) -> Vec<String> {
-        self.destinations
-            .values()
-            .flat_map(|state| [&state.check_error, &state.prune_error])
-            .flatten()
-            .cloned()
-            .collect()
-    }
-
-    pub fn add_to(&self, report: &mut DataReport) {
-        report.requested_snapshot.clone_from(&self.requested_snapshot);
-        report.copies.extend(
-            self.destinations
-                .iter()
-                .filter_map(|(name, state)| Some((name.clone(), state.newest?))),
-        );
-        if self.failures >= FAILURES_BEFORE_ALERT {
-            report.backup_errors = self.run_errors();
-        }
-        report.backup_errors.extend(self.repository_errors());
+    /// A snapshot that exceeds `max-pause` freezes the services in vain, so it backs off up to the whole interval.
+    pub fn is_snapshot_due(&self, status: &DataStatus, now: UnixTime) -> bool {
+        let delay = retry_delay(self.failures).min(status.backup.interval());
+        self.needs_snapshot(status, now)
+            && (self.snapshot_error.is_none() || has_elapsed(self.attempted_at, delay, now))
     }
 
     pub fn mark_verified(&self, catalog: &mut BackupCatalog) {
@@ -240,20 +208,28 @@ mod tests {
             ..BackupState::default()
         };
         let due = |state: &BackupState| {
-            [1, 10_029, 10_030, 13_600].map(|secs| state.is_due(&status, UnixTime::from_secs(secs)))
+            [1, 10_029, 10_030, 13_600].map(|secs| state.is_snapshot_due(&status, UnixTime::from_secs(secs)))
         };
         assert_eq!(due(&state), [true, false, false, true]);
-        assert!(state.is_due(
+        assert!(state.is_snapshot_due(
             &DataStatus {
                 generation: 1,
                 ..DataStatus::default()
             },
             time
         ));
-        state
-            .destinations
-            .insert("beta".into(), DestinationState::default());
+        (state.snapshot, state.snapshot_error) = (None, Some(String::new()));
         state.failures = 2;
         assert_eq!(due(&state), [true, false, true, true]);
+    }
+
+    #[test]
+    fn the_record_of_0_13_keeps_its_checks() {
+        let json = r#"{"failures": 0, "maintained_at": 5, "destinations": {"beta": {"identity": "key", "newest": 4,
+            "upload_error": null, "checked_at": 5, "checks": 2, "check_error": "damaged"}}}"#;
+        let state: BackupState = serde_json::from_str(json).unwrap();
+        let beta = &state.destinations["beta"];
+        assert_eq!((beta.checks, beta.check_error.as_deref()), (2, Some("damaged")));
+        assert!(beta.listing.is_none());
     }
 }

@@ -1,149 +1,228 @@
-//! Stores the data node's snapshot at each destination.
+//! Adds backups to one repository: the snapshot with `restic backup`, and older ones with `restic copy`.
 
 use std::ops::RangeInclusive;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use common::cli::units;
+use serde_json::Value;
 use sys::fs::{for_each_entry, FileKind};
 use sys::path::ConfinedRootDir;
+use sys::time::UnixTime;
 
-use super::catalog::{BackupCatalog, VolumeBackup, MANUAL, SCHEDULED};
-use super::child::{time_limit, ProgressCheck};
-use super::repository::ResticRepository;
-use super::run::{BackupRun, TRANSFER_TIMEOUT};
+use super::catalog::VolumeBackup;
+use super::child::{time_limit, ChildOutput, ProgressCheck};
+use super::destination::DestinationWorker;
+use super::lock::BackupLock;
+use super::repository::{is_missing_repository, ResticRepository, QUERY_TIMEOUT};
 use super::settings::OFF_SITE;
 
-const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const MIN_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// Each check of the free space is a login, so the next one waits until this rate could have filled the disk.
+const MAX_WRITE_BYTES_PER_SEC: u64 = 1 << 30;
+/// Space is short unless this many backups fit, which leaves room for a restore on the same disk.
+const SPARE_BACKUPS: u64 = 2;
 
-impl BackupRun {
-    /// Every destination gets its copy from the snapshot, so a damaged repository cannot affect the others.
-    pub(super) fn upload(&mut self, check: ProgressCheck) {
-        let (Some(backup), outdated) = (self.state.snapshot.clone(), self.state.outdated_destinations())
-        else {
-            return;
+impl DestinationWorker<'_> {
+    /// Every destination gets the newest backup from the snapshot, so a damaged repository cannot affect it.
+    pub fn upload(&self, snapshot: &BackupLock, check: ProgressCheck) -> Result<(), String> {
+        let (directory, state) = (self.copies.directory, self.copies.load());
+        let (Some(backup), Some(record)) = (&state.snapshot, state.destinations.get(self.name)) else {
+            return Ok(());
         };
-        let mut repositories = ResticRepository::all(&self.settings, &self.directory.application);
-        repositories.retain(|repository| outdated.contains(&repository.destination));
-        repositories.sort_by_key(|repository| {
-            self.state.destinations[&repository.destination]
-                .upload_error
-                .is_some()
-        });
-        for repository in repositories {
-            // A waiting backup replaces a scheduled one. It also need not wait for a slow or failing destination.
-            let name = &repository.destination;
-            let is_slow = name == OFF_SITE || self.state.destinations[name].upload_error.is_some();
-            let may_yield = backup.reason == SCHEDULED
-                || backup.reason != MANUAL && is_slow && self.state.stored_backup().is_some();
-            let mut check = || {
-                check().and_then(|()| {
-                    if may_yield {
-                        self.lock.check_waiters()
-                    } else {
-                        Ok(())
-                    }
-                })
-            };
-            let mut needed_bytes = self.state.destinations[name].needed_bytes;
-            let result = self.upload_to(&repository, &backup, &mut needed_bytes, &mut check);
-            if result.is_err() && check().is_err() {
-                return;
-            }
-            let state = self.state.destinations.entry(name.clone()).or_default();
-            state.newest = result.is_ok().then_some(backup.time).or(state.newest);
-            state.needed_bytes = needed_bytes;
-            state.unsettled_ctimes = self.state.unsettled_ctimes.clone().filter(|_| result.is_ok());
-            state.upload_error = result
-                .err()
-                .map(|reason| format!("cannot store the backup on {name}: {reason}"));
-            self.save();
+        let is_repeated = record.upload_failures.has_failed_since(backup.time);
+        let usable = self.make_room(backup, if is_repeated { record.needed_bytes } else { 0 }, check)?;
+        self.create_if_missing(check)?;
+        if self.copies.load().has_copy(&backup.id, self.name) {
+            return Ok(());
         }
-    }
-
-    fn upload_to(
-        &self,
-        repository: &ResticRepository,
-        backup: &VolumeBackup,
-        needed_bytes: &mut u64,
-        check: ProgressCheck,
-    ) -> Result<(), String> {
-        let usable = self.usable_space(repository)?;
-        require_space(usable, *needed_bytes)?;
-        let state = &self.state.destinations[&repository.destination];
-        // restic retries an unreachable destination for a long time, whereas this query has a timeout.
-        if state.newest.is_none() || state.upload_error.is_some() || state.check_error.is_some() {
-            repository.create_if_missing()?;
-        }
-        let mut restic =
-            repository.command(&["backup", "--quiet", "--host", &self.directory.application, "."]);
+        let mut restic = self.repository.command(&[
+            "backup",
+            "--quiet",
+            "--json",
+            "--host",
+            &directory.application,
+            ".",
+        ]);
         restic.args(backup.tags().iter().map(|tag| format!("--tag={tag}")));
         restic
-            .current_dir(self.directory.snapshot_dir().join("data"))
-            .stdin(self.lock.share()?);
-        if self.state.unsettled_ctimes.is_some()
-            && state
+            .current_dir(directory.snapshot_dir().join("data"))
+            .stdin(snapshot.share()?);
+        if state.unsettled_ctimes.is_some()
+            && record
                 .unsettled_ctimes
                 .as_ref()
                 .is_none_or(|range| self.has_ctime_in(range))
         {
             restic.arg("--force");
         }
-        let mut is_full = false;
-        let (mut limit, mut checked_at) = (time_limit(TRANSFER_TIMEOUT), Instant::now());
-        let result = repository.run(&mut restic, &mut || {
-            if checked_at.elapsed() > SPACE_CHECK_INTERVAL {
-                require_space(self.usable_space(repository)?, 0).inspect_err(|_| is_full = true)?;
-                checked_at = Instant::now();
-            }
-            limit().and_then(|()| check())
-        });
-        if is_full {
-            // The partial upload would keep the destination's disk full, and so would every repetition.
-            *needed_bytes = usable + usable / 4;
-            let _ = repository.run(
-                &mut repository.command(&["prune", "--quiet", "--max-repack-size=0"]),
-                check,
-            );
-        } else if result.is_err() && check().is_ok() {
-            self.forget_incomplete(repository, backup);
+        let output = self.write(&mut restic, None, usable, check)?;
+        let mut messages = output.stdout.lines().flat_map(serde_json::from_str::<Value>);
+        let id = messages.find_map(|message| message["snapshot_id"].as_str().map(String::from));
+        match (output.into_result(), id) {
+            (Ok(_), Some(id)) => self.copies.update(|current| {
+                current.add_copies(VolumeBackup {
+                    copies: [(self.name.into(), id)].into(),
+                    ..backup.clone()
+                });
+                let record = current.destination_mut(self.name);
+                record.unsettled_ctimes.clone_from(&state.unsettled_ctimes);
+                record.needed_bytes = 0;
+            }),
+            (Ok(_), None) => Err("restic has not reported a snapshot".into()),
+            // The next step creates the repository that the operator has moved away.
+            (Err(reason), None) if is_missing_repository(&reason) && self.list(check) == Ok(false) => Ok(()),
+            (Err(reason), None) => Err(reason),
+            // restic saves a snapshot even if it could not read some files.
+            (Err(reason), Some(id)) => match self.repository.query(&["forget", &id]) {
+                Ok(_) => Err(reason),
+                Err(_) => Err(format!(
+                    "{reason}; its incomplete snapshot {id} could not be removed"
+                )),
+            },
         }
-        result.map(drop)
     }
 
-    /// restic saves a snapshot even if it could not read some files.
-    fn forget_incomplete(&self, repository: &ResticRepository, backup: &VolumeBackup) {
-        let catalog = BackupCatalog::read(std::slice::from_ref(repository), None, &mut || Ok(()));
-        for id in catalog
-            .backups
-            .iter()
-            .filter(|stored| stored.id == backup.id)
-            .flat_map(|stored| stored.copies.values())
-        {
-            if let Err(reason) = repository.query(&["forget", id]) {
-                common::report!(
-                    "warning: cannot remove the incomplete backup {} from {}: {reason}",
-                    backup.id,
-                    repository.destination
-                );
+    pub fn copy(&self, source: &str, ids: &[String], check: ProgressCheck) -> Result<(), String> {
+        let (state, repository) = (self.copies.load(), self.copies.repository(source)?);
+        let mut backups = Vec::from_iter(state.backups.iter().filter(|backup| ids.contains(&backup.id)));
+        let Some(newest) = backups.first() else {
+            return Ok(());
+        };
+        let usable = self.make_room(newest, 0, check)?;
+        self.create_if_missing(check)?;
+        // A lack of space may have thinned the backups.
+        let current = self.copies.load();
+        let missing = self.copies.plan(&current).missing(self.name);
+        backups.retain(|backup| missing.iter().any(|other| other.id == backup.id));
+        let snapshots = Vec::from_iter(backups.iter().filter_map(|backup| backup.copies.get(source)));
+        if snapshots.is_empty() {
+            return Ok(());
+        }
+        // A copy can become the parent of the next upload.
+        self.update(|record| record.unsettled_ctimes = None)?;
+        let mut restic = self.repository.command_from(&repository, &["copy", "--quiet"]);
+        let output = self.write(restic.args(snapshots), Some(&repository), usable, check);
+        // restic exits with 0 if the source lacks a snapshot.
+        let result = output
+            .and_then(ChildOutput::into_result)
+            .and_then(|_| self.list(check))
+            .and_then(|_| {
+                let current = self.copies.load();
+                match backups
+                    .iter()
+                    .find(|backup| !current.has_copy(&backup.id, self.name))
+                {
+                    Some(backup) => Err(format!("backup {} is gone", backup.id)),
+                    None => Ok(()),
+                }
+            });
+        if result.is_err() && check().is_ok() {
+            self.copies
+                .update(|state| state.destination_mut(source).listing = None)?;
+        }
+        result
+    }
+
+    fn create_if_missing(&self, check: ProgressCheck) -> Result<(), String> {
+        let state = self.copies.load();
+        let listing = state
+            .destinations
+            .get(self.name)
+            .and_then(|record| record.listing.as_ref());
+        if listing.is_some_and(|listing| listing.exists) || self.list(check)? {
+            return Ok(());
+        }
+        let mut init = |mut restic: Command| {
+            let mut limit = time_limit(QUERY_TIMEOUT);
+            self.repository
+                .run(&mut restic, &mut || limit().and_then(|()| check()))
+        };
+        // Copies share data with later uploads only if both repositories split files alike.
+        let plan = self.copies.plan(&state);
+        let missing = plan.missing(self.name).into_iter();
+        let older = missing.filter(|backup| !plan.is_snapshot(backup));
+        let source = older
+            .flat_map(|backup| plan.sources(backup))
+            .find(|name| *name != OFF_SITE);
+        let source = source.map(|name| self.copies.repository(name)).transpose()?;
+        let like_source = source.map(|source| {
+            self.repository
+                .command_from(&source, &["init", "--copy-chunker-params"])
+        });
+        if like_source.is_none_or(|restic| init(restic).is_err()) {
+            init(self.repository.command(&["init"]))?;
+        }
+        self.update(|record| {
+            record
+                .listing
+                .iter_mut()
+                .for_each(|listing| listing.exists = true)
+        })
+    }
+
+    /// Returns the usable space, and fails unless that exceeds `needed_bytes`. Thins the backups if space is short.
+    fn make_room(
+        &self,
+        backup: &VolumeBackup,
+        needed_bytes: u64,
+        check: ProgressCheck,
+    ) -> Result<u64, String> {
+        let mut usable = self.usable_space(check)?;
+        if usable <= backup.bytes.saturating_mul(SPARE_BACKUPS).max(needed_bytes) {
+            self.update(|record| record.thinned_at = UnixTime::now())?;
+            if self.copies.plan(&self.copies.load()).needs_prune(self.name) {
+                self.prune(check)?;
+                usable = self.usable_space(check)?;
             }
         }
+        require_space(usable, needed_bytes).map(|()| usable)
+    }
+
+    /// Runs a command that adds data, and stops it at the reserve of the destination's disk.
+    fn write(
+        &self,
+        restic: &mut Command,
+        source: Option<&ResticRepository>,
+        usable: u64,
+        check: ProgressCheck,
+    ) -> Result<ChildOutput, String> {
+        let (mut left, mut checked_at) = (usable, Instant::now());
+        let result = self.run_restic(restic, source, &mut || {
+            let interval = Duration::from_secs(left / MAX_WRITE_BYTES_PER_SEC);
+            if checked_at.elapsed() > interval.max(MIN_SPACE_CHECK_INTERVAL) {
+                (left, checked_at) = (self.usable_space(check)?, Instant::now());
+            }
+            require_space(left, 0).and_then(|()| check())
+        });
+        if left == 0 {
+            // The partial upload would keep the destination's disk full, and so would every repetition.
+            self.update(|record| record.needed_bytes = usable.saturating_add(usable / 4))?;
+            let mut prune = self
+                .repository
+                .command(&["prune", "--quiet", "--max-repack-size=0"]);
+            let _ = self.run_restic(&mut prune, None, check);
+        }
+        result
     }
 
     fn has_ctime_in(&self, range: &RangeInclusive<u64>) -> bool {
         let mut is_found = false;
-        let walked = ConfinedRootDir::open(self.directory.snapshot_dir().join("data")).and_then(|root| {
-            for_each_entry(&root, &mut |_, stat| {
-                is_found |= stat.kind() == FileKind::File && range.contains(&(stat.ctime.sec as u64));
-                Ok(())
-            })
-        });
+        let walked =
+            ConfinedRootDir::open(self.copies.directory.snapshot_dir().join("data")).and_then(|root| {
+                for_each_entry(&root, &mut |_, stat| {
+                    is_found |= stat.kind() == FileKind::File && range.contains(&(stat.ctime.sec as u64));
+                    Ok(())
+                })
+            });
         is_found || walked.is_err()
     }
 
     /// Returns the free space above the reserve.
-    fn usable_space(&self, repository: &ResticRepository) -> Result<u64, String> {
-        Ok(repository.space()?.map_or(u64::MAX, |disk| {
-            disk.available.saturating_sub(self.reserve.bytes_for(disk.size))
+    fn usable_space(&self, check: ProgressCheck) -> Result<u64, String> {
+        Ok(self.repository.space_with(check)?.map_or(u64::MAX, |disk| {
+            disk.available
+                .saturating_sub(self.copies.reserve.bytes_for(disk.size))
         }))
     }
 }

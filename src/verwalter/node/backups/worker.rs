@@ -1,4 +1,4 @@
-//! The process in which the daemon takes a backup or deletes expired directories.
+//! The process in which the daemon takes a snapshot, serves one destination or deletes expired directories.
 
 use std::time::Duration;
 
@@ -8,9 +8,11 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::DataStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 
+use super::destination::ApplicationCopies;
 use super::lock::BackupLock;
 use super::run::{remove_snapshot, BackupRun};
-use super::state::runtime_file;
+use super::settings::BackupSettings;
+use super::state::{runtime_file, BackupState};
 use crate::host::data_directory::{io_error, DataDirectory};
 
 /// The arguments are the application and a [`WorkerTask`] as JSON.
@@ -22,14 +24,20 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 #[serde(rename_all = "snake_case")]
 pub enum WorkerTask {
     BackUp(Box<DataStatus>),
-    Clean { removes_snapshot: bool },
+    Serve {
+        destination: String,
+        status: Box<DataStatus>,
+    },
+    Clean {
+        removes_snapshot: bool,
+    },
 }
 
 impl WorkerTask {
     pub fn request_id(&self) -> Option<&str> {
         match self {
             WorkerTask::BackUp(status) => Some(&status.snapshot_request.as_ref()?.id),
-            WorkerTask::Clean { .. } => None,
+            WorkerTask::Serve { .. } | WorkerTask::Clean { .. } => None,
         }
     }
 }
@@ -47,14 +55,29 @@ pub fn main(reserve: DiskSpaceReserve) -> i32 {
 fn run(application: &str, task: &str, reserve: DiskSpaceReserve) -> Result<(), String> {
     let task: WorkerTask = serde_json::from_str(task).map_err(|e| format!("invalid task: {e}"))?;
     let directory = DataDirectory::of(application)?;
-    // Routine work does not queue, because the data may have moved by the time that it would get the lock.
-    let lock = match task.request_id() {
-        Some(_) => Some(BackupLock::acquire(application)?),
-        None => BackupLock::try_acquire(application)?,
-    };
-    let Some(lock) = lock else { return Ok(()) };
+    let mut lock = BackupLock::of_snapshot(application)?;
+    let is_requested = task.request_id().is_some();
     match task {
-        WorkerTask::BackUp(status) => BackupRun::open(directory, *status, reserve, lock)?.run_unattended(),
+        WorkerTask::BackUp(status) => {
+            // Routine work waits only for uploads, because the data may have moved by the time that another holder
+            // is done. It also leaves the first upload of a snapshot alone, which might otherwise never finish.
+            let may_wait = is_requested
+                || lock.try_lock(false)? && BackupState::load(&directory).unstored_backup().is_none();
+            if may_wait {
+                lock.wait(&mut || Ok(()))?;
+            } else if !lock.try_lock(true)? {
+                return Ok(());
+            }
+            BackupRun::open(directory, *status, reserve, lock)?.run_unattended()
+        }
+        WorkerTask::Serve { destination, status } => {
+            sys::inheritance::lower_priority();
+            ApplicationCopies::new(&directory, &status, &BackupSettings::load()?, reserve).serve(&destination)
+        }
+        WorkerTask::Clean { .. } if !lock.try_lock(true)? => Ok(()),
+        WorkerTask::Clean {
+            removes_snapshot: true,
+        } if BackupState::load(&directory).needs_snapshot_dir(&directory, UnixTime::now()) => Ok(()),
         WorkerTask::Clean {
             removes_snapshot: true,
         } => remove_snapshot(&directory, &lock),

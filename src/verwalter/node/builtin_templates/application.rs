@@ -21,7 +21,7 @@ use crate::network::topology::SavedNetworkState;
 use crate::render::builtin_steps::{failed, refused, BuiltinRenderSteps};
 use crate::render::RoleRenderError;
 
-/// The time between an instance's removal from the load balancer and its SIGTERM.
+/// The time in which the load balancers and Caddy stop using a stopping instance. Changing it restarts containers.
 const DRAIN_TIMEOUT_SECS: u32 = 2;
 /// After a boot, the services wait this many seconds for a leader's schedule. The data may have been recovered on
 /// another node, or migrated by a newer release.
@@ -287,6 +287,7 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         surge,
         keeps_surge,
         drains,
+        restarts_unhealthy,
         revision,
         memory,
         stops_first: _,
@@ -311,6 +312,7 @@ fn entry_settings(entry: &ScheduledProcessEntry) -> Value {
         "max-surge": surge.then_some(1),
         "keep-surge": keeps_surge.then_some(true),
         "drain-timeout": (*surge || *drains).then_some(DRAIN_TIMEOUT_SECS),
+        "restart-unhealthy": restarts_unhealthy.then_some(true),
         "revision": revision,
         "memory-limit": memory,
     })

@@ -177,6 +177,36 @@ fn process_names_cannot_add_hosts_or_select_other_files() {
     }
 }
 
+fn statuses(states: &[&str]) -> Vec<ServiceInstanceStatus> {
+    let status = |(number, state): (u32, &&str)| ServiceInstanceStatus {
+        number,
+        state: state.to_string().into(),
+        ..ServiceInstanceStatus::default()
+    };
+    (0..).zip(states).map(status).collect()
+}
+
+fn backends_on_alpha(variables: &Value, web_states: &[&str]) -> load_balancer::BackendRules {
+    let states = [("shop".into(), [("web".into(), statuses(web_states))].into())].into();
+    load_balancer::backends(&topology("alpha", variables).unwrap(), &states, &[].into())
+}
+
+#[test]
+fn an_unhealthy_instance_gets_connections_only_if_no_node_is_ready() {
+    let uses_alpha = |variables: &Value, states: &[&str]| {
+        backends_on_alpha(variables, states)
+            .script
+            .contains("goto instances-10.201.1.10")
+    };
+    let mut variables = variables();
+    assert!(uses_alpha(&variables, &["unhealthy", "ready"]));
+    assert!(!uses_alpha(&variables, &["unhealthy"]));
+    for (node, expected) in [("beta", false), ("gamma", true), ("alpha", true)] {
+        variables["networks"]["shop"]["services"]["web"]["nodes"][node]["weight"] = 0.into();
+        assert_eq!(uses_alpha(&variables, &["unhealthy"]), expected, "{node}");
+    }
+}
+
 #[test]
 fn backends_are_the_ready_instances_with_fallbacks() {
     let addresses = [0, 1, 2].map(|number| Ipv4Addr::new(10, 201, 1, number));
@@ -184,17 +214,13 @@ fn backends_are_the_ready_instances_with_fallbacks() {
         (&["ready", "stopping", "ready"][..], &[0, 2][..]),
         (&["starting", "stopping"], &[1]),
         (&["restarting", "not ready", "unknown"], &[1, 2]),
+        (&["unhealthy", "ready"], &[1]),
+        (&["unhealthy", "starting", "unhealthy"], &[0, 2]),
         (&["restarting"], &[0, 1, 2]),
         (&[], &[0, 1, 2]),
         (&["starting", "waiting", "waiting", "ready"], &[0]),
     ] {
-        let status = |(number, state): (u32, &&str)| ServiceInstanceStatus {
-            number,
-            state: state.to_string().into(),
-            ..ServiceInstanceStatus::default()
-        };
-        let statuses: Vec<_> = (0..).zip(states).map(status).collect();
-        let selected = load_balancer::select_backends(&addresses, &statuses);
+        let selected = load_balancer::select_backends(&addresses, &statuses(states));
         let numbers: Vec<u8> = selected.iter().map(|address| address.octets()[3]).collect();
         assert_eq!(numbers, expected, "{states:?}");
     }

@@ -12,6 +12,7 @@ use serde_json::{json, Map, Value};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::accept::DeployAcceptanceConfig;
+use verwalter_model::distribution::image_history::keep_records;
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
 use verwalter_model::distribution::release_rules::decode_processes;
 use verwalter_model::distribution::sandbox::SandboxImageSettings;
@@ -195,6 +196,7 @@ fn keep_service(
     );
     manifest.variables.remove(variable_sets::VARIABLE_SETS_KEY);
     manifest.variables.extend(variable_sets::pack(processes));
+    keep_records(manifest, service, newer);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use sys::time::UnixTime;
 use super::contents::{fingerprint, ClusterBackupContents, CONTENTS_FILE};
 use super::storage::newest_snapshot;
 use super::REPOSITORY_NAME;
-use crate::backups::child::{time_limit, WatchedChild};
+use crate::backups::child::time_limit;
 use crate::backups::repository::{ResticRepository, QUERY_TIMEOUT};
 use crate::backups::settings::{BackupSettings, OffSiteLocation};
 use crate::distribution::store::load_state;
@@ -127,7 +127,7 @@ fn save(repository: &ResticRepository, contents: &ClusterBackupContents) -> Resu
     if let Some(parent) = newest_snapshot(&listing)?.unwrap_or_default()["id"].as_str() {
         restic.args(["--parent", parent]);
     }
-    let output = WatchedChild::spawn(restic.args(paths))?.finish(&mut time_limit(TRANSFER_TIMEOUT))?;
+    let output = repository.output(restic.args(paths), &mut time_limit(TRANSFER_TIMEOUT))?;
     if output.exit_code == Some(EXIT_INCOMPLETE) {
         // A rebuild uses the newest snapshot.
         let mut messages = output.stdout.lines().flat_map(serde_json::from_str::<Value>);

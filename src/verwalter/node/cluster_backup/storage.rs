@@ -18,6 +18,9 @@ use crate::backups::settings::SETTINGS_DIR;
 use crate::host::files::write_file;
 
 const SIGNATURE_NAMESPACE: &[u8] = b"verwalter-backup";
+const FOREIGN_STORAGE: &str =
+    "it has the backups of another cluster; choose an empty directory or bucket, or rebuild \
+                               that cluster on empty servers with --restore-from";
 
 /// Returns the SHA-256 digest of the key's SSH signature of an empty message. Ed25519 is deterministic, so
 /// `ssh-keygen -Y sign` gives the same password without our tools. The result must never change.
@@ -125,6 +128,17 @@ pub(super) fn newest_snapshot(listing: &str) -> Result<Option<Value>, String> {
     Ok(snapshots.unwrap_or_default().pop())
 }
 
+/// Checks that the storage is reachable and belongs to no other cluster, without writing to it.
+pub fn test_unused(request: &StorageRequest) -> Result<(), String> {
+    match StagedStorage::new(request)?.query(RepositoryPassword::Cluster, &["--no-lock", "cat", "config"]) {
+        Err(reason) if is_wrong_password(&reason) => Err(FOREIGN_STORAGE.into()),
+        Err(reason) if !is_missing_repository(&reason) => {
+            Err(format!("{reason}; check the URL and the credentials"))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Checks that this node can write to the storage. With an owner password, it also creates the repository, whose
 /// password marks the storage as this cluster's.
 pub fn test(request: &StorageRequest) -> Result<(), String> {
@@ -133,11 +147,7 @@ pub fn test(request: &StorageRequest) -> Result<(), String> {
     let explain = |reason| format!("{reason}; check the URL, the credentials and their permission to write");
     // This command writes and deletes a lock file.
     let is_new = match storage.query(Cluster, &["cat", "config"]) {
-        Err(reason) if is_wrong_password(&reason) => return Err(
-            "it has the backups of another cluster; choose an empty directory or bucket, or rebuild that \
-                        cluster on new servers with --restore-from"
-                .into(),
-        ),
+        Err(reason) if is_wrong_password(&reason) => return Err(FOREIGN_STORAGE.into()),
         Err(reason) if is_missing_repository(&reason) && request.owner_password.is_some() => {
             storage.query(Cluster, &["init"]).map_err(explain)?;
             true

@@ -54,6 +54,7 @@ impl VerwalterDaemon {
             let now = self.clock.read();
             if events.iter().any(|event| event.token == INSTANCE_EVENTS_TOKEN) {
                 self.instance_events.drain();
+                self.snapshot_events.drain();
                 self.instances.request_scan(now);
                 self.backends.request_poll();
             }
@@ -157,6 +158,11 @@ impl VerwalterDaemon {
                     .watch(&self.options.lithos, &self.poller, INSTANCE_EVENTS_TOKEN)
             {
                 log::debug!("cannot watch the instance states of lithos: {e}");
+            }
+            if self.instances.awaits_snapshot() {
+                if let Err(e) = self.snapshot_events.watch(&self.poller, INSTANCE_EVENTS_TOKEN) {
+                    log::debug!("cannot watch the state of the backups: {e}");
+                }
             }
         }
     }

@@ -45,6 +45,7 @@ use self::health::daemon_metrics::VerwalterDaemonMetrics;
 use self::health::history::ClusterEventRecorder;
 use self::health::instance_events::InstanceEvents;
 use self::health::instances::InstanceHealthTracker;
+use self::health::snapshot_events::SnapshotEvents;
 use self::membership::isolation::NodeIsolationProbe;
 use self::membership::mesh_monitor::MeshMonitor;
 use self::membership::network::ClusterProtocolDriver;
@@ -95,6 +96,7 @@ pub struct VerwalterDaemon {
     pub distribution: ImageDistributionSupervisor,
     pub instances: InstanceHealthTracker,
     instance_events: InstanceEvents,
+    snapshot_events: SnapshotEvents,
     pub history: ClusterEventRecorder,
     /// Time of the next request for cantal's node list.
     next_peer_poll_at: MonotonicTime,
@@ -217,6 +219,7 @@ impl VerwalterDaemon {
             active_schedule,
             instances,
             instance_events: InstanceEvents::default(),
+            snapshot_events: SnapshotEvents::default(),
             next_peer_poll_at: now.monotonic,
             cantal: Err("no response yet".into()),
             cluster_backup: ClusterBackupTimer::default(),

@@ -4,16 +4,25 @@
 //! |---|---|
 //! | `session` | the application's status, requests to the leader, and progress messages |
 //! | `staging` | the directory into which a restore or move writes |
+//! | `reservation` | holds back releases while a backup is unpacked |
 //! | `switch` | stops the services and makes a staged directory the data directory |
-//! | `restore` | lists and unpacks backups |
+//! | `restore`, `download` | list, restore and download backups |
+//! | `unpack`, `sparse`, `mirror_space` | fill the staging directory from a backup, in little space |
+//! | `kept_volumes` | the volumes that a restore does not replace |
 //! | `transfer`, `receiver` | the two ends of a move |
 
+mod download;
+mod kept_volumes;
+mod mirror_space;
 pub(crate) mod receiver;
+mod reservation;
 mod restore;
 pub(crate) mod session;
+mod sparse;
 mod staging;
 mod switch;
 mod transfer;
+mod unpack;
 
 use std::time::Duration;
 
@@ -32,12 +41,16 @@ pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String
     match command {
         DataCommand::Backup { with_check } => back_up(session, *with_check),
         DataCommand::List => restore::list(session, unreachable),
-        DataCommand::Dump { id } => restore::dump(session, id, unreachable),
-        DataCommand::Restore(request) => restore::restore(session, request, unreachable),
+        DataCommand::Dump { id } => download::dump(session, Some(id), "", unreachable),
+        DataCommand::Download { id, path } => download::dump(session, id.as_deref(), path, unreachable),
+        DataCommand::Restore(request) | DataCommand::RestoreVolumes(request) => {
+            restore::restore(session, request, unreachable)
+        }
         DataCommand::Undo {
             generation,
             allows_empty_volumes,
-        } => restore::undo(session, *generation, *allows_empty_volumes),
+            release,
+        } => restore::undo(session, *generation, *allows_empty_volumes, release),
         DataCommand::Move { target } => transfer::move_to(session, target),
     }
 }

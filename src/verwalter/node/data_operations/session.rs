@@ -11,7 +11,7 @@ use cluster::ClusterSecretKey;
 use common::cli::units;
 use serde_json::{json, Value};
 use sys::poll;
-use verwalter_model::application::data::DataStatus;
+use verwalter_model::application::data::{DataRequest, DataStatus, OPERATION_ACTION};
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::distribution::accept::DiskSpaceReserve;
 use verwalter_model::remote::{explain_error, parse_address, DEFAULT_PORT};
@@ -24,6 +24,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const ACTION_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCAL_DAEMON: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, DEFAULT_PORT);
 
+#[derive(Clone)]
 pub struct DataSession {
     pub directory: DataDirectory,
     pub reserve: DiskSpaceReserve,
@@ -68,6 +69,10 @@ impl DataSession {
             )),
             data => Ok(data.unwrap_or_default()),
         }
+    }
+
+    pub fn send_request(&self, request: &DataRequest) -> Result<(), String> {
+        self.send_action(OPERATION_ACTION, "request", &json!(request).to_string())
     }
 
     /// Returns once a majority of the nodes has stored the action's effect.

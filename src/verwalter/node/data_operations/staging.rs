@@ -41,9 +41,8 @@ impl<'a> StagingDirectory<'a> {
         })
     }
 
-    /// Creates the empty directory for `bytes` of data, and deletes the leftovers of interrupted commands. The
-    /// caller must hold the lock on the versions.
-    pub fn create(&self, bytes: u64, reserve: DiskSpaceReserve) -> Result<(), String> {
+    /// Deletes the leftovers of interrupted commands. The caller must hold the lock on the versions.
+    pub fn prepare(&self) -> Result<(), String> {
         require_no_mounts(self.directory)?;
         self.directory.create_work_dir()?;
         for path in self
@@ -54,6 +53,12 @@ impl<'a> StagingDirectory<'a> {
         {
             remove_tree(&path).map_err(io_error("remove", &path))?;
         }
+        Ok(())
+    }
+
+    /// Prepares and creates the empty directory for `bytes` of data.
+    pub fn create(&self, bytes: u64, reserve: DiskSpaceReserve) -> Result<(), String> {
+        self.prepare()?;
         self.require_space(bytes, reserve)?;
         btrfs::create_directory(&self.partial).map_err(io_error("create", &self.partial))
     }
@@ -67,9 +72,10 @@ impl<'a> StagingDirectory<'a> {
             return Ok(usable);
         }
         Err(format!(
-            "{} has only {} above the node's reserve, which is too little for the data; free some space there, for example by deleting its old directories",
+            "{} has only {} above the node's reserve, which is too little for the data; {}",
             dir.display(),
-            units::size(usable)
+            units::size(usable),
+            self.directory.space_remedy()
         ))
     }
 

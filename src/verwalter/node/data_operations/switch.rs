@@ -5,12 +5,13 @@ use std::time::{Duration, Instant};
 
 use common::cli::output::print_line;
 use verwalter_model::application::data::{
-    DataOperation, DataOperationKind, DataOperationPhase, DataRequest, DataStatus, OPERATION_ACTION,
+    DataOperation, DataOperationKind, DataOperationPhase, DataRequest, DataStatus, RestoreDetails,
     OPERATION_LEASE,
 };
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 
+use super::kept_volumes::VolumeSelection;
 use super::session::{progress, DataSession};
 use crate::backups::child::ProgressCheck;
 use crate::backups::run::random_id;
@@ -26,10 +27,12 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 pub const EXIT_NOT_READY: i32 = 11;
 
 pub struct DataSwitch<'a> {
-    session: &'a DataSession,
+    pub(super) session: &'a DataSession,
     pub operation: DataOperation,
     /// Whether the leader may have committed, so that the new directory must not be deleted.
     pub may_be_committed: bool,
+    /// Whether the data that a restore replaces stays on this node's disk.
+    pub can_be_undone: bool,
 }
 
 impl<'a> DataSwitch<'a> {
@@ -48,11 +51,13 @@ impl<'a> DataSwitch<'a> {
             replaced_generation: current.generation,
             generation: current.generation + 1,
             phase: DataOperationPhase::Stopping,
+            restore: RestoreDetails::default(),
         };
         Ok(DataSwitch {
             session,
             operation,
             may_be_committed: false,
+            can_be_undone: kind == DataOperationKind::Restore,
         })
     }
 
@@ -69,18 +74,19 @@ impl<'a> DataSwitch<'a> {
             |status| {
                 !status.jobs.values().any(|job| job.is_active())
                     && status.data.as_ref().is_none_or(|data| data.operation.is_none())
+                    && status.data_reservation.as_ref().is_none_or(|held| held.id == id)
             },
         )?;
         if let Err(reason) = self.stop_services(while_stopped) {
             // Without this request, the lease expires.
-            let _ = self.send(&DataRequest::Abort(id));
+            let _ = self.session.send_request(&DataRequest::Abort(id));
             return Err(format!("{reason}\nThe application keeps its current data."));
         }
         self.may_be_committed = true;
         let deadline = Instant::now() + 2 * OPERATION_LEASE;
         while Instant::now() < deadline {
             // The request is repeated, because a change of the leader can lose it.
-            let _ = self.send(&DataRequest::Commit(id.clone()));
+            let _ = self.session.send_request(&DataRequest::Commit(id.clone()));
             let is_decided = |status: &ApplicationStatus| {
                 status
                     .data_outcome
@@ -98,18 +104,25 @@ impl<'a> DataSwitch<'a> {
         Err(format!("the leader has not confirmed the {}, which may still take effect; see `verwalter status` and `verwalter events`", self.operation.kind))
     }
 
+    /// Runs a restore, an undo or a recovery.
+    pub fn replace_volumes(&mut self, volumes: &VolumeSelection) -> Result<(), String> {
+        let (session, operation) = (self.session, self.operation.clone());
+        self.run(|check| volumes.keep_others(&session.directory, &operation, check))
+    }
+
     fn stop_services(
         &self,
         while_stopped: impl FnOnce(ProgressCheck) -> Result<(), String>,
     ) -> Result<(), String> {
         let id = &self.operation.id;
         common::report!("stopping the services");
-        self.send(&DataRequest::Begin(self.operation.clone()))?;
+        self.session
+            .send_request(&DataRequest::Begin(self.operation.clone()))?;
         let (mut renewed_at, mut progress) =
             (Instant::now(), progress(|| "the services are interrupted".into()));
         let mut check = || {
             if renewed_at.elapsed() > OPERATION_LEASE / 4 {
-                match self.send(&DataRequest::Renew(id.clone())) {
+                match self.session.send_request(&DataRequest::Renew(id.clone())) {
                     Ok(()) => renewed_at = Instant::now(),
                     Err(reason) if renewed_at.elapsed() > OPERATION_LEASE => return Err(reason),
                     Err(_) => {}
@@ -138,7 +151,7 @@ impl<'a> DataSwitch<'a> {
 
     pub fn wait_until_serving(&self) -> CommandResult {
         let (application, target) = (&self.session.directory.application, &self.operation.target);
-        if self.operation.kind == DataOperationKind::Restore {
+        if self.can_be_undone {
             let generation = self.operation.generation;
             print_line(&format!("the replaced data stays for 7 days; to get it back, run: vagga --on {application} _restore --undo {generation}"));
         }
@@ -169,16 +182,8 @@ impl<'a> DataSwitch<'a> {
         Ok(())
     }
 
-    fn send(&self, request: &DataRequest) -> Result<(), String> {
-        self.session.send_action(
-            OPERATION_ACTION,
-            "request",
-            &serde_json::json!(request).to_string(),
-        )
-    }
-
     /// Returns `false` after the timeout. Fails if the leader has refused or aborted the operation.
-    fn wait(
+    pub(super) fn wait(
         &self,
         timeout: Duration,
         check: ProgressCheck,

@@ -97,20 +97,24 @@ pub fn move_to(session: &DataSession, target: &str) -> CommandResult {
 
 /// Ends this node's backup work. If the node were switched off with a restic lock, that lock would block the backups
 /// of the new data node for 30 minutes.
-fn release_repositories(session: &DataSession, settings: &BackupSettings) -> Result<BackupLock, String> {
+fn release_repositories(session: &DataSession, settings: &BackupSettings) -> Result<Vec<BackupLock>, String> {
     let (application, destinations) = (
         &session.directory.application,
         settings.destinations(&session.node),
     );
-    let lock = BackupLock::acquire(application)?;
+    let mut locks = vec![BackupLock::acquire(application)?];
     for repository in ResticRepository::all(settings, application)
         .iter()
         .filter(|repository| destinations.contains(&repository.destination))
     {
+        locks.push(BackupLock::acquire_destination(
+            application,
+            &repository.destination,
+        )?);
         // A missing or unreachable repository must not prevent the move.
         let _ = repository.query(&["unlock"]);
     }
-    Ok(lock)
+    Ok(locks)
 }
 
 impl VolumeTransfer<'_> {

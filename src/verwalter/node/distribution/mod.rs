@@ -3,6 +3,7 @@
 //! A separate process transfers, verifies and writes images, so that this work cannot delay the daemon's
 //! heartbeats.
 
+pub mod container_summary;
 pub mod process;
 mod secret_rules;
 pub mod store;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use common::application::process::{ReleaseProcess, ReleaseProcessKind, ReleaseProcesses};
 use common::config::YamlDocument;
@@ -36,18 +36,30 @@ pub fn processes_with_volumes(
     Ok(processes)
 }
 
+/// Returns the path of a container file in an image of 0.11.
+pub fn container_file_path(process: &str) -> PathBuf {
+    format!("config/{process}.yaml").into()
+}
+
 fn read_volumes(image: &Path, process: &str) -> io::Result<BTreeMap<String, String>> {
-    let (path, mut bytes) = (format!("config/{process}.yaml"), Vec::new());
-    let file = ConfinedRootDir::open(image)?.open_read(Path::new(&path))?;
+    let (file, mut bytes) = (
+        ConfinedRootDir::open(image)?.open_read(container_file_path(process))?,
+        Vec::new(),
+    );
     file.take(MAX_CONTAINER_FILE_BYTES).read_to_end(&mut bytes)?;
+    parse_volumes(&bytes).ok_or(io::Error::other("the file is invalid"))
+}
+
+/// Returns the persistent volumes in a container file by mount point, or `None` if the file is invalid.
+pub fn parse_volumes(content: &[u8]) -> Option<BTreeMap<String, String>> {
     let volumes =
-        YamlDocument::parse_bytes(&path, &bytes).tagged_entry_fields("volumes", "Persistent", "path");
-    let volumes = volumes
-        .ok_or(io::Error::other("the file is invalid"))?
-        .into_iter();
-    Ok(volumes
-        .map(|(target, source)| (target, source.trim_matches('/').into()))
-        .collect())
+        YamlDocument::parse_bytes("", content).tagged_entry_fields("volumes", "Persistent", "path")?;
+    let volumes = volumes.into_iter();
+    Some(
+        volumes
+            .map(|(target, source)| (target, source.trim_matches('/').into()))
+            .collect(),
+    )
 }
 
 /// Returns the names of the volumes that `new` detaches, each with one of its lost mounts, such as `/data of db`.

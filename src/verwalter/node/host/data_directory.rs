@@ -20,6 +20,8 @@ use sys::time::UnixTime;
 use verwalter_model::application::data::{ActiveData, RetirementReason};
 
 const GENERATION_FILE: &str = ".generation";
+/// The suffix of such a file is a generation. The file lists the volumes that the restore has not replaced.
+const KEPT_PREFIX: &str = "kept-";
 const MAX_GENERATION_BYTES: u64 = 32;
 const MAX_VOLUMES: usize = 1000;
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -53,7 +55,7 @@ impl DataDirectory {
         }
     }
 
-    fn at(application: &str, path: &Path) -> DataDirectory {
+    pub(crate) fn at(application: &str, path: &Path) -> DataDirectory {
         let path = fs::read_link(path).map_or(path.into(), |target| path.with_file_name("").join(target));
         DataDirectory {
             application: application.into(),
@@ -147,6 +149,9 @@ impl DataDirectory {
                         .and_then(|()| fs::set_permissions(&source, old.permissions()))
                         .map_err(io_error("change", &source))?;
                 }
+                if data.is_restored {
+                    self.move_kept_volumes(&source, data.generation)?;
+                }
                 self.set_aside(
                     if data.is_restored { PREVIOUS } else { SUPERSEDED },
                     data.generation,
@@ -158,6 +163,58 @@ impl DataDirectory {
             set_generation(&self.path, data.generation)?;
         }
         self.create()
+    }
+
+    /// Returns the volumes that the restore of `generation` takes over from the data directory that it replaces.
+    pub fn kept_volumes(&self, generation: u64) -> Result<BTreeSet<String>, String> {
+        let path = self.work_dir.join(format!("{KEPT_PREFIX}{generation}"));
+        match fs::read(&path) {
+            Err(e) if e.kind() == ErrorKind::NotFound => Ok(BTreeSet::new()),
+            json => json
+                .and_then(|json| Ok(serde_json::from_slice(&json)?))
+                .map_err(io_error("read", &path)),
+        }
+    }
+
+    /// Also deletes the lists of the restores that can no longer be undone.
+    pub fn set_kept_volumes(&self, generation: u64, volumes: &BTreeSet<String>) -> Result<(), String> {
+        let previous = self.versions(PREVIOUS);
+        for name in list(&self.work_dir) {
+            let suffix = name.strip_prefix(KEPT_PREFIX).map(|number| format!("-{number}"));
+            if suffix.is_some_and(|suffix| !previous.iter().any(|name| name.ends_with(&suffix))) {
+                let _ = fs::remove_file(self.work_dir.join(name));
+            }
+        }
+        let path = self.work_dir.join(format!("{KEPT_PREFIX}{generation}"));
+        replace(&path, serde_json::json!(volumes).to_string().as_bytes(), 0o600)
+            .map_err(io_error("write", &path))
+    }
+
+    /// `target` already has a volume that an interrupted call has moved, or that was copied on btrfs.
+    fn move_kept_volumes(&self, target: &Path, generation: u64) -> Result<(), String> {
+        let kept = &self.kept_volumes(generation)? - &volumes(target);
+        for name in kept.intersection(&volumes(&self.path)) {
+            let path = self.path.join(name);
+            fs::rename(&path, target.join(name))
+                .and_then(|()| File::open(target)?.sync_all())
+                .map_err(io_error("rename", &path))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the next step if the disk is too full for another version.
+    pub fn space_remedy(&self) -> String {
+        match [PREVIOUS, MOVED, STAGED]
+            .iter()
+            .flat_map(|kind| self.versions(kind))
+            .next()
+        {
+            Some(name) => format!(
+                "delete old data such as {}, or enlarge the disk",
+                self.work_dir.join(name).display()
+            ),
+            None => "free some space, or enlarge the disk".into(),
+        }
     }
 
     /// Keeps lithos from creating `volumes` again if they are missing.

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use cluster::ClockReading;
 use common::daemon::pid_file;
-use common::metrics::instance::{self, InstanceStateMetric};
+use common::metrics::instance::{self, InstanceStateMetric, ServiceInstancePhase};
+use common::metrics::instance_files::{read_failing_checks, FailingChecks};
 use common::metrics::reader::RawMetricFiles;
 use common::metrics::values::MetricValue;
 use nix::errno::Errno;
@@ -35,6 +36,7 @@ pub struct LithosInstanceStatusReader {
     prefix: PathBuf,
     files: Option<RawMetricFiles>,
     observations: BTreeMap<String, ObservedInstancePhase>,
+    failing_checks: FailingChecks,
     /// The time at which lithos stopped reporting. `None` while lithos is reporting.
     stale_since: Option<ClockReading>,
     /// True if lithos runs containers but reports no instance states, as old versions do.
@@ -59,6 +61,7 @@ impl LithosInstanceStatusReader {
             prefix,
             files: None,
             observations: BTreeMap::new(),
+            failing_checks: FailingChecks::new(),
             stale_since: None,
             is_legacy: false,
             stall: None,
@@ -83,6 +86,7 @@ impl LithosInstanceStatusReader {
             for instance in services.values_mut().flat_map(BTreeMap::values_mut).flatten() {
                 (instance.state, instance.since, instance.crashes) =
                     (ReportedInstancePhase::Unknown, stale_since.wall, false);
+                instance.check = None;
             }
         }
         services
@@ -103,6 +107,12 @@ impl LithosInstanceStatusReader {
         if self.files.as_ref() != Some(&files) {
             self.update_from_metrics(files.metrics()?, now);
             self.files = Some(files);
+        }
+        let is_ready = |seen: &ObservedInstancePhase| seen.instance.phase == ServiceInstancePhase::Ready;
+        if self.observations.values().all(is_ready) {
+            self.failing_checks.clear();
+        } else {
+            self.failing_checks = read_failing_checks(&self.prefix);
         }
         Ok(())
     }
@@ -195,6 +205,7 @@ impl LithosInstanceStatusReader {
                 restarts: instance.restarts,
                 cause: instance.cause.map(ReportedInstanceExitCause::Reported),
                 crashes: instance.is_crash_looping(age),
+                check: self.failing_checks.get(name).cloned(),
             });
         }
         for instances in services.values_mut().flat_map(BTreeMap::values_mut) {

@@ -82,14 +82,14 @@ fn unresponsive<'a, Probe>(
     pending
 }
 
-fn send_large_packet(to: SocketAddr) -> io::Result<UdpSocket> {
+pub(crate) fn send_large_packet(to: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     socket.connect(to)?;
     socket.send(&[0; wireguard::MTU - IP_AND_UDP_HEADER_BYTES])?;
     Ok(socket)
 }
 
-fn is_refused(probe: &io::Result<UdpSocket>) -> bool {
+pub(crate) fn is_refused(probe: &io::Result<UdpSocket>) -> bool {
     let error = probe.as_ref().ok().and_then(|socket| socket.take_error().ok()?);
     error.is_some_and(|e| e.kind() == ErrorKind::ConnectionRefused)
 }

@@ -39,6 +39,20 @@ fn selected_nodes<'a>(
         .collect()
 }
 
+/// Returns whether this node's instances fail their health checks while one of the other `nodes` is ready. The
+/// leader sets this node's weight to 0 in that case too, but only later, and only with a quorum.
+fn yields_to_other_nodes(
+    topology: &NetworkTopology,
+    nodes: &[(&String, &ServiceInstancesOnNode)],
+    states: &[ServiceInstanceStatus],
+) -> bool {
+    states.iter().any(ServiceInstanceStatus::is_unhealthy)
+        && !states.iter().any(ServiceInstanceStatus::is_ready)
+        && nodes
+            .iter()
+            .any(|(name, node)| *name != topology.node() && node.weight > 0)
+}
+
 /// Returns the rules that refuse packets to lost nodes and to unassigned addresses.
 ///
 /// The leader also reports a node as unreachable while only its daemon is down. A service that is still scheduled
@@ -142,10 +156,13 @@ pub fn backends(
     let mut udp_destinations = UdpDestinations::new();
     for (application, _, network) in topology.networks() {
         for (name, service) in &network.services {
-            let nodes = selected_nodes(topology, service, avoided_nodes);
+            let mut nodes = selected_nodes(topology, service, avoided_nodes);
             let local = service.nodes.get(topology.node());
             let states = states.get(application).and_then(|services| services.get(name));
             let states = states.map_or(&[][..], Vec::as_slice);
+            if yields_to_other_nodes(topology, &nodes, states) {
+                nodes.retain(|(name, _)| *name != topology.node());
+            }
             let mut addresses = local.map_or(Vec::new(), |local| select_backends(&local.instances, states));
             // Caddy retries a connection that fails, but not a POST request that an exiting instance resets.
             let stopping = ReportedInstancePhase::Reported(ServiceInstancePhase::Stopping);
@@ -192,17 +209,21 @@ pub fn backends(
 }
 
 /// Returns the addresses of the ready instances. If there are none, falls back to the draining instances, then to
-/// the running ones, and then to all `addresses`, which are indexed by instance number.
+/// the running ones, and then to all `addresses`, which are indexed by instance number. Among the running instances,
+/// an unhealthy one has served before, so it is preferred to one that is still starting.
 pub fn select_backends(addresses: &[Ipv4Addr], states: &[ServiceInstanceStatus]) -> Vec<Ipv4Addr> {
-    use ServiceInstancePhase::{Restarting, Stopping, Waiting};
+    use ServiceInstancePhase::{Ready, Restarting, Stopping, Waiting};
     let rank = |number: u32| match states.iter().find(|status| status.number == number) {
         Some(status) if status.is_ready() => 0,
+        Some(status) if status.is_unhealthy() => 3,
         Some(status) => match status.state {
             ReportedInstancePhase::Reported(Stopping) => 1,
-            ReportedInstancePhase::Reported(Waiting | Restarting) => 3,
-            _ => 2,
+            // This instance passes its checks, but is in a crash loop.
+            ReportedInstancePhase::Reported(Ready) => 2,
+            ReportedInstancePhase::Reported(Waiting | Restarting) => 5,
+            _ => 4,
         },
-        None => 3,
+        None => 5,
     };
     let ranked = || {
         (0..)

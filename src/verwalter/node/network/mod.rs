@@ -9,3 +9,4 @@ pub(crate) mod rollout_assets;
 pub(crate) mod ruleset;
 pub(crate) mod service_backends;
 pub mod topology;
+mod unrouted;

@@ -1,6 +1,6 @@
 //! Keeps the nftables load balancer in step with the states of this node's instances and tunnels.
 //!
-//! lithos publishes an instance as stopping two seconds before the instance receives SIGTERM. The update must be
+//! lithos publishes an instance as stopping shortly before the instance can receive SIGTERM. The update must be
 //! done by then, so it depends on neither the leader nor the renderer.
 
 use std::collections::BTreeSet;
@@ -20,6 +20,7 @@ use super::interfaces::has_all_interfaces;
 use super::load_balancer::{self, BackendRules};
 use super::port_forwarding::UdpFlowResetter;
 use super::topology::{NetworkTopology, SavedNetworkState};
+use super::unrouted::{unrouted_instances, UnroutedPublisher};
 use crate::host::instances::LithosInstanceStatusReader;
 use crate::host::programs::NFT;
 
@@ -43,6 +44,7 @@ pub struct ServiceBackendUpdater {
     applied: Option<String>,
     avoided_nodes: BTreeSet<String>,
     udp_flows: UdpFlowResetter,
+    unrouted: UnroutedPublisher,
     running: Option<(Child, FileLock)>,
     next_poll_at: MonotonicTime,
     next_verify_at: MonotonicTime,
@@ -61,6 +63,7 @@ impl ServiceBackendUpdater {
             applied: None,
             avoided_nodes: BTreeSet::new(),
             udp_flows: UdpFlowResetter::default(),
+            unrouted: UnroutedPublisher::new(lithos_metrics),
             running: None,
             next_poll_at: MonotonicTime::ZERO,
             next_verify_at: MonotonicTime::ZERO,
@@ -158,6 +161,7 @@ impl ServiceBackendUpdater {
                 return Err("nft cannot update the load balancer".into());
             }
             self.udp_flows.reset_changed_flows();
+            self.unrouted.mark_loaded();
         }
         self.reload();
         let Some(saved) = &self.saved else { return Ok(()) };
@@ -172,15 +176,15 @@ impl ServiceBackendUpdater {
             self.next_reapply_at = now.monotonic + REAPPLY_INTERVAL;
             self.applied = None;
         }
+        let states = self.lithos.poll(|_| true, now);
         let BackendRules {
             script,
             udp_destinations,
-        } = load_balancer::backends(
-            &saved.topology,
-            &self.lithos.poll(|_| true, now),
-            &self.avoided_nodes,
-        );
-        if self.applied.as_ref() == Some(&script) {
+        } = load_balancer::backends(&saved.topology, &states, &self.avoided_nodes);
+        let needs_update = self.applied.as_ref() != Some(&script);
+        self.unrouted
+            .publish(unrouted_instances(&saved.topology, &states), needs_update);
+        if !needs_update {
             return Ok(());
         }
         let held = lock(&SavedNetworkState::lock_path(&self.storage), true, false);

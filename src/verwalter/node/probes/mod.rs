@@ -6,13 +6,18 @@
 
 mod caddy_options;
 mod certificate;
+mod error_period;
 mod forwarding;
 mod https;
+mod large_packets;
 mod proxy_log;
+mod release_comparison;
 pub mod responses;
 mod site_conflicts;
+mod steady_traffic;
 mod tls_handshake;
 pub mod tunnel;
+mod working_pages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -23,13 +28,16 @@ use cluster::ClockReading;
 use serde_json::{Map, Value};
 use sys::time::MonotonicTime;
 use verwalter_model::application::input::ApplicationSettings;
+use verwalter_model::application::requests::{RequestReport, RequestWatch};
 use verwalter_model::application::status::{
     ApplicationProblem, ApplicationProblemSeverity, ApplicationStatus,
 };
 use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
+use verwalter_model::schedule::ClusterSchedule;
 
 use self::forwarding::ForwardingCheck;
 use self::https::HttpsChecks;
+use self::large_packets::LargePacketProbes;
 use self::responses::{ResponseCounts, ResponseMonitor};
 use self::tunnel::TunnelProbes;
 use crate::network::topology::NetworkTopology;
@@ -46,6 +54,8 @@ pub struct RequestPathReport {
     pub problems: Vec<ClusterProblem>,
     /// The domains without a successful TLS handshake, including those that are too new to be a problem.
     pub unverified_domains: BTreeSet<String>,
+    /// Has only the applications with failing requests.
+    pub requests: BTreeMap<String, RequestReport>,
 }
 
 /// A failed check. `text` continues a sentence that starts with the node's name.
@@ -60,10 +70,14 @@ struct CheckFailure {
 #[derive(Default)]
 pub struct RequestPathMonitor {
     tunnels: TunnelProbes,
+    large_packets: LargePacketProbes,
+    unreachable_nodes: BTreeSet<String>,
     forwarding: ForwardingCheck,
     https: HttpsChecks,
     responses: ResponseMonitor,
     response_counts: Option<BTreeMap<String, ResponseCounts>>,
+    /// The hash of the schedule from which `responses` has its watches.
+    watched_schedule: String,
     site_conflicts: Vec<CheckFailure>,
     /// `None` on a node without applications.
     next_round_at: Option<MonotonicTime>,
@@ -87,11 +101,10 @@ impl RequestPathMonitor {
         }
         if self.next_round_at.is_none_or(|due| now.monotonic >= due) {
             self.next_round_at = Some(now.monotonic + ROUND_INTERVAL);
-            self.tunnels.run_round(topology.tunnel_targets());
-            self.tunnels
-                .confirm_suspects(|node| topology.is_unreachable(node));
+            self.probe_tunnels(topology);
             self.needs_repair |= self.forwarding.run_round(now.monotonic).is_err();
-            self.response_counts = Some(self.responses.run_round(topology, now.monotonic));
+            let has_network_failure = !self.network_failures(topology).is_empty();
+            self.response_counts = Some(self.responses.run_round(topology, has_network_failure, now));
             let domains = topology.domains();
             self.site_conflicts = site_conflicts::find(&domains);
             let is_checkable = caddy_options::listens_on_default_address();
@@ -99,17 +112,72 @@ impl RequestPathMonitor {
                 .set_domains(&if is_checkable { domains } else { BTreeSet::new() });
         }
         self.https.advance(now);
+        let problems = self.lasting_problems(topology, now);
         let report = RequestPathReport {
-            problems: self.lasting_problems(topology, now),
+            requests: self.request_reports(topology, &problems),
+            problems,
             unverified_domains: self.https.unverified_domains(now.wall),
         };
         std::mem::replace(&mut self.report, report) != self.report
     }
 
+    /// Starts and ends the comparisons of requests that the releases in `schedule` ask for.
+    pub fn follow_schedule(&mut self, schedule: &ClusterSchedule, now: ClockReading) {
+        if self.watched_schedule == schedule.stamp().hash {
+            return;
+        }
+        self.watched_schedule.clone_from(&schedule.stamp().hash);
+        let statuses = ApplicationStatus::all(schedule.data()).into_iter();
+        let watches: BTreeMap<String, RequestWatch> = statuses
+            .filter_map(|(name, status)| Some((name, status.request_watch?)))
+            .collect();
+        self.responses.set_watches(&watches, now.wall);
+    }
+
+    fn request_reports(
+        &self,
+        topology: &NetworkTopology,
+        problems: &[ClusterProblem],
+    ) -> BTreeMap<String, RequestReport> {
+        let reports = topology.networks().map(|(name, _, network)| {
+            let mut effects = problems
+                .iter()
+                .filter_map(|problem| effect(problem, name, &network.domains));
+            let report = RequestReport {
+                is_path_broken: effects.any(|effect| {
+                    effect.severity == ApplicationProblemSeverity::Error || effect.broken_domain.is_some()
+                }),
+                ..self.responses.report(name)
+            };
+            (name.to_owned(), report)
+        });
+        reports
+            .filter(|(_, report)| *report != RequestReport::default())
+            .collect()
+    }
+
+    fn network_failures(&self, topology: &NetworkTopology) -> Vec<CheckFailure> {
+        let tunnel = self.tunnels.failure(|node| topology.is_unreachable(node));
+        let failures = [tunnel, self.large_packets.failure(), self.forwarding.failure()];
+        failures.into_iter().flatten().collect()
+    }
+
+    fn probe_tunnels(&mut self, topology: &NetworkTopology) {
+        let mut targets = topology.tunnel_targets();
+        self.tunnels.run_round(targets.clone());
+        self.tunnels
+            .confirm_suspects(|node| topology.is_unreachable(node));
+        targets.retain(|node, _| !self.tunnels.has_missed_last_round(node));
+        self.large_packets.run_round(targets);
+        self.unreachable_nodes
+            .clone_from(self.tunnels.unreachable_nodes());
+        self.unreachable_nodes
+            .extend(self.large_packets.failing_nodes().cloned());
+    }
+
     fn lasting_problems(&mut self, topology: &NetworkTopology, now: ClockReading) -> Vec<ClusterProblem> {
         let mut failures = self.https.failures(now.wall);
-        failures.extend(self.tunnels.failure(|node| topology.is_unreachable(node)));
-        failures.extend(self.forwarding.failure());
+        failures.extend(self.network_failures(topology));
         failures.extend(self.responses.failures());
         let previous = std::mem::take(&mut self.failing_since);
         let mut problems = Vec::new();
@@ -146,9 +214,9 @@ impl RequestPathMonitor {
         self.response_counts.take()
     }
 
-    /// Returns the nodes that this node cannot reach through the tunnel.
+    /// Returns the nodes that this node cannot reach through the tunnel, or only with small packets.
     pub fn unreachable_nodes(&self) -> &BTreeSet<String> {
-        self.tunnels.unreachable_nodes()
+        &self.unreachable_nodes
     }
 
     /// Returns whether another program has removed the firewall rules or disabled forwarding since the last call.
@@ -191,7 +259,7 @@ pub fn application_statuses(
         if let Some(settings) = settings.get(name) {
             let affecting = problems
                 .iter()
-                .filter_map(|problem| effect(problem, name, settings));
+                .filter_map(|problem| effect(problem, name, &settings.domains));
             status.problems.extend(affecting);
         }
     }
@@ -202,13 +270,13 @@ pub fn application_statuses(
 fn effect(
     problem: &ClusterProblem,
     application: &str,
-    settings: &ApplicationSettings,
+    domains: &BTreeMap<String, String>,
 ) -> Option<ApplicationProblem> {
     use ApplicationProblemSeverity::{Error, Warning};
-    let is_own_domain = settings.domains.contains_key(&problem.daemon);
+    let is_own_domain = domains.contains_key(&problem.daemon);
     let severity = match problem.kind {
         ClusterProblemKind::Network => Error,
-        ClusterProblemKind::Proxy if !settings.domains.is_empty() => Error,
+        ClusterProblemKind::Proxy if !domains.is_empty() => Error,
         ClusterProblemKind::Domain | ClusterProblemKind::Renewal if is_own_domain => Warning,
         ClusterProblemKind::Responses if problem.daemon == responses::subject(application) => Warning,
         _ => return None,
@@ -230,7 +298,7 @@ mod tests {
     #[test]
     fn a_problem_affects_only_the_applications_that_depend_on_it() {
         use ApplicationProblemSeverity::{Error, Warning};
-        let public = from_value(json!({"domains": {"shop.example.com": ""}})).unwrap();
+        let public = from_value(json!({"shop.example.com": ""})).unwrap();
         for (kind, subject, on_public, on_private) in [
             ("network", "tunnel", Some(Error), Some(Error)),
             ("proxy", "proxy", Some(Error), None),
@@ -241,8 +309,8 @@ mod tests {
             ("silent", "", None, None),
         ] {
             let problem = from_value(json!({"node": "beta", "kind": kind, "daemon": subject})).unwrap();
-            let severity = |settings| effect(&problem, "shop", settings).map(|problem| problem.severity);
-            let private = ApplicationSettings::default();
+            let severity = |domains| effect(&problem, "shop", domains).map(|problem| problem.severity);
+            let private = BTreeMap::new();
             assert_eq!(
                 (severity(&public), severity(&private)),
                 (on_public, on_private),

@@ -1,24 +1,23 @@
-//! Assigns Caddy's requests to their applications, counts the responses, and detects sustained server errors.
+//! Assigns Caddy's requests to their applications, counts the responses, and reports failing requests.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
-use sys::time::MonotonicTime;
+use cluster::ClockReading;
+use sys::time::UnixTime;
 use verwalter_model::application::request_log::{self, LoggedRequest};
+use verwalter_model::application::requests::{RequestCounts, RequestReport, RequestWatch};
+use verwalter_model::application::sites::split_route;
+use verwalter_model::application::variables::ApplicationNetwork;
 use verwalter_model::instances::ClusterProblemKind;
 
+use super::error_period::{ErrorPeriod, RESPONSES_PER_ERROR};
 use super::proxy_log::ProxyLogFollower;
+use super::release_comparison::ReleaseComparison;
+use super::working_pages::RequestOutcome;
 use super::CheckFailure;
 use crate::network::topology::NetworkTopology;
 
 pub const DURATION_BOUNDS_SECS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-/// Errors matter from one in this many responses.
-const RESPONSES_PER_ERROR: u64 = 20;
-const MIN_FAILING_ROUNDS: u32 = 5;
-const MIN_OUTAGE: Duration = Duration::from_secs(20);
-const MIN_RECOVERY: Duration = Duration::from_secs(10);
-/// An outage also ends if no request shows whether it continues.
-const MAX_TIME_BETWEEN_ERRORS: Duration = Duration::from_secs(300);
 
 /// The responses of one application during one round of checks.
 #[derive(Debug, Default, PartialEq)]
@@ -31,8 +30,12 @@ pub struct ResponseCounts {
 }
 
 impl ResponseCounts {
-    fn add(&mut self, request: &LoggedRequest<'_>) {
-        let class = usize::from(request.status / 100).clamp(1, 5);
+    fn add(&mut self, request: &LoggedRequest<'_>, outcome: RequestOutcome) {
+        // A request that has waited in vain counts like a gateway timeout.
+        let class = match outcome {
+            RequestOutcome::Failed => 5,
+            _ => usize::from(request.status / 100).clamp(1, 5),
+        };
         self.by_status_class[class - 1] += 1;
         // The duration of a WebSocket is not a response time.
         if class > 1 {
@@ -43,60 +46,47 @@ impl ResponseCounts {
     }
 }
 
-/// A period in which a significant share of the responses are server errors.
-#[derive(Debug, Default)]
-struct ErrorPeriod {
-    /// The times of the first and the last failing round.
-    span: Option<(MonotonicTime, MonotonicTime)>,
-    failing_rounds: u32,
-    errors: u64,
-    /// The number of responses within `span`.
-    responses: u64,
-    later_responses: u64,
-}
-
-impl ErrorPeriod {
-    fn record(&mut self, responses: u64, errors: u64, now: MonotonicTime) {
-        if errors > 0 && errors * RESPONSES_PER_ERROR >= responses {
-            self.span = Some((self.span.map_or(now, |(first, _)| first), now));
-            self.failing_rounds += 1;
-            self.errors += errors;
-            self.responses += std::mem::take(&mut self.later_responses) + responses;
-        } else if self.span.is_some() {
-            self.later_responses += responses;
-        }
-        let Some((_, last)) = self.span else { return };
-        // At the earlier error rate, the later responses would have included five errors.
-        let has_recovered =
-            now >= last + MIN_RECOVERY && self.later_responses >= 5 * self.responses / self.errors;
-        let is_diluted = self.errors * RESPONSES_PER_ERROR < self.responses;
-        if has_recovered || is_diluted || now >= last + MAX_TIME_BETWEEN_ERRORS {
-            *self = ErrorPeriod::default();
-        }
-    }
-
-    fn is_outage(&self) -> bool {
-        self.failing_rounds >= MIN_FAILING_ROUNDS
-            && self.span.is_some_and(|(first, last)| last >= first + MIN_OUTAGE)
-    }
+#[derive(Default)]
+struct ApplicationRequests {
+    errors: ErrorPeriod,
+    /// The services whose requests have failed during `errors`.
+    failing_services: BTreeSet<String>,
+    comparison: ReleaseComparison,
 }
 
 #[derive(Default)]
 pub struct ResponseMonitor {
     log: Option<ProxyLogFollower>,
-    errors: BTreeMap<String, ErrorPeriod>,
+    applications: BTreeMap<String, ApplicationRequests>,
 }
 
 impl ResponseMonitor {
-    /// Returns the responses since the last round, for each application that has a domain.
+    pub fn set_watches(&mut self, watches: &BTreeMap<String, RequestWatch>, now: UnixTime) {
+        for (name, requests) in &mut self.applications {
+            requests.comparison.set_watch(watches.get(name).copied(), now);
+        }
+    }
+
+    /// Returns the responses since the last round, for each application that has a domain. While this node's network
+    /// fails, its failed requests do not count against a release.
     pub fn run_round(
         &mut self,
         topology: &NetworkTopology,
-        now: MonotonicTime,
+        has_network_failure: bool,
+        now: ClockReading,
     ) -> BTreeMap<String, ResponseCounts> {
-        let (mut owners, mut requests) = (BTreeMap::new(), BTreeMap::new());
-        for (name, _, network) in topology.networks() {
+        let (mut owners, mut rounds) = (BTreeMap::new(), BTreeMap::new());
+        let mut previous = std::mem::take(&mut self.applications);
+        for (name, _, network) in topology
+            .networks()
+            .filter(|(_, _, network)| !network.domains.is_empty())
+        {
             owners.extend(network.domains.keys().map(|domain| (domain.as_str(), name)));
+            let requests = previous.remove(name).unwrap_or_default();
+            rounds.insert(
+                name,
+                (network, requests, ResponseCounts::default(), String::new()),
+            );
         }
         // Caddy creates the file at the first request.
         let _ = self.log.get_or_insert_default().read_new_lines(|line| {
@@ -104,49 +94,98 @@ impl ResponseMonitor {
                 return;
             };
             let domain = request.domain();
-            let by_wildcard = || owners.get(&*format!("*.{}", domain.split_once('.')?.1));
-            if let Some(name) = owners.get(&*domain).or_else(by_wildcard) {
-                let (counts, lines): &mut (ResponseCounts, String) = requests.entry(*name).or_default();
-                counts.add(&request);
-                lines.push_str(line);
+            let by_wildcard = || owners.get_key_value(&*format!("*.{}", domain.split_once('.')?.1));
+            let Some((site, name)) = owners.get_key_value(&*domain).or_else(by_wildcard) else {
+                return;
+            };
+            let Some((network, requests, counts, lines)) = rounds.get_mut(name) else {
+                return;
+            };
+            let outcome = match network.maintenance {
+                Some(_) => RequestOutcome::Other,
+                None => requests.comparison.observe(&request, now.monotonic),
+            };
+            if outcome == RequestOutcome::Failed {
+                let service = routed_service(network, site, request.path());
+                requests.failing_services.extend(service.cloned());
             }
+            counts.add(&request, outcome);
+            lines.push_str(line);
         });
-        let (mut all_counts, mut previous) = (BTreeMap::new(), std::mem::take(&mut self.errors));
-        for (name, _, network) in topology
-            .networks()
-            .filter(|(_, _, network)| !network.domains.is_empty())
-        {
-            let (counts, lines) = requests.remove(name).unwrap_or_default();
+        let mut all_counts = BTreeMap::new();
+        for (name, (network, mut requests, counts, lines)) in rounds {
             if let Some(log) = request_log::path(name).filter(|_| !lines.is_empty()) {
                 // A full disk has its own alert.
                 request_log::append(&log, &lines)
                     .unwrap_or_else(|e| log::debug!("cannot write {}: {e}", log.display()));
             }
             if network.maintenance.is_none() && !network.services.is_empty() {
-                let mut errors = previous.remove(name).unwrap_or_default();
-                errors.record(
-                    counts.by_status_class.iter().sum(),
-                    counts.by_status_class[4],
-                    now,
-                );
-                self.errors.insert(name.into(), errors);
+                let round = RequestCounts {
+                    requests: counts.by_status_class.iter().sum(),
+                    failures: counts.by_status_class[4],
+                };
+                requests.errors.record(round, now.monotonic);
+            } else {
+                requests.errors = ErrorPeriod::default();
             }
+            if requests.errors.counts().failures == 0 {
+                requests.failing_services.clear();
+            }
+            requests.comparison.finish_round(has_network_failure, now);
+            self.applications.insert(name.into(), requests);
             all_counts.insert(name.to_owned(), counts);
         }
         all_counts
     }
 
+    pub(super) fn report(&self, application: &str) -> RequestReport {
+        let Some(requests) = self.applications.get(application) else {
+            return RequestReport::default();
+        };
+        let failing = requests
+            .failing_services
+            .iter()
+            .filter(|_| requests.errors.is_outage());
+        RequestReport {
+            failing_services: failing.cloned().collect(),
+            release: requests.comparison.report(),
+            is_path_broken: false,
+        }
+    }
+
     pub(super) fn failures(&self) -> impl Iterator<Item = CheckFailure> + '_ {
-        let failing = self.errors.iter().filter(|(_, errors)| errors.is_outage());
-        failing.map(|(name, _)| CheckFailure {
-            kind: ClusterProblemKind::Responses,
-            subject: subject(name),
-            text: format!(
-                "returns server errors (5xx) for at least {}% of the requests to {name}; see `vagga --on {name} _logs {}`",
-                100 / RESPONSES_PER_ERROR, request_log::PROCESS_NAME
-            ),
+        let failing = self
+            .applications
+            .iter()
+            .filter(|(_, requests)| requests.errors.is_outage());
+        failing.map(|(name, requests)| {
+            // An exact rate would change the node's report in every round.
+            let share = match requests.errors.counts().failure_percent() {
+                90.. => "nearly all".into(),
+                50.. => "most".into(),
+                _ => format!("at least {}%", 100 / RESPONSES_PER_ERROR),
+            };
+            CheckFailure {
+                kind: ClusterProblemKind::Responses,
+                subject: subject(name),
+                text: format!(
+                    "returns server errors (5xx) or no response for {share} of the requests to {name}; see \
+                     `vagga --on {name} _logs {}`",
+                    request_log::PROCESS_NAME
+                ),
+            }
         })
     }
+}
+
+/// Returns the service of the longest route of `site` that matches `path`.
+fn routed_service<'a>(network: &'a ApplicationNetwork, site: &str, path: &str) -> Option<&'a String> {
+    let matching = network.domains.iter().filter(|(route, _)| {
+        let (domain, prefix) = split_route(route);
+        let rest = path.strip_prefix(prefix);
+        domain == site && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    });
+    Some(matching.max_by_key(|(route, _)| route.len())?.1)
 }
 
 pub fn subject(application: &str) -> String {
@@ -155,33 +194,19 @@ pub fn subject(application: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
-    /// Returns the first and the last second of the outage. `traffic` maps a second to its responses and errors.
-    fn outage(traffic: impl Fn(u64) -> (u64, bool)) -> Option<(u64, u64)> {
-        let mut period = ErrorPeriod::default();
-        let seconds = Vec::from_iter((0..1000).step_by(2).filter(|second| {
-            let (responses, is_failing) = traffic(*second);
-            // A busy site always has a few errors.
-            let errors = if is_failing { responses } else { responses / 100 };
-            period.record(responses, errors, MonotonicTime::from_millis(second * 1000));
-            period.is_outage()
-        }));
-        Some((*seconds.first()?, *seconds.last()?))
-    }
-
     #[test]
-    fn only_sustained_errors_are_an_outage() {
-        assert_eq!(
-            outage(|second| (1000, (100..=200).contains(&second))),
-            Some((120, 208))
-        );
-        assert_eq!(outage(|second| (1000, second % 60 < 10)), None);
-        assert_eq!(outage(|second| (1, second % 100 == 0)), None);
-        // A quiet site has one visitor per minute, and then none.
-        assert_eq!(
-            outage(|second| (u64::from(second % 60 == 0 && second <= 300), true)),
-            Some((240, 598))
-        );
+    fn a_request_belongs_to_the_service_of_the_longest_route() {
+        let domains = json!({"a.test": "web", "a.test/api": "api", "b.test": "admin"});
+        let network = ApplicationNetwork {
+            domains: serde_json::from_value(domains).unwrap(),
+            ..ApplicationNetwork::default()
+        };
+        let services =
+            ["/", "/api", "/api/1", "/apis"].map(|path| routed_service(&network, "a.test", path).unwrap());
+        assert_eq!(services, ["web", "api", "api", "web"]);
     }
 }

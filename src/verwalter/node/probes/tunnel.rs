@@ -66,6 +66,10 @@ impl TunnelProbes {
         &self.unreachable_nodes
     }
 
+    pub(super) fn has_missed_last_round(&self, node: &str) -> bool {
+        self.probes.get(node).is_some_and(|probe| probe.missed_rounds > 0)
+    }
+
     /// Marks the nodes that the leader suspects as unreachable after only one missed round.
     pub(super) fn confirm_suspects(&mut self, is_suspect: impl Fn(&str) -> bool) {
         let confirmed = self

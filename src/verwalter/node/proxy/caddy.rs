@@ -51,6 +51,10 @@ pub fn apply(steps: &mut BuiltinRenderSteps<'_, '_>, topology: &NetworkTopology)
     if !has_domains(topology) && (origin != CaddyfileOrigin::Generated || CADDY.find().is_err()) {
         return Ok(());
     }
+    // An edited Caddyfile still has the request log.
+    if !steps.is_dry_run() {
+        caddy_files::prepare_log_directory()?;
+    }
     if origin == CaddyfileOrigin::Edited {
         return Err(format!(
             "{CADDYFILE} was edited by hand, so the domains were not updated; move your sites to \

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::{chown, MetadataExt};
+use std::os::unix::fs::{chown, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use common::lithos_config::sites::SiteConfig;
@@ -28,16 +28,33 @@ fn sites(topology: &NetworkTopology) -> impl Iterator<Item = (&String, &SiteConf
     topology.networks().flat_map(|(_, _, network)| &network.sites)
 }
 
+/// Creates the directory of the request log, and closes it to other users. Caddy 2.6 has no setting for the mode of
+/// a log, and Debian's build creates readable files.
+pub(super) fn prepare_log_directory() -> Result<(), String> {
+    let dir = Path::new(request_log::PROXY_LOG_DIR);
+    // Caddy's package creates the directory, but /var/log may be a tmpfs.
+    if fs::create_dir(dir).is_ok() {
+        give_to_caddy(dir)?;
+    }
+    match fs::metadata(dir).map(|metadata| metadata.mode() & 0o7777) {
+        Ok(mode) if mode & 0o007 != 0 => fs::set_permissions(dir, fs::Permissions::from_mode(mode & !0o007))
+            .map_err(|e| {
+                format!(
+                    "cannot close {0} to other users: {e}; run `chmod o= {0}`",
+                    dir.display()
+                )
+            }),
+        // Caddy reports a missing directory.
+        _ => Ok(()),
+    }
+}
+
 pub(super) fn install(
     steps: &mut BuiltinRenderSteps<'_, '_>,
     topology: &NetworkTopology,
 ) -> Result<(), String> {
     if steps.is_dry_run() {
         return Ok(());
-    }
-    // Caddy's package creates the directory, but /var/log may be a tmpfs.
-    if fs::create_dir(request_log::PROXY_LOG_DIR).is_ok() {
-        give_to_caddy(request_log::PROXY_LOG_DIR.as_ref())?;
     }
     for (domain, site) in sites(topology) {
         let path = certificate_path(site).filter(|path| !path.exists());

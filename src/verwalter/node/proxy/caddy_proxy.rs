@@ -9,16 +9,18 @@
 //! A server may close an idle connection just when the next request is sent. Only a GET or HEAD can be repeated
 //! safely in that case, so other methods reuse connections only with `keep-alive: all`.
 //!
-//! nftables selects an instance for each new connection, so a connection must not be reused for long. Caddy has no
-//! maximum age for connections, but it keeps a pool for each spelling of an address. The upstream is therefore written
-//! as an IPv4-mapped address whose zone contains the current second. The zone has no effect on the connection itself.
+//! nftables selects an instance for each new connection, so a connection must not be reused for long. Caddy has an
+//! idle timeout, but no maximum age. Two identical proxies therefore take turns each second, and the connections of
+//! the unused proxy expire. This needs no running verwalter.
+//!
+//! The upstream addresses must stay constant: Go keeps memory for every address that it has used (golang/go#50799).
 
 use std::net::SocketAddrV4;
 
 use common::lithos_config::sites::{KeepAlive, SiteConfig};
 
 use super::caddy_site::{block, file_exists, matcher};
-use crate::network::rollout_assets;
+use crate::network::rollout_assets::{self, NEW_RELEASE_PORT, OLD_RELEASE_PORT};
 
 /// The time for which a request waits for a ready instance.
 const RETRY_SECS: u32 = 5;
@@ -26,16 +28,19 @@ const RETRY_SECS: u32 = 5;
 const STOP_FIRST_RETRY_SECS: u32 = 60;
 /// The time for which the repetition of a request waits for another instance.
 const REPETITION_RETRY_SECS: u32 = 1;
-/// Go's HTTP client repeats a failed GET on every idle connection of its pool, so a request that crashes its instance
-/// would crash all others. With many pools of one connection each, the client repeats it once.
-const POOL_COUNT: usize = 32;
 /// A node refuses a connection to a release that it does not run, and each attempt selects another node. The limit
 /// is a count, because a short timeout would end the search early on a busy or distant node.
 const ASSET_SEARCH_RETRIES: u32 = 40;
 const SMALL_BODY: &str = "header_regexp Content-Length ^[0-9]{1,6}$";
 const IS_READ: &str = "method GET HEAD\nheader !Content-Length\n";
+const IS_EVEN_SECOND: &str = "vars_regexp {time.now.unix} [02468]$\n";
 /// Only a request that has passed the login and reached `reverse_proxy` has this placeholder.
 const LAST_UPSTREAM: &str = "{http.reverse_proxy.upstream.hostport}";
+
+const NEW_CONNECTIONS: &str = "keepalive off\n";
+/// A connection survives the second in which its proxy is unused only if its last request and the idle timeout
+/// together take that long. 32 is Caddy's default, which version 2.6 drops if `keepalive` is set.
+const REUSED_CONNECTIONS: &str = "keepalive 200ms\nkeepalive_idle_conns_per_host 32\n";
 
 /// Caddy 2.6 closes a request's body when a connection attempt fails, so a retry would arrive without it. The
 /// placeholder in `vars` replaces a small body with a copy in memory, and other bodies are not retried.
@@ -44,14 +49,9 @@ const LAST_UPSTREAM: &str = "{http.reverse_proxy.upstream.hostport}";
 /// the body once more. If a fast response has already closed the body, that read fails, and the client gets an empty
 /// response. The reader that enforces the limit remembers the end of the body, so it never reads the closed body.
 pub(super) fn body_directives() -> String {
-    format!("@small_body {SMALL_BODY}\nvars @small_body buffered_body {{http.request.body}}\n")
+    "# Keep a small body in memory for retries.\n".to_owned()
+        + &format!("@small_body {SMALL_BODY}\nvars @small_body buffered_body {{http.request.body}}\n")
         + &block("request_body", "max_size 1TB\n")
-}
-
-#[derive(Clone, Copy)]
-enum Connections {
-    New,
-    Reused,
 }
 
 pub(super) struct RouteProxy<'a> {
@@ -66,49 +66,65 @@ pub(super) struct RouteProxy<'a> {
 
 impl RouteProxy<'_> {
     /// An error handler would send the request without the effects of the owner's directives, such as a rewrite.
-    fn has_error_handlers(&self) -> bool {
-        self.site.caddy.is_none()
+    fn repeats_reads(&self) -> bool {
+        self.site.caddy.is_none() && !self.stops_first
     }
 
-    fn reuses_only_for_reads(&self) -> bool {
-        self.site.keep_alive.is_none() && self.has_error_handlers()
-    }
-
-    fn retry_secs(&self) -> u32 {
-        if self.stops_first {
+    fn connection_retries(&self) -> String {
+        retry_options(if self.stops_first {
             STOP_FIRST_RETRY_SECS
         } else {
             RETRY_SECS
-        }
+        })
     }
 
     pub(super) fn first_attempt(&self) -> String {
-        let (condition, mut text) = (self.condition, String::new());
-        if self.has_error_handlers() && !self.stops_first {
+        let reusing = transport(REUSED_CONNECTIONS) + &self.connection_retries();
+        let mut text = String::new();
+        if self.repeats_reads() {
             text += &self.asset_search();
         }
-        if self.reuses_only_for_reads() {
-            // A retry would select another pool, so an error handler makes it instead.
-            let conditions = format!("{condition}{IS_READ}header !Upgrade\n");
-            text += &self.http_proxy("read", &conditions, Connections::Reused, "");
+        if self.site.keep_alive.is_none() && self.site.caddy.is_none() {
+            text += &self.alternating_proxies("read", IS_READ, &reusing);
         }
         if self.site.grpc {
-            let options = "flush_interval -1\n".to_owned()
-                + &block("transport http", "dial_timeout 2s\nversions h2c\n");
-            // gRPC-Web has a similar content type, but uses HTTP/1.1.
-            let conditions = format!("{condition}header_regexp Content-Type ^application/grpc($|[+;])\n");
-            text += &self.reverse_proxy("grpc", &conditions, &self.address.to_string(), &options);
+            text += &self.grpc_proxies();
         }
-        let is_unbuffered = format!("{condition}method POST PUT PATCH\nnot {SMALL_BODY}\n");
-        text += &self.http_proxy("unbuffered", &is_unbuffered, Connections::New, "");
-        let connections = match self.site.keep_alive {
-            Some(KeepAlive::All) => Connections::Reused,
-            _ => Connections::New,
-        };
-        text + &self.http_proxy("route", condition, connections, &retry_options(self.retry_secs()))
+        text += "# A large or streamed body cannot be retried.\n";
+        let is_upload = format!("method POST PUT PATCH\nnot {SMALL_BODY}\n");
+        text += &self.proxy_if("upload", &is_upload, &transport(NEW_CONNECTIONS));
+        if self.site.keep_alive == Some(KeepAlive::All) {
+            // A series of slow requests could keep a connection until its instance is stopped, which fails a POST.
+            text += &self.alternating_proxies("reuse", &block("not", &self.is_rolling_out()), &reusing);
+        }
+        text += "# Each other request gets a new connection.\n";
+        let options = transport(NEW_CONNECTIONS) + &self.connection_retries();
+        text + &self.proxy_if("route", "", &options)
     }
 
-    /// During a rollout, looks for a missing asset in the new release and then in the old one.
+    fn alternating_proxies(&self, name: &str, conditions: &str, options: &str) -> String {
+        "# Two proxies take turns, so that reused connections expire and requests reach new instances.\n"
+            .to_owned()
+            + &self.proxy_if(
+                &format!("{name}_even"),
+                &format!("{conditions}{IS_EVEN_SECOND}"),
+                options,
+            )
+            + &self.proxy_if(&format!("{name}_odd"), conditions, options)
+    }
+
+    /// Caddy 2.6 ignores `keepalive` for h2c, so its connections last until the instance closes them.
+    fn grpc_proxies(&self) -> String {
+        let options =
+            "flush_interval -1\n".to_owned() + &transport(&format!("versions h2c\n{REUSED_CONNECTIONS}"));
+        // gRPC-Web has a similar content type, but uses HTTP/1.1.
+        self.alternating_proxies(
+            "grpc",
+            "header_regexp Content-Type ^application/grpc($|[+;])\n",
+            &options,
+        )
+    }
+
     fn asset_search(&self) -> String {
         let if_missing = |directive: &str| {
             // A single-page application responds to an unknown path with its start page.
@@ -119,100 +135,69 @@ impl RouteProxy<'_> {
         let release_proxy = |port: u16, options: &str| {
             let options = format!("lb_retries {ASSET_SEARCH_RETRIES}\n")
                 + &retries("3s", "1ms")
-                + &transport("keepalive off\n")
+                + &transport(NEW_CONNECTIONS)
                 + options;
-            self.reverse_proxy("", "", &format!("{}:{port}", self.address.ip()), &options)
+            self.reverse_proxy("", port, &options)
         };
-        let old = release_proxy(rollout_assets::OLD_RELEASE_PORT, "");
-        let new = release_proxy(rollout_assets::NEW_RELEASE_PORT, &if_missing(&old));
-        let options = retry_options(RETRY_SECS) + &if_missing(&new);
-        let conditions = format!("{}{IS_READ}{}", self.condition, self.is_rolling_out());
+        let old = release_proxy(OLD_RELEASE_PORT, "");
+        let new = release_proxy(NEW_RELEASE_PORT, &if_missing(&old));
+        let options = transport(NEW_CONNECTIONS) + &self.connection_retries() + &if_missing(&new);
         let (definition, name) = matcher(&format!("asset{}", self.number), rollout_assets::IS_ASSET);
         // The nesting spares all other requests the check of the file.
-        let proxy = self.http_proxy("rollout", &conditions, Connections::New, &options);
-        definition + &block(&format!("route {}", name.trim_end()), &proxy)
+        let proxy = self.proxy_if(
+            "rollout",
+            &format!("{IS_READ}{}", self.is_rolling_out()),
+            &options,
+        );
+        format!(
+            "# During a rollout, look for a missing asset in the new release (port {NEW_RELEASE_PORT}), then in the \
+             old one (port {OLD_RELEASE_PORT}).\n{definition}"
+        ) + &block(&format!("route {}", name.trim_end()), &proxy)
     }
 
     fn is_rolling_out(&self) -> String {
         file_exists(&rollout_assets::marker(*self.address.ip()))
     }
 
-    /// Returns the directives that send a failed GET or HEAD once more, over a new connection.
-    pub(super) fn error_handlers(&self) -> String {
-        let (ip, mut text) = (self.address.ip(), String::new());
-        let mut repeat = |name, conditions: String, retry_secs| {
-            let conditions = format!("{IS_READ}{conditions}");
-            text += &self.http_proxy(name, &conditions, Connections::New, &retry_options(retry_secs));
-        };
-        if self.reuses_only_for_reads() {
-            let is_pooled = format!("{LAST_UPSTREAM} != null && {LAST_UPSTREAM}.startsWith('[::ffff:{ip}%')");
-            // A reset means that the instance has not read the request, or that its node is lost.
-            let is_undelivered = "{http.error.message}.matches('dial tcp|connection reset')";
-            repeat(
-                "undelivered",
-                format!("expression `{is_pooled} && {is_undelivered}`\n"),
-                self.retry_secs(),
-            );
-            if !self.stops_first {
-                // The instance of such a slow request may have been stopped at the end of its drain timeout.
-                let is_slow = format!("expression `{is_pooled} && {{http.request.duration_ms}} > 1500.0`\n");
-                repeat(
-                    "interrupted",
-                    is_slow + &self.is_rolling_out(),
-                    REPETITION_RETRY_SECS,
-                );
-            }
+    /// Returns the route's part of `handle_errors`. It also ends an asset search whose release has no instance.
+    pub(super) fn repetition(&self) -> String {
+        if !self.repeats_reads() {
+            return String::new();
         }
-        if self.has_error_handlers() && !self.stops_first {
-            let ports = [
-                self.address.port(),
-                rollout_assets::NEW_RELEASE_PORT,
-                rollout_assets::OLD_RELEASE_PORT,
-            ];
-            let upstreams = ports.map(|port| format!("{ip}:{port}")).join(" ");
-            repeat(
-                "repeat",
-                format!("vars {LAST_UPSTREAM} {upstreams}\n"),
-                REPETITION_RETRY_SECS,
-            );
-        }
-        text
+        let (ip, port) = (self.address.ip(), self.address.port());
+        let conditions = format!(
+            "{IS_READ}vars {LAST_UPSTREAM} {ip}:{port} {ip}:{NEW_RELEASE_PORT} {ip}:{OLD_RELEASE_PORT}\n"
+        );
+        let options = transport(NEW_CONNECTIONS) + &retry_options(REPETITION_RETRY_SECS);
+        "# Repeat a GET or HEAD without a response once.\n".to_owned()
+            + &self.proxy_if("repeat", &conditions, &options)
     }
 
-    fn http_proxy(&self, name: &str, conditions: &str, connections: Connections, options: &str) -> String {
-        let (upstreams, own_options) = match connections {
-            Connections::New => (self.address.to_string(), transport("keepalive off\n")),
-            Connections::Reused => {
-                let (ip, port) = (self.address.ip(), self.address.port());
-                let pools =
-                    (0..POOL_COUNT).map(|pool| format!("[::ffff:{ip}%{pool}-{{time.now.unix}}]:{port}"));
-                let options = transport("keepalive 1s\nkeepalive_idle_conns_per_host 1\n");
-                (
-                    Vec::from_iter(pools).join(" "),
-                    format!("lb_policy least_conn\n{options}"),
-                )
-            }
-        };
-        self.reverse_proxy(name, conditions, &upstreams, &(own_options + options))
+    /// Returns a proxy for the requests of this route that match `conditions`.
+    fn proxy_if(&self, name: &str, conditions: &str, options: &str) -> String {
+        let conditions = format!("{}{conditions}", self.condition);
+        let (definition, name) = matcher(&format!("{name}{}", self.number), &conditions);
+        definition + &self.reverse_proxy(&name, self.address.port(), options)
     }
 
-    fn reverse_proxy(&self, name: &str, conditions: &str, upstreams: &str, options: &str) -> String {
-        let (definition, name) = matcher(&format!("{name}{}", self.number), conditions);
+    fn reverse_proxy(&self, matcher_name: &str, port: u16, options: &str) -> String {
         let mut options = options.to_owned();
         if !self.site.trusted_proxies.is_empty() {
             options += &format!("trusted_proxies {}\n", self.site.trusted_proxies.join(" "));
         }
-        definition + &block(&format!("reverse_proxy {name}{upstreams}"), &options)
+        block(
+            &format!("reverse_proxy {matcher_name}{}:{port}", self.address.ip()),
+            &options,
+        )
     }
 }
 
 /// With `compression`, Caddy would request gzip for a client that does not accept it, and decompress the response.
 fn transport(options: &str) -> String {
-    "flush_interval 100ms\n".to_owned()
-        + &block(
-            "transport http",
-            &format!("dial_timeout 2s\ncompression off\n{options}"),
-        )
+    block(
+        "transport http",
+        &format!("dial_timeout 2s\ncompression off\n{options}"),
+    )
 }
 
 fn retry_options(retry_secs: u32) -> String {

@@ -82,7 +82,7 @@ fn route_directives(network: &ApplicationNetwork, domain: &str, site: &SiteConfi
                     site,
                 };
                 text += &proxy.first_attempt();
-                repetitions += &proxy.error_handlers();
+                repetitions += &proxy.repetition();
             }
             None => {
                 let (definition, name) = matcher(&format!("route{number}"), &condition);

@@ -15,18 +15,19 @@ use common::lithos_config::application::SandboxApplicationConfig;
 use common::lithos_config::images::SandboxImageConfig;
 use common::lithos_config::master::LithosDirectories;
 use common::secrets::openssh;
+use sys::poll;
 use sys::time::{MonotonicTime, UnixTime};
-use sys::{poll, process, tty};
 use verwalter_model::application::output_log;
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
 use verwalter_model::events::ClusterEventLog;
-use verwalter_model::failure::{check_exit_code, print_text, CommandResult};
+use verwalter_model::failure::{print_text, CommandResult};
 use verwalter_model::ssh::relay::REQUEST_PREFIX as RELAY_PREFIX;
 use verwalter_model::ssh::requests::{
     ApplicationLogMessage, ApplicationLogQuery, ApplicationSshAction, ApplicationSshRequest, DataCommand,
     RestoreRequest,
 };
 
+use super::supervisor::{self, SessionKind};
 use super::{owner_commands, relay, service_port};
 use crate::backups::settings::BackupSettings;
 use crate::data_operations;
@@ -34,12 +35,11 @@ use crate::data_operations::receiver::{self, NODE_LOGIN};
 use crate::data_operations::session::DataSession;
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::host::log_reader::ApplicationLogReader;
-use crate::host::programs::exit_code;
 use crate::ssh_access::pipe::pipe;
 
 /// Interval at which a log is read and the connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval at which a client that follows a log gets its cursor, and its key is checked again.
+/// Interval at which a client that follows a log gets its cursor.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, String> {
@@ -162,39 +162,70 @@ pub fn serve(fingerprint: &str) -> CommandResult {
         return owner_commands::serve(fingerprint, &command);
     }
     let request = ApplicationSshRequest::decode(&command)?;
-    let sandboxes = LithosDirectories::of_this_host();
     let dirs = VerwalterDaemonDirs::of_this_node()?;
+    if supervisor::is_worker() {
+        execute(&request, &dirs)
+    } else {
+        admit(fingerprint, &request, &dirs)
+    }
+}
+
+/// Authorizes and records `request`, and supervises the worker that serves it.
+fn admit(fingerprint: &str, request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> CommandResult {
+    let sandboxes = LithosDirectories::of_this_host();
     let check = || {
         authorize(
-            &read_rules(&dirs)?,
+            &read_rules(dirs)?,
             &sandboxes,
             fingerprint,
-            &request,
+            request,
             UnixTime::now(),
         )
     };
     let application = &request.application;
     let key = check();
-    let name = || Some(read_rules(&dirs).ok()?.find_signer(fingerprint)?.name.clone());
+    let name = || Some(read_rules(dirs).ok()?.find_signer(fingerprint)?.name.clone());
     let user = key
         .clone()
         .ok()
         .or_else(name)
         .unwrap_or_else(|| fingerprint.into());
-    relay::audit(&dirs, &user, &request.summary(), key.as_ref().err());
+    relay::audit(dirs, &user, &request.summary(), key.as_ref().err());
     let key =
-        key.inspect_err(|reason| record(&dirs, &format!("access to {application} was refused: {reason}")))?;
-    match &request.action {
-        ApplicationSshAction::Logs(query) | ApplicationSshAction::LogsSince(query) => {
-            record(&dirs, &format!("key {key} read the logs of {application}"));
-            send_log(application, query, check)
+        key.inspect_err(|reason| record(dirs, &format!("access to {application} was refused: {reason}")))?;
+    let kind = match &request.action {
+        ApplicationSshAction::Logs(_) | ApplicationSshAction::LogsSince(_) => {
+            record(dirs, &format!("key {key} read the logs of {application}"));
+            SessionKind::Stream
         }
-        ApplicationSshAction::Run { command, arguments } => {
+        ApplicationSshAction::Run { command, .. } => {
             // The arguments are left out, because they may contain passwords.
             record(
-                &dirs,
+                dirs,
                 &format!("key {key} ran the command {command} of {application}"),
             );
+            SessionKind::Command
+        }
+        ApplicationSshAction::Exec { service, .. } => {
+            record(
+                dirs,
+                &format!("key {key} ran a program in the service {service} of {application}"),
+            );
+            SessionKind::Exec
+        }
+        ApplicationSshAction::Forward { .. } => SessionKind::Stream,
+        ApplicationSshAction::Data { .. } => SessionKind::DataOperation,
+    };
+    supervisor::run(kind, || check().map(drop))
+}
+
+fn execute(request: &ApplicationSshRequest, dirs: &VerwalterDaemonDirs) -> CommandResult {
+    let application = &request.application;
+    match &request.action {
+        ApplicationSshAction::Logs(query) | ApplicationSshAction::LogsSince(query) => {
+            send_log(application, query)
+        }
+        ApplicationSshAction::Run { command, arguments } => {
             run_lithos(&["cmd", application, command], arguments)
         }
         ApplicationSshAction::Forward {
@@ -202,26 +233,23 @@ pub fn serve(fingerprint: &str) -> CommandResult {
             port,
             is_check,
         } => {
-            let stream = service_port::connect(&sandboxes, application, service, *port)?;
+            let stream =
+                service_port::connect(&LithosDirectories::of_this_host(), application, service, *port)?;
             if *is_check {
                 return Ok(());
             }
-            pipe(stream, || check().map(drop))
+            pipe(stream)
         }
         ApplicationSshAction::Data { command, unreachable } => {
             let session = DataSession::open(
                 application,
                 &dirs.storage,
                 &dirs.cluster_key,
-                read_rules(&dirs)?.disk_reserve,
+                read_rules(dirs)?.disk_reserve,
             )?;
             data_operations::serve(&session, command, unreachable)
         }
         ApplicationSshAction::Exec { service, arguments } => {
-            record(
-                &dirs,
-                &format!("key {key} ran a program in the service {service} of {application}"),
-            );
             run_lithos(&["exec", &format!("{application}/{service}")], arguments)
         }
     }
@@ -234,11 +262,7 @@ fn record(dirs: &VerwalterDaemonDirs, text: &str) {
     }
 }
 
-fn send_log(
-    application: &str,
-    query: &ApplicationLogQuery,
-    check_key: impl Fn() -> Result<String, String>,
-) -> CommandResult {
+fn send_log(application: &str, query: &ApplicationLogQuery) -> CommandResult {
     let path = output_log::path_for_process(application, query.process.as_deref());
     let mut reader = ApplicationLogReader::new(path.clone(), application, query.clone());
     let mut heartbeat_at = MonotonicTime::ZERO;
@@ -248,7 +272,6 @@ fn send_log(
             .read()
             .map_err(|e| format!("cannot read {}: {e}", path.display()))?;
         if MonotonicTime::now() >= heartbeat_at || reader.is_caught_up() != was_caught_up {
-            check_key()?;
             messages.extend(reader.is_caught_up().then(|| ApplicationLogMessage {
                 cursor: reader.cursor(),
                 line: None,
@@ -272,27 +295,8 @@ fn send_log(
 
 fn run_lithos(subcommand: &[&str], arguments: &[String]) -> CommandResult {
     let program = executable::sibling("lithos")?;
-    let failure = |e: io::Error| format!("cannot run {}: {e}", program.display());
-    let mut lithos = Command::new(&program);
-    lithos.args(subcommand).args(arguments);
-    // When the connection is lost, the terminal sends SIGHUP, and `lithos cmd` stops the container.
-    if tty::is_terminal(io::stdin().as_fd()) {
-        return Err(failure(lithos.exec()).into());
-    }
-    // Without a terminal, sshd sends no signal and only closes its pipes. It also closes stdout when the
-    // client's reader exits, as with `| head`, so only stderr shows that the connection is gone.
-    let mut child = lithos.spawn().map_err(failure)?;
-    loop {
-        if let Some(status) = child.try_wait().map_err(failure)? {
-            return check_exit_code(exit_code(status));
-        }
-        if poll::has_hung_up(io::stderr().as_fd()) {
-            // The signal is repeated, because `lithos cmd` ignores it until the container has started.
-            let _ = process::kill(child.id() as i32, libc::SIGTERM);
-            std::thread::sleep(HEARTBEAT_INTERVAL);
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    let error = Command::new(&program).args(subcommand).args(arguments).exec();
+    Err(format!("cannot run {}: {error}", program.display()).into())
 }
 
 #[cfg(test)]
@@ -372,7 +376,9 @@ mod tests {
                 source: source.into(),
                 id: "1".into(),
                 is_recovery,
+                volumes: Default::default(),
                 allows_empty_volumes: false,
+                release: Default::default(),
             }),
             unreachable: Vec::new(),
         };

@@ -5,3 +5,4 @@ pub mod owner_commands;
 mod pipe;
 mod relay;
 mod service_port;
+mod supervisor;

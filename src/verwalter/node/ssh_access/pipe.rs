@@ -12,16 +12,16 @@ use std::{io, thread};
 use sys::poll;
 use verwalter_model::failure::CommandResult;
 
-/// Interval at which a node checks that the key of an open session is still authorized.
-pub const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which a session checks that its client is still connected.
+pub const CONNECTION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const COPY_BUFFER_BYTES: usize = 64 << 10;
 
-/// On a node, connects standard input and output to `service`, until either side closes or `check_key` fails.
+/// On a node, connects standard input and output to `service`, until either side closes.
 /// The process must exit afterwards.
-pub fn pipe(service: TcpStream, check_key: impl Fn() -> Result<(), String>) -> CommandResult {
+pub fn pipe(service: TcpStream) -> CommandResult {
     let (finished, has_finished) = mpsc::channel();
-    // Each direction has a thread, so that a slow reader blocks neither the other direction nor the key check.
+    // Each direction has a thread, so that a slow reader does not block the other direction.
     let start = || {
         service.set_nodelay(true)?;
         let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -37,11 +37,9 @@ pub fn pipe(service: TcpStream, check_key: impl Fn() -> Result<(), String>) -> C
         })
     };
     start().map_err(|e| format!("cannot relay the connection: {e}"))?;
-    while has_finished.recv_timeout(KEY_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout)
+    while has_finished.recv_timeout(CONNECTION_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout)
         && !poll::has_hung_up(io::stdout().as_fd())
-    {
-        check_key()?;
-    }
+    {}
     Ok(())
 }
 

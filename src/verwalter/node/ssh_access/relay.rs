@@ -23,10 +23,11 @@ use verwalter_model::ssh::login::NamedLogin;
 use verwalter_model::ssh::relay::{RelayGreeting, RelayPeer, RelayRequest, RelayService};
 
 use super::enter::read_rules;
+use super::supervisor::{self, SessionKind};
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::mesh::{LocalMesh, MeshMember};
 use crate::proxy::console_site;
-use crate::ssh_access::pipe::{pipe, KEY_CHECK_INTERVAL};
+use crate::ssh_access::pipe::{pipe, CONNECTION_CHECK_INTERVAL};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that is cut off from the cluster or accepts no deployments greets late. The client then prefers another
@@ -44,14 +45,28 @@ pub fn serve(fingerprint: &str, text: &str) -> CommandResult {
             .valid_signer(fingerprint, UnixTime::now())
             .cloned()
     };
+    let check_key = || match request {
+        RelayRequest::Connect {
+            service: RelayService::Console,
+            ..
+        } => signer()?.check_console_access(),
+        _ => signer().map(drop),
+    };
+    if !supervisor::is_worker() && !matches!(request, RelayRequest::Login) {
+        check_key()?;
+        return supervisor::run(SessionKind::Stream, check_key);
+    }
     match request {
         RelayRequest::Hello => {
             greet(&dirs, fingerprint, signer()?)?;
             let is_closed = || {
-                let ready = poll::wait(&[io::stdin().as_fd()], Some(Instant::now() + KEY_CHECK_INTERVAL));
+                let ready = poll::wait(
+                    &[io::stdin().as_fd()],
+                    Some(Instant::now() + CONNECTION_CHECK_INTERVAL),
+                );
                 !ready.is_ok_and(|ready| ready == [false])
             };
-            while !is_closed() && signer().is_ok() && connect_locally(DEFAULT_PORT).is_ok() {}
+            while !is_closed() && connect_locally(DEFAULT_PORT).is_ok() {}
             print_text("closing\n")
         }
         RelayRequest::Login => {
@@ -65,14 +80,7 @@ pub fn serve(fingerprint: &str, text: &str) -> CommandResult {
             );
             Ok(access?)
         }
-        RelayRequest::Connect { node, service } => {
-            let check_key = || match service {
-                RelayService::Console => signer()?.check_console_access(),
-                RelayService::Deploy | RelayService::Ssh => signer().map(drop),
-            };
-            check_key()?;
-            pipe(RelayTargets::read(&dirs)?.connect(node, service)?, check_key)
-        }
+        RelayRequest::Connect { node, service } => pipe(RelayTargets::read(&dirs)?.connect(node, service)?),
     }
 }
 

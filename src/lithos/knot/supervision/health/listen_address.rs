@@ -91,6 +91,24 @@ pub fn find(default_address: SocketAddr, is_service: impl Fn(SocketAddr) -> bool
     others.find(|other| is_service(*other)).unwrap_or(default_address)
 }
 
+/// Explains why the service does not accept connections on `address`.
+pub fn describe_missing_listener(address: SocketAddr) -> String {
+    let port = address.port();
+    let listeners = ready_notification::listening_addresses(port);
+    match listeners.first() {
+        None => format!("nothing listens on port {port}"),
+        Some(bound)
+            if !address.ip().is_loopback()
+                && listeners
+                    .iter()
+                    .all(|other| other.ip().to_canonical().is_loopback()) =>
+        {
+            format!("the service listens on {bound} only; make it listen on 0.0.0.0")
+        }
+        Some(_) => format!("the service does not listen on {address}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::TcpListener;

@@ -30,6 +30,9 @@ use crate::knot::supervision::health::probe::{ProbeOutcome, ServiceProbeRunner};
 /// Ordinary load causes delays of only a few milliseconds.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
+/// An unhealthy service is probed at least this often, so that a recovery precedes its restart.
+const MAX_UNHEALTHY_INTERVAL: Duration = Duration::from_secs(5);
+
 /// A problem that a liveness check reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LivenessProblem {
@@ -52,6 +55,8 @@ pub struct LivenessChecker {
     pub(super) runner: Option<ServiceProbeRunner>,
     /// The reason for the runner's latest failure.
     failure_reason: Option<String>,
+    /// Set from the failure that reaches the threshold until a probe passes.
+    pub(super) unhealthy_reason: Option<String>,
     /// The file's last observed mtime, and the time at which that change was observed.
     modified: (Option<FileTimestamp>, Instant),
     has_reported_probe_error: bool,
@@ -71,6 +76,7 @@ impl LivenessChecker {
                 _ => None,
             },
             failure_reason: None,
+            unhealthy_reason: None,
             modified: (None, now),
             has_reported_probe_error: false,
             check,
@@ -117,9 +123,16 @@ impl LivenessChecker {
         self.record_result(result, now)
     }
 
+    fn interval(&self) -> Duration {
+        match self.unhealthy_reason {
+            Some(_) => self.check.interval.min(MAX_UNHEALTHY_INTERVAL),
+            None => self.check.interval,
+        }
+    }
+
     pub(super) fn reset(&mut self, now: Instant) {
         self.consecutive_failures = 0;
-        self.due = now + self.check.interval;
+        self.due = now + self.interval();
         self.connecting = None;
         self.runner.iter_mut().for_each(ServiceProbeRunner::cancel);
         self.modified.1 = now;
@@ -181,19 +194,20 @@ impl LivenessChecker {
         match result {
             Ok(false) => {
                 self.consecutive_failures += 1;
-                let reason = || {
-                    format!(
-                        "{}, consecutive failures: {}",
-                        self.failure_reason
-                            .clone()
-                            .unwrap_or_else(|| self.check.failure_message()),
-                        self.consecutive_failures
-                    )
-                };
-                (self.consecutive_failures >= self.check.failures)
-                    .then(|| LivenessProblem::Unhealthy(reason()))
+                let problem = (self.consecutive_failures >= self.check.failures).then(|| {
+                    let reason = self
+                        .failure_reason
+                        .clone()
+                        .unwrap_or_else(|| self.check.failure_message());
+                    let text = format!("{reason}, consecutive failures: {}", self.consecutive_failures);
+                    self.unhealthy_reason = Some(reason);
+                    LivenessProblem::Unhealthy(text)
+                });
+                self.due = now + self.interval();
+                problem
             }
             Ok(true) => {
+                self.unhealthy_reason = None;
                 self.consecutive_failures = 0;
                 None
             }

@@ -1,5 +1,6 @@
 //! Health checks of a service: the readiness check, followed by the liveness check.
 
+mod check_reports;
 pub mod checks;
 mod command_probe;
 pub mod listen_address;
@@ -17,7 +18,9 @@ use common::daemon::ready_notification;
 use sys::poll::FdPollCondition;
 use sys::process::ChildWaitStatus;
 
+use crate::knot::message::FailingCheck;
 use crate::knot::planning::spec::{ContainerProcessSpec, ProcessSupervisionSpec, ReadinessCondition};
+use crate::knot::supervision::health::check_reports::CheckReporter;
 use crate::knot::supervision::health::checks::LivenessProbe;
 use crate::knot::supervision::health::liveness::{LivenessChecker, LivenessProblem};
 use crate::knot::supervision::health::probe::ServiceProbe;
@@ -29,6 +32,8 @@ use crate::knot::supervision::health::sd_notify::{SdNotifyBatch, SdNotifySocket}
 pub enum HealthCheckEvent {
     /// The readiness check passed (`true`) or timed out (`false`). It can still pass after a timeout.
     Ready(bool),
+    /// The failing check has changed.
+    Check(Option<FailingCheck>),
     /// A result of the liveness check.
     Liveness(LivenessProblem),
     /// The stopping process requested this much additional time to exit.
@@ -45,6 +50,7 @@ pub struct ServiceHealthMonitor {
     preexisting_sockets: Vec<u64>,
     readiness: ReadinessChecker,
     liveness: Option<LivenessChecker>,
+    reporter: CheckReporter,
     /// Whether the process is stopping. Liveness checks are suspended during shutdown.
     is_stopping: bool,
 }
@@ -76,6 +82,7 @@ impl ServiceHealthMonitor {
             },
             readiness: ReadinessChecker::default(),
             liveness: None,
+            reporter: CheckReporter::new(Instant::now()),
             is_stopping: false,
         })
     }
@@ -143,7 +150,12 @@ impl ServiceHealthMonitor {
         }
     }
 
-    /// Returns the reason for the latest failure of an `http` or `command` readiness check.
+    /// Returns whether the service has been reported as unhealthy, and has not recovered.
+    pub fn is_unhealthy(&self) -> bool {
+        self.reporter.is_unhealthy()
+    }
+
+    /// Returns the reason for the latest failure of a `tcp`, `http` or `command` readiness check.
     pub fn readiness_failure(&self) -> Option<&str> {
         self.readiness.failure_reason.as_deref()
     }
@@ -198,13 +210,22 @@ impl ServiceHealthMonitor {
         if status != ReadinessPollResult::Pending {
             events.push(HealthCheckEvent::Ready(status == ReadinessPollResult::Ready));
             // Start the liveness check even after a readiness timeout, because the process may have hung
-            // during startup.
-            self.start_liveness_check(now);
+            // during startup. A check that only reports would add nothing to that timeout.
+            if status == ReadinessPollResult::Ready || !self.config.reports_health {
+                self.start_liveness_check(now);
+            }
         }
         events.extend(
             self.poll_liveness(notifications, now)
                 .map(HealthCheckEvent::Liveness),
         );
+        if !self.is_stopping {
+            let liveness = self.liveness.as_ref().filter(|_| self.config.reports_health);
+            let unhealthy_reason = liveness.and_then(|liveness| liveness.unhealthy_reason.as_deref());
+            let reason = unhealthy_reason.or(self.readiness.failure_reason.as_deref());
+            // This event comes first, because the report of readiness may close the channel.
+            events.splice(..0, self.reporter.update(reason, unhealthy_reason.is_some(), now));
+        }
         events
     }
 
@@ -246,7 +267,10 @@ impl ServiceHealthMonitor {
                 watch.record_heartbeat(now);
             }
         }
-        self.liveness.as_mut()?.poll(now)
+        let problem = self.liveness.as_mut()?.poll(now);
+        problem.filter(|problem| {
+            !self.config.reports_health || matches!(problem, LivenessProblem::CannotProbe(_))
+        })
     }
 }
 

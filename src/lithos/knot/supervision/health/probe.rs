@@ -126,7 +126,7 @@ impl ServiceProbeRunner {
             },
             Some(RunningProbe::Http(request)) => request
                 .poll(now)?
-                .map_or_else(classify_http_error, |()| ProbeOutcome::Passed),
+                .map_or_else(|error| self.explain_http_error(error), |()| ProbeOutcome::Passed),
             Some(RunningProbe::Command(command)) => command.poll(now)?,
         };
         self.running = None;
@@ -137,12 +137,25 @@ impl ServiceProbeRunner {
         })
     }
 
+    fn explain_http_error(&self, error: HttpCheckError) -> ProbeOutcome {
+        match (&self.probe, &error) {
+            (ServiceProbe::Http { address, .. }, HttpCheckError::Io(e))
+                if e.kind() == io::ErrorKind::ConnectionRefused =>
+            {
+                ProbeOutcome::Failed(listen_address::describe_missing_listener(*address))
+            }
+            _ => classify_http_error(error),
+        }
+    }
+
     fn start(&self, deadline: Instant) -> Result<RunningProbe, ProbeOutcome> {
         match &self.probe {
             ServiceProbe::Http { address, target, ids } => {
                 let address = service_address(*address, *ids, &self.preexisting_sockets)?;
                 let request = HttpCheckRequest::begin(address, target, deadline);
-                request.map(RunningProbe::Http).map_err(classify_http_error)
+                request
+                    .map(RunningProbe::Http)
+                    .map_err(|error| self.explain_http_error(error))
             }
             ServiceProbe::Command(process, ids) => RunningProbeCommand::start(process, ids, deadline)
                 .map(RunningProbe::Command)

@@ -38,7 +38,7 @@ pub struct ReadinessChecker {
     pending: Option<PendingReadinessCheck>,
     /// Runs the probe of a pending `http` or `command` check.
     pub(super) runner: Option<ServiceProbeRunner>,
-    /// The reason for the runner's latest failure.
+    /// The reason for the latest failure.
     pub(super) failure_reason: Option<String>,
 }
 
@@ -122,7 +122,7 @@ impl ReadinessChecker {
             if is_service_listening(address, pending.ids, &pending.preexisting_sockets) {
                 (pending.required_listener, self.failure_reason) = (None, None);
             } else {
-                self.failure_reason = Some(format!("the service does not listen on {address}"));
+                self.failure_reason = Some(listen_address::describe_missing_listener(address));
                 pending.next_probe_at = now + interval;
             }
         }
@@ -130,7 +130,10 @@ impl ReadinessChecker {
             ReadinessCondition::Notify => has_notified,
             _ if now < pending.next_probe_at => false,
             ReadinessCondition::Tcp(address) => {
-                is_service_listening(*address, pending.ids, &pending.preexisting_sockets)
+                let is_listening = is_service_listening(*address, pending.ids, &pending.preexisting_sockets);
+                self.failure_reason =
+                    (!is_listening).then(|| listen_address::describe_missing_listener(*address));
+                is_listening
             }
             ReadinessCondition::File(path) => ready_notification::exists(path),
             ReadinessCondition::Service(_) => match self
@@ -151,7 +154,7 @@ impl ReadinessChecker {
             pending.next_probe_at = now + interval;
         }
         if is_ready {
-            (self.pending, self.runner) = (None, None);
+            *self = ReadinessChecker::default();
             return ReadinessPollResult::Ready;
         }
         if pending.timeout_at.take_if(|at| now >= *at).is_some() {

@@ -17,6 +17,7 @@ use crate::dockerfile::context::{BuildSecretSource, DockerBuildContext};
 use crate::dockerfile::instruction::{DockerfileCommandForm, DockerfileOperation};
 use crate::dockerfile::words;
 use crate::expansion::InputExpansionByteBudget;
+use crate::failure::IoErrorContextExt;
 
 keys! {
     /// Builds from an unmodified Dockerfile. This must be the first step.
@@ -35,6 +36,10 @@ keys! {
         /// Build secrets for `RUN --mount=type=secret`, by ID: `!File PATH` or `!Env VARIABLE`.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         secrets: BTreeMap<String, BuildSecretSource>,
+        /// IDs of the `RUN --mount=type=ssh` mounts that get your SSH agent, usually `[default]`. Requires the setting
+        /// `allow-build-ssh`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        ssh: Vec<String>,
     }
 }
 
@@ -163,6 +168,16 @@ impl DockerfileInstructionStep {
         }
     }
 
+    /// Returns the step that provides the image of a `FROM`.
+    pub fn base_image_step(&self) -> Option<FromImageStep> {
+        match &self.op {
+            DockerfileOperation::From { image, platform, .. } if image != SCRATCH => {
+                Some(from_image(image, platform))
+            }
+            _ => None,
+        }
+    }
+
     fn execute(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
         let expand_word = |b: &ImageBuilder, text: &str| self.expand_word(b, text);
         match &self.op {
@@ -237,6 +252,12 @@ impl DockerfileInstructionStep {
             DockerfileOperation::OnBuild(_)
             | DockerfileOperation::Need(_)
             | DockerfileOperation::Expose(_) => {}
+        }
+        if matches!(
+            self.op,
+            DockerfileOperation::Run(_) | DockerfileOperation::Copy(_)
+        ) {
+            dockerfile::remove_outdated_bytecode(b).with_action("remove outdated Python bytecode")?;
         }
         Ok(())
     }

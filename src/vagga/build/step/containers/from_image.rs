@@ -13,10 +13,12 @@ use crate::build::step::archives::unpack::{self, in_project};
 use crate::build::step::{
     keys, BuildStep, ImageBuilder, IoErrorContextExt, VaggaError, VersionHashError, VersionHashInputEncoder,
 };
+use crate::config::project::ImagePull;
+use crate::config::VaggaSettings;
 use crate::fetch;
 use crate::oci::{
-    self, HostRegistryConfig, LocalOciImage, OciImageConfig, OciLayoutDir, OciPlatform, OciRegistryClient,
-    RegistryImageRef, MAX_DOCUMENT_BYTES,
+    self, ImageLookup, LocalOciImage, OciDigest, OciImageConfig, OciLayoutDir, OciPlatform,
+    MAX_DOCUMENT_BYTES,
 };
 
 keys! {
@@ -46,20 +48,20 @@ impl BuildStep for FromImageStep {
         }
         e.opt("tag", &self.tag);
         e.opt("platform", &self.platform);
+        let pin = e
+            .project
+            .image_pins
+            .get(&self.image)
+            .filter(|pin| pin.is_versioned);
+        e.opt("digest", &pin.map(|pin| &pin.image.digest));
         self.hash_index(e)
     }
 
     fn build(&self, b: &mut ImageBuilder) -> Result<(), VaggaError> {
-        let platform = self
-            .platform
-            .as_deref()
-            .map_or(Ok(OciPlatform::target()), OciPlatform::parse)?;
-        let registry = b.project.settings.image_registry.clone();
         if oci::is_file(&self.image) {
-            self.unpack_file(b, &self.image, &platform)?
+            self.unpack_file(b, &self.image, &self.oci_platform()?)?
         } else {
-            let candidates = HostRegistryConfig::load().candidates(&self.image, registry.as_deref())?;
-            let image = pull_from_registries(b, &candidates, &platform)?;
+            let image = self.pull(b)?;
             unpack_image(b, &image)?;
         }
         b.refresh_resolver()
@@ -85,6 +87,53 @@ impl BuildStep for FromImageStep {
 }
 
 impl FromImageStep {
+    fn oci_platform(&self) -> Result<OciPlatform, VaggaError> {
+        self.platform
+            .as_deref()
+            .map_or(Ok(OciPlatform::target()), OciPlatform::parse)
+    }
+
+    /// Returns the request for the image that the reference currently names.
+    pub fn lookup<'a>(&'a self, settings: &'a VaggaSettings) -> Result<ImageLookup<'a>, VaggaError> {
+        Ok(ImageLookup {
+            reference: &self.image,
+            digest: None,
+            platform: self.oci_platform()?,
+            default_registry: settings.image_registry.as_deref(),
+            uses_proxies: settings.proxy_env_vars,
+        })
+    }
+
+    /// Downloads the image, with the digest that a deployment has pinned, and records that digest.
+    fn pull(&self, b: &mut ImageBuilder) -> Result<LocalOciImage, VaggaError> {
+        let (project, cache) = (b.project, b.storage.cache.clone());
+        let pin = project.image_pins.get(&self.image);
+        let lookup = ImageLookup {
+            digest: pin.map(|pin| OciDigest::parse(&pin.image.digest)).transpose()?,
+            ..self.lookup(&project.settings)?
+        };
+        let mut report_progress = |done, total| b.progress.report_bytes("downloaded", done, total);
+        let pulled = lookup.find(&mut |registry, image| {
+            let resolved = image.resolved_today();
+            let local =
+                registry.fetch_layers(&image.manifest, image.configuration, &cache, &mut report_progress);
+            Ok((local?, resolved))
+        });
+        let (local, image) = pulled.map_err(|failure| match pin {
+            Some(_) => failure.or_hint(
+                "the running release pins this digest. If the registry has dropped it, deploy from a checkout \
+                 that has the image, or update it with `vagga --on APP _deploy --pull SERVICE`",
+            ),
+            None => failure,
+        })?;
+        let pull = pin.cloned().unwrap_or(ImagePull {
+            image,
+            is_versioned: false,
+        });
+        b.state.pulls.insert(self.image.clone(), pull);
+        Ok(local)
+    }
+
     /// Adds the index file of an OCI image that is stored in a host directory to the container's version
     /// hash. The index contains the digests of all other files of the image.
     fn hash_index(&self, e: &mut VersionHashInputEncoder) -> Result<(), VersionHashError> {
@@ -149,52 +198,6 @@ impl FromImageStep {
         let image = OciLayoutDir::open(scratch)?.image(self.tag.as_deref(), platform)?;
         unpack_image(b, &image)
     }
-}
-
-/// Tries each image reference in `candidates` and pulls the first one that is available. If all fail, returns
-/// the error of the last candidate, which is the reference that the user wrote.
-fn pull_from_registries(
-    b: &mut ImageBuilder,
-    candidates: &[RegistryImageRef],
-    platform: &OciPlatform,
-) -> Result<LocalOciImage, VaggaError> {
-    let mut failure = VaggaError::new(
-        "no registry is configured for this image; include the registry host in the image name, or \
-         set `image-registry` in ~/.vagga.yaml",
-    );
-    for name in candidates {
-        match pull_from_registry(b, name, platform) {
-            Ok(image) => return Ok(image),
-            Err(e) => failure = e,
-        }
-        log::info!("{name}: {}", failure.message);
-    }
-    Err(failure)
-}
-
-fn pull_from_registry(
-    b: &mut ImageBuilder,
-    name: &RegistryImageRef,
-    platform: &OciPlatform,
-) -> Result<LocalOciImage, VaggaError> {
-    let cache = b.storage.cache.clone();
-    let proxies = b.project.settings.proxy_env_vars;
-    let mut registry = OciRegistryClient::new(proxies, name);
-    let fallback = name.on_api_host();
-    let (manifest, configuration) = match (registry.resolve(platform), &fallback) {
-        (Err(e), Some(fallback)) if registry.is_plain_web_server() => {
-            registry = OciRegistryClient::new(proxies, fallback);
-            // The host in the image name is a plain web server, so the request is retried on the registry's
-            // API host. If that is not a registry either, report the error from the original host.
-            registry
-                .resolve(platform)
-                .map_err(|other| if registry.is_plain_web_server() { e } else { other })?
-        }
-        (resolved, _) => resolved?,
-    };
-    let progress = &mut b.progress;
-    let mut report_progress = |done, total| progress.report_bytes("downloaded", done, total);
-    registry.fetch_layers(&manifest, configuration, &cache, &mut report_progress)
 }
 
 /// Creates a temporary directory in the cache for this process.

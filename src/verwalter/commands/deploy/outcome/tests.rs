@@ -22,7 +22,7 @@ fn status_with(versions: [&str; 2]) -> ReleaseRolloutStatus {
         active_version: Some(ActiveAppVersionHealth {
             version: version.into(),
             state: RoleHealthLevel::Running,
-            is_observed: false,
+            ..ActiveAppVersionHealth::default()
         }),
         ..NodeRolloutStatus::default()
     };
@@ -246,9 +246,10 @@ fn application_status(version: &str, application: serde_json::Value) -> ReleaseR
 fn a_long_job_is_not_a_stall_and_its_failure_ends_the_deployment() {
     let with_job = |state: &str| {
         let job = serde_json::json!({"version": "v2", "node": "beta", "state": state, "exit_code": 3});
+        let result = (state == "failed").then(|| ("v2", serde_json::json!({"result": "job failed"})));
         application_status(
             "v1",
-            serde_json::json!({"jobs": {"migrate": job}, "problems": [{"severity": "error", "message": "x"}]}),
+            serde_json::json!({"jobs": {"migrate": job}, "results": serde_json::Value::from_iter(result), "problems": [{"severity": "error", "message": "x"}]}),
         )
     };
     let mut monitor = new_monitor(Duration::from_secs(900));
@@ -265,18 +266,14 @@ fn a_long_job_is_not_a_stall_and_its_failure_ends_the_deployment() {
     );
 }
 
-#[test]
-fn an_application_is_observed_for_five_seconds() {
-    let status = application_status("v2", serde_json::json!({}));
-    let mut monitor = new_monitor(Duration::from_secs(900));
-    assert_eq!(monitor.step(&status, at(0)).1, None);
-    let line = "shop v2 is running: https://shop.example.com";
-    assert_eq!(monitor.step(&status, at(5000)), (vec![line.into()], Some(0)));
+fn deployed_status(problems: serde_json::Value) -> ReleaseRolloutStatus {
+    let newest = serde_json::json!({"version": "v2", "phase": "deployed"});
+    application_status("v2", serde_json::json!({"newest": newest, "problems": problems}))
 }
 
 #[test]
 fn a_node_whose_proxy_stays_down_fails_the_deployment() {
-    let mut status = application_status("v2", serde_json::json!({}));
+    let mut status = deployed_status(serde_json::json!([]));
     let (name, node) = status.nodes.iter_mut().next().unwrap();
     node.proxy_error = Some("Caddy is not running".into());
     let expected = format!("error: HTTPS is unavailable on {name}: Caddy is not running");
@@ -290,7 +287,7 @@ fn a_node_whose_proxy_stays_down_fails_the_deployment() {
 
 #[test]
 fn a_url_without_a_certificate_is_not_announced() {
-    let mut status = application_status("v2", serde_json::json!({}));
+    let mut status = deployed_status(serde_json::json!([]));
     let node = status.nodes.values_mut().next().unwrap();
     node.unverified_domains.insert("shop.example.com".into());
     let mut monitor = new_monitor(Duration::from_secs(900));
@@ -304,11 +301,10 @@ fn a_url_without_a_certificate_is_not_announced() {
 
 /// Returns the last lines and the exit code of a complete rollout during which the scheduler reports `problem`.
 fn outcome_with_problem(severity: &str, problem: &str) -> (Vec<String>, Option<i32>) {
-    let application = serde_json::json!({"problems": [{"severity": severity, "message": problem}]});
-    let status = application_status("v2", application);
+    let status = deployed_status(serde_json::json!([{"severity": severity, "message": problem}]));
     let mut monitor = new_monitor(Duration::from_secs(900));
-    let (lines, code) = monitor.step(&status, at(0));
-    assert_eq!((lines.last(), code), (Some(&format!("warning: {problem}")), None));
+    let (lines, _) = monitor.step(&status, at(0));
+    assert!(lines.contains(&format!("warning: {problem}")), "{lines:?}");
     monitor.step(&status, at(5000))
 }
 
@@ -366,4 +362,132 @@ fn a_deployment_without_changes_waits_for_an_outdated_error_to_clear() {
         assert_eq!(monitor.step(&broken, at(0)).1, None);
         assert_eq!(monitor.step(later, at(5000)).1, Some(code));
     }
+}
+
+/// Returns the status in which a leader of 0.14 reports v2 in `phase`, with the health of its only service.
+fn judged_status(phase: &str, web: serde_json::Value) -> ReleaseRolloutStatus {
+    let newest = serde_json::json!({"version": "v2", "phase": phase});
+    application_status(
+        "v2",
+        serde_json::json!({"state": "deploying", "newest": newest, "services": {"web": web}}),
+    )
+}
+
+fn set_failure(status: &mut ReleaseRolloutStatus, reason: &str) {
+    let rollout = status.rollout.as_mut().unwrap();
+    (rollout.failed, rollout.failure_reason) = (Some("v2".into()), Some(reason.into()));
+}
+
+#[test]
+fn the_client_waits_for_the_verdict_on_a_crashing_release_and_then_exits_at_once() {
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    let mut status = judged_status(
+        "stabilizing",
+        serde_json::json!({"state": "failing", "failing": 1}),
+    );
+    set_state(
+        &mut status,
+        "alpha",
+        RoleHealthLevel::Failing(vec!["web crashes".into(), "no such option".into()]),
+    );
+    for millis in [0, 120_000] {
+        assert_eq!(monitor.step(&status, at(millis)).1, None);
+    }
+    set_failure(&mut status, "web is in a crash loop on alpha");
+    let expected = [
+        "alpha: web crashes",
+        "  | no such option",
+        "v2 is unstable: web is in a crash loop on alpha",
+        "shop v2 is failing and was not rolled back; fix the error above and deploy again",
+    ];
+    assert_eq!(
+        monitor.step(&status, at(120_001)),
+        (expected.map(String::from).to_vec(), Some(EXIT_UNFINISHED))
+    );
+}
+
+#[test]
+fn a_failing_service_fails_a_deployed_release_but_failing_requests_only_warn() {
+    for (ready, has_failing_requests, code, line) in [
+        (
+            0,
+            false,
+            EXIT_UNFINISHED,
+            "error: web is failing: 0 of 2 instances are ready",
+        ),
+        (
+            2,
+            true,
+            0,
+            "warning: the requests to web keep failing; see `vagga logs --on shop @requests`",
+        ),
+    ] {
+        let web = serde_json::json!({"state": "failing", "expected": 2, "ready": ready, "has_failing_requests": has_failing_requests});
+        let (lines, actual) =
+            new_monitor(Duration::from_secs(900)).step(&judged_status("deployed", web), at(0));
+        assert_eq!((&*lines[lines.len() - 2], actual), (line, Some(code)));
+    }
+}
+
+#[test]
+fn the_reason_for_a_rollback_is_printed_with_or_without_a_failing_instance() {
+    for state in [
+        RoleHealthLevel::Running,
+        RoleHealthLevel::Failing(vec!["worker crashes".into()]),
+    ] {
+        let mut monitor = new_monitor(Duration::from_secs(900));
+        let mut tried = judged_status("stabilizing", serde_json::json!({}));
+        set_state(&mut tried, "alpha", state);
+        monitor.step(&tried, at(0));
+        let mut rolled_back = application_status("v1", serde_json::json!({"state": "release_failed"}));
+        set_failure(&mut rolled_back, "100% of the requests fail, 0% before");
+        let (lines, code) = monitor.step(&rolled_back, at(1000));
+        assert_eq!(code, Some(EXIT_ROLLED_BACK));
+        assert!(
+            lines[lines.len() - 2].starts_with("v2 was rolled back: 100% of the requests fail"),
+            "{lines:?}"
+        );
+    }
+}
+
+#[test]
+fn a_long_wait_names_its_check_and_so_does_the_rollback() {
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    let mut status = judged_status("rolling_out", serde_json::json!({}));
+    let beta = status
+        .nodes
+        .get_mut("beta")
+        .unwrap()
+        .active_version
+        .as_mut()
+        .unwrap();
+    beta.pending_checks
+        .insert("web".into(), "listens on 127.0.0.1:8000 only".into());
+    let reminders = (0..=45).filter_map(|second| {
+        monitor.step(&status, at(second * 1000));
+        monitor.waits.take_reminder(at(second * 1000))
+    });
+    let line = |elapsed| format!("waiting for web on beta ({elapsed}): listens on 127.0.0.1:8000 only");
+    assert_eq!(Vec::from_iter(reminders), [line("10s"), line("40s")]);
+    assert_eq!(monitor.waits.live_line(at(46_000)), Some(line("46s")));
+
+    let mut rolled_back = application_status("v1", serde_json::json!({}));
+    set_failure(&mut rolled_back, "it made no progress");
+    let (lines, _) = monitor.step(&rolled_back, at(47_000));
+    assert_eq!(lines[0], "beta: web is not ready; listens on 127.0.0.1:8000 only");
+}
+
+#[test]
+fn a_wait_without_a_check_shows_the_subject_from_the_leader() {
+    let newest = serde_json::json!({"version": "v2", "phase": "stabilizing", "waiting_for": "the requests to stop failing"});
+    let mut monitor = new_monitor(Duration::from_secs(900));
+    monitor.step(
+        &application_status("v2", serde_json::json!({ "newest": newest })),
+        at(0),
+    );
+    assert_eq!(monitor.waits.live_line(at(500)), None);
+    assert_eq!(
+        monitor.waits.live_line(at(3000)).unwrap(),
+        "waiting for the requests to stop failing (3s)"
+    );
 }

@@ -1,4 +1,4 @@
-//! Restores the volumes of one application, and then deploys its saved release.
+//! Restores the volumes of one application, and then starts its saved release on them, without jobs.
 
 use std::process::Command;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use verwalter_model::application::input::ApplicationSettings;
 use verwalter_model::distribution::manifest::{generate_version_name, ReleaseManifest};
 use verwalter_model::distribution::messages::ApplicationReleaseHistory;
 use verwalter_model::distribution::release_rules::{
-    decode_processes, repeatable_variables, stopped_services,
+    decode_processes, repeatable_variables, repeated_version, stopped_services, ROLLBACK_VARIABLE,
+    SKIP_JOBS_VARIABLE,
 };
 
 use super::{is_finished, ClusterRebuild};
@@ -23,6 +24,17 @@ use crate::provision::wait::wait_until;
 const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The exit code of `verwalter recover` if no destination has a backup.
 const EXIT_NO_BACKUP: i32 = 3;
+
+/// Returns whether data from the release `written_by` predates the jobs that `saved` has run. Only the images of
+/// `saved` are off-site, so such data has to be migrated as it was in the lost cluster.
+fn lacks_migrations(written_by: &str, saved: &ReleaseManifest) -> bool {
+    let has_run_jobs = [ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE]
+        .iter()
+        .all(|name| !saved.variables.contains_key(*name));
+    let deployment = repeated_version(saved).unwrap_or(&saved.version);
+    // Generated version names sort by time.
+    has_run_jobs && !written_by.is_empty() && written_by < deployment
+}
 
 impl ClusterRebuild<'_> {
     pub(super) fn restore_application(
@@ -84,8 +96,20 @@ impl ClusterRebuild<'_> {
             manifest.version = generate_version_name(manifest.signed_at_secs);
         }
         if preflight.newest.is_none() || preflight.has_newest_failed {
-            // The release jobs run again, because the volumes may be older than the last migration.
             manifest.variables = repeatable_variables(&manifest);
+            let history: ApplicationReleaseHistory =
+                fetch_json(connection, &key, &format!("/v1/history/{name}"))?;
+            let restore = history.status.data.and_then(|mut data| data.restores.pop());
+            let written_by = restore.unwrap_or_default().details.release.version;
+            if lacks_migrations(&written_by, saved) {
+                print_line(&format!(
+                    "{name}: the backup belongs to the earlier release {written_by}, so the jobs of {} run again; if \
+                     they fail, deploy with --skip-jobs",
+                    saved.version
+                ));
+            } else {
+                manifest.variables.insert(SKIP_JOBS_VARIABLE.into(), true.into());
+            }
         }
         let options = DeployOptions {
             application: name.into(),
@@ -139,6 +163,37 @@ impl ClusterRebuild<'_> {
                 "it was not started, because its volumes were not restored; if the backup is damaged, choose an older \
                  one with `verwalter recover {name} --backup ID`"
             )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use verwalter_model::testing::application_manifest;
+
+    use super::*;
+
+    #[test]
+    fn jobs_run_only_on_data_from_before_the_saved_deployment() {
+        for (written_by, marker, expected) in [
+            ("v4", None, true),
+            ("v5", None, false),
+            ("v6", None, false),
+            ("", None, false),
+            ("v4", Some("rollback_of"), false),
+            ("v3", Some("restart_of"), false),
+            ("v2", Some("restart_of"), true),
+        ] {
+            let mut saved = application_manifest("v5", json!({}));
+            saved
+                .variables
+                .extend(marker.map(|name| (name.into(), "v3".into())));
+            assert_eq!(
+                lacks_migrations(written_by, &saved),
+                expected,
+                "{written_by} {marker:?}"
+            );
         }
     }
 }

@@ -39,7 +39,7 @@ impl BackupChange {
             None => None,
         };
         let access = |option, url| OffSiteAccess::parse(url).map_err(|reason| format!("{option}: {reason}"));
-        let storage = match (
+        let mut storage = match (
             parsed.last(ClusterSetupOption::BackupTo),
             parsed.last(ClusterSetupOption::RestoreFrom),
         ) {
@@ -53,6 +53,14 @@ impl BackupChange {
                 )
             }
         };
+        if let Some(region) = parsed.last(ClusterSetupOption::BackupRegion) {
+            let (StorageChange::WriteTo(access) | StorageChange::RestoreFrom(access)) = &mut storage else {
+                return Err("--backup-region needs --backup-to URL or --restore-from URL".into());
+            };
+            access
+                .set_region(region)
+                .map_err(|reason| format!("--backup-region: {reason}"))?;
+        }
         let has_storage = matches!(storage, StorageChange::WriteTo(_) | StorageChange::RestoreFrom(_));
         if has_storage && should_enable == Some(false) {
             return Err("off-site storage needs backups; remove --backups off".into());
@@ -124,7 +132,7 @@ impl ClusterSetup {
             };
             changes.extend([
                 format!("install restic, rsync and the SSH client, and create the SFTP-only user {STORAGE_USER}"),
-                "back up all volumes hourly and before each release job; --backups off prevents this".into(),
+                "back up all volumes hourly and before each release; --backups off prevents this".into(),
                 format!("use disk space for backups: a mirror doubles the volumes on their data node, and copies go to {copies}"),
             ]);
         } else if !desired.is_enabled && self.backups.current.is_enabled {
@@ -197,6 +205,36 @@ impl ClusterSetup {
             && !desired
                 .owners
                 .contains(&openssh::fingerprint(self.inventory.load_owner_key()?.public())))
+    }
+
+    /// Storage that has backups may be that of a lost cluster, whose rebuild needs the servers to stay empty.
+    pub(super) fn test_storage_of_new_cluster(&mut self) -> Result<(), String> {
+        if self.servers[0].is_member() || !matches!(self.backups.storage, StorageChange::WriteTo(_)) {
+            return Ok(());
+        }
+        let mut request = StorageRequest {
+            setup: self.backups.desired(),
+            owner_password: None,
+        };
+        request.setup.password = self.existing_or_new_password()?;
+        let first = &mut self.servers[0];
+        print_line(&format!("{}: testing the off-site storage", first.name));
+        first
+            .install(&self.programs)
+            .and_then(|()| first.prepare("--backups"))
+            .and_then(|()| {
+                first.verwalter(
+                    "cluster-backup test-unused-storage",
+                    &serde_json::json!(request).to_string(),
+                )
+            })
+            .map_err(|e| {
+                format!(
+                    "{} cannot use the off-site storage: {e}\nNo cluster was created",
+                    first.name
+                )
+            })?;
+        first.refresh()
     }
 
     /// Tests the storage of `desired` from every node, and gives the owner key access to it.

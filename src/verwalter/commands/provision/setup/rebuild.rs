@@ -1,6 +1,7 @@
 //! The steps of `verwalter setup --restore-from` that precede the creation of the new cluster.
 
 use common::cli::output::print_line;
+use common::lithos_config::sandboxes;
 use serde_json::json;
 use verwalter_node::cluster_backup::storage::{owner_password, StorageRequest};
 use verwalter_node::host::files::remove_path;
@@ -19,6 +20,24 @@ fn is_rebuilt_from(source: &OffSiteAccess, servers: &[SetupServer]) -> bool {
 }
 
 impl ClusterSetup {
+    /// A new cluster in the directory of a lost one would start its applications with empty volumes. Without
+    /// applications, the recorded nodes may also come from an interrupted first run.
+    pub(super) fn refuse_lost_cluster(&self) -> Result<(), String> {
+        let files = sandboxes::list(&self.directory.join("sandboxes")).unwrap_or_default();
+        if self.servers[0].is_member() || self.inventory.nodes.is_empty() || files.is_empty() {
+            return Ok(());
+        }
+        let directory = self.directory.display();
+        let servers =
+            Vec::from_iter(self.servers.iter().map(|server| server.ssh.destination.as_str())).join(" ");
+        Err(format!(
+            "the cluster in \"{directory}\" is lost, because all its servers are empty; nothing was changed\n\
+             To rebuild it from its off-site storage, run: verwalter setup --directory {directory} --restore-from URL {servers}\n\
+             To start again with empty volumes and without the secrets, delete {directory}/nodes.yaml, and run: \
+             verwalter setup --directory {directory} {servers}"
+        ))
+    }
+
     /// Drops the nodes of the lost cluster from the inventory, and describes the changes to the workstation.
     pub(super) fn forget_lost_nodes(&mut self, source: &OffSiteAccess) -> Result<Vec<String>, String> {
         self.inventory.load_owner_key()?;
@@ -35,7 +54,8 @@ impl ClusterSetup {
         } else if let Some(node) = members.first() {
             return Err(format!(
                 "{} is still a node of the cluster in \"{directory}\", so nothing was changed; replace lost nodes with \
-                 `verwalter recover` and `verwalter nodes add`, or rehearse with --directory NEW_DIR",
+                 `verwalter recover` and `verwalter nodes add`, or rehearse with --directory NEW_DIR. If that \
+                 cluster is new and has no data, reinstall its servers and repeat this command",
                 node.name
             ));
         }

@@ -1,7 +1,9 @@
 //! Design faults that the simulation must detect. Each one disables a safeguard by changing the machine's input or
 //! output, so the machine itself has no switches for tests.
 
-use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+use verwalter_model::application::status::{
+    ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
+};
 
 use super::Violation;
 use crate::releases::input::{NodeAction, StepInput};
@@ -19,25 +21,50 @@ pub enum Fault {
     NewDataNodeKeepsJobResults,
     TimerNeverGoesBack,
     OldResultsAreDropped,
+    CommitNeedsNoMajority,
+    StoppingInstancesAreIgnored,
+    AutomaticRollbackIsOff,
+    RequestsAreIgnored,
+    MoveHidesStableImages,
+    RolloutCountsAsSuccess,
+    RestoreKeepsTheCode,
 }
 
-pub const EXPECTED_VIOLATIONS: [(Fault, Violation); 10] = [
-    (Fault::JobStartsBeforeReplication, Violation::RepeatedJob),
-    (Fault::JobEntryIsRemovedBeforeReplication, Violation::RepeatedJob),
-    (Fault::JobCannotBeCancelled, Violation::GoodReleaseIsStuck),
-    (Fault::SingleWriterSurges, Violation::SecondWriter),
-    (Fault::OneVersionPerNode, Violation::DowngradedDatabase),
+/// The search for each violation starts at a seed that has shown it, which only saves time.
+pub const EXPECTED_VIOLATIONS: [(Fault, Violation, u64); 17] = [
+    (Fault::RestoreKeepsTheCode, Violation::WrongCodeOnRestoredData, 41),
+    (Fault::JobStartsBeforeReplication, Violation::RepeatedJob, 10),
+    (
+        Fault::JobEntryIsRemovedBeforeReplication,
+        Violation::RepeatedJob,
+        1,
+    ),
+    (Fault::JobCannotBeCancelled, Violation::GoodReleaseIsStuck, 1),
+    (Fault::SingleWriterSurges, Violation::SecondWriter, 0),
+    (Fault::OneVersionPerNode, Violation::DowngradedDatabase, 0),
     (
         Fault::RollbackIsRetriedWhenTheNodeReturns,
         Violation::FailedReleaseWentLive,
+        1,
     ),
     (
         Fault::OutageCountsAgainstTheRelease,
         Violation::GoodReleaseWasReverted,
+        1,
     ),
-    (Fault::NewDataNodeKeepsJobResults, Violation::MissingMigration),
-    (Fault::TimerNeverGoesBack, Violation::ScheduleHasStopped),
-    (Fault::OldResultsAreDropped, Violation::ForgottenRelease),
+    (Fault::NewDataNodeKeepsJobResults, Violation::MissingMigration, 0),
+    (Fault::TimerNeverGoesBack, Violation::ScheduleHasStopped, 8),
+    (Fault::OldResultsAreDropped, Violation::ForgottenRelease, 0),
+    (Fault::CommitNeedsNoMajority, Violation::LostWrite, 58),
+    (Fault::StoppingInstancesAreIgnored, Violation::LostWrite, 1),
+    (Fault::AutomaticRollbackIsOff, Violation::ReleaseDoesNotEnd, 0),
+    (Fault::RequestsAreIgnored, Violation::BadReleaseStays, 63),
+    (Fault::MoveHidesStableImages, Violation::DowngradedDatabase, 1),
+    (
+        Fault::RolloutCountsAsSuccess,
+        Violation::UnstableReleaseCountsAsDeployed,
+        1,
+    ),
 ];
 
 impl Fault {
@@ -75,14 +102,38 @@ impl Fault {
                     .values_mut()
                     .filter_map(|node| node.services.get_mut("db"))
                 {
-                    counts.ready += counts.failing;
+                    counts.ready += std::mem::take(&mut counts.failing);
                 }
             }
+            Fault::CommitNeedsNoMajority => input.is_replicated |= records.data_operation.is_some(),
+            Fault::StoppingInstancesAreIgnored => {
+                let services = input
+                    .nodes
+                    .values_mut()
+                    .flat_map(|node| node.services.values_mut());
+                services.for_each(|counts| counts.stopping = 0);
+            }
+            Fault::RestoreKeepsTheCode => {
+                let pending = input
+                    .previous
+                    .state
+                    .as_mut()
+                    .and_then(|state| state.records.data_operation.as_mut());
+                pending.into_iter().for_each(|pending| pending.release = None);
+            }
+            Fault::RequestsAreIgnored => input
+                .nodes
+                .values_mut()
+                .for_each(|node| node.requests.release = None),
             _ => {}
         }
     }
 
-    pub fn distort_output(self, input: &StepInput, output: &mut StepOutput) {
+    pub fn distort_output(self, input: &StepInput, status: &ApplicationStatus, output: &mut StepOutput) {
+        let mut changes = output.effects.changes.iter();
+        if self == Fault::AutomaticRollbackIsOff && changes.any(|change| change.contains("is rolled back")) {
+            (output.schedule, output.status) = (input.previous.clone(), Some(status.clone()));
+        }
         let (Some(before), Some(state)) = (&input.previous.state, &mut output.schedule.state) else {
             return;
         };
@@ -115,6 +166,23 @@ impl Fault {
             Fault::OldResultsAreDropped => records
                 .archived_results
                 .retain(|(_, result)| result.result != ApplicationReleaseOutcome::Deployed),
+            Fault::MoveHidesStableImages
+                if records
+                    .data
+                    .as_ref()
+                    .is_some_and(|data| data.overridden.is_some()) =>
+            {
+                records.ready_images.clear()
+            }
+            Fault::RolloutCountsAsSuccess => {
+                let results = output
+                    .status
+                    .iter_mut()
+                    .flat_map(|status| status.results.values_mut());
+                for result in results.filter(|result| result.result == ApplicationReleaseOutcome::Unstable) {
+                    result.result = ApplicationReleaseOutcome::Deployed;
+                }
+            }
             _ => {}
         }
     }

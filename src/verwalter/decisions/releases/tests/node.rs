@@ -1,6 +1,14 @@
 //! A simulated node, which applies roles as lithos does.
+//!
+//! The name of an image decides its behavior:
+//!
+//! | The name contains | Service | Job |
+//! |---|---|---|
+//! | `crashes`, `fails` | is in a crash loop | exits with code 3 |
+//! | `hangs` | misses its readiness timeout | never exits |
+//! | `errors` | is ready, but fails every request | |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use common::metrics::job::JobState;
 use sys::time::UnixTime;
@@ -8,24 +16,133 @@ use verwalter_model::application::data::DataReport;
 use verwalter_model::application::input::{ReportedJobRun, ServiceInstanceCounts};
 use verwalter_model::application::variables::{ScheduledProcessEntry, ScheduledProcessKind};
 
+use super::data::DataDirectory;
+use super::proxy::SimulatedProxy;
 use crate::releases::input::ObservedNode;
 
-/// The name of an image decides its behavior: it may contain `crashes`, `fails` or `hangs`. The image `db.N`
-/// upgrades its files to format N, and cannot read a newer format.
+const READINESS_TIMEOUT_STEPS: u32 = 5;
+
+/// The behavior of the containers that does not depend on their release.
+#[derive(Default)]
+pub struct Conditions {
+    /// The services and images that crash.
+    pub crashing: BTreeSet<String>,
+    /// Whether the other services crash while `db` is not ready.
+    pub clients_need_database: bool,
+    pub has_database: bool,
+    /// The number of steps for which a job runs in addition to its first one.
+    pub job_steps: u32,
+    /// The number of steps that an instance needs to exit.
+    pub stop_steps: u32,
+}
+
+impl Conditions {
+    fn crashes(&self, entry: &ScheduledProcessEntry) -> bool {
+        entry.image.contains("crashes")
+            || entry.image.contains("fails")
+            || self.crashing.contains(&entry.process)
+            || self.crashing.contains(&entry.image)
+    }
+}
+
+#[derive(Default)]
+pub struct SimulatedService {
+    pub entry: ScheduledProcessEntry,
+    pub counts: ServiceInstanceCounts,
+    /// The instances that a rolling update keeps until their replacement is ready.
+    predecessor: Option<ScheduledProcessEntry>,
+    age_steps: u32,
+    remaining_stop_steps: u32,
+    is_crashing: bool,
+}
+
+pub struct SimulatedJob {
+    pub entry: ScheduledProcessEntry,
+    pub state: JobState,
+    age_steps: u32,
+}
+
 #[derive(Default)]
 pub struct SimulatedNode {
     pub is_off: bool,
     pub is_isolated: bool,
-    pub services: BTreeMap<String, (ScheduledProcessEntry, ServiceInstanceCounts)>,
-    pub jobs: BTreeMap<String, (ScheduledProcessEntry, JobState)>,
-    pub data_format: u32,
-    pub data: Option<DataReport>,
-    /// The image of the last migration of this node's database.
-    pub migrated_by: Option<String>,
+    pub is_drained: bool,
+    pub services: BTreeMap<String, SimulatedService>,
+    pub jobs: BTreeMap<String, SimulatedJob>,
+    pub directory: Option<DataDirectory>,
+    pub data: DataReport,
+    pub proxy: SimulatedProxy,
 }
 
-pub fn data_format(entry: &ScheduledProcessEntry) -> Option<u32> {
-    entry.image.strip_prefix("db.")?.parse().ok()
+fn is_same_container(first: &ScheduledProcessEntry, second: &ScheduledProcessEntry) -> bool {
+    (&first.image, &first.revision, &first.environ, &first.secrets)
+        == (&second.image, &second.revision, &second.environ, &second.secrets)
+}
+
+impl SimulatedService {
+    /// Returns the image that receives the requests.
+    pub fn serving_image(&self) -> &str {
+        &self.predecessor.as_ref().unwrap_or(&self.entry).image
+    }
+
+    /// Returns whether an instance has started.
+    fn apply(&mut self, entry: &ScheduledProcessEntry, conditions: &Conditions) -> bool {
+        let old = std::mem::replace(&mut self.entry, entry.clone());
+        let is_replaced = old.instances == 0 || !is_same_container(&old, entry);
+        if is_replaced {
+            let serving = self
+                .predecessor
+                .take()
+                .or((self.counts.ready > 0).then(|| old.clone()));
+            self.predecessor = serving.filter(|_| entry.surge && entry.instances > 0);
+            self.age_steps = 0;
+        } else {
+            self.age_steps += 1;
+        }
+        let is_resumed = self
+            .predecessor
+            .take_if(|kept| is_same_container(kept, entry))
+            .is_some();
+        self.age_steps += u32::from(is_resumed);
+
+        let mut counts = ServiceInstanceCounts::default();
+        if entry.instances < old.instances {
+            (counts.stopping, self.remaining_stop_steps) =
+                (old.instances - entry.instances, conditions.stop_steps);
+        } else {
+            counts.stopping = self.counts.stopping;
+            self.remaining_stop_steps = self.remaining_stop_steps.saturating_sub(1);
+        }
+        if self.remaining_stop_steps == 0 {
+            counts.stopping = 0;
+        }
+
+        let lacks_database =
+            conditions.clients_need_database && !conditions.has_database && entry.process != "db";
+        self.predecessor
+            .take_if(|kept| lacks_database || conditions.crashes(kept));
+        self.is_crashing = self.age_steps > 0 && (lacks_database || conditions.crashes(entry));
+        let hangs = entry.image.contains("hangs");
+        let (kept, new) = match self.predecessor {
+            Some(_) => (entry.instances, 1),
+            None => (0, entry.instances),
+        };
+        if self.is_crashing || hangs && self.age_steps >= READINESS_TIMEOUT_STEPS {
+            (counts.ready, counts.failing) = (kept, new);
+        } else if hangs || self.age_steps == 0 {
+            (counts.ready, counts.starting) = (kept, new);
+        } else {
+            counts.ready = entry.instances.min(old.instances);
+            (counts.starting, self.predecessor) = (entry.instances - counts.ready, None);
+        }
+        self.counts = counts;
+        entry.instances
+            > if is_replaced && !is_resumed {
+                0
+            } else {
+                old.instances
+            }
+    }
 }
 
 impl SimulatedNode {
@@ -33,105 +150,116 @@ impl SimulatedNode {
         !self.is_off && !self.is_isolated
     }
 
-    pub fn is_ready(&self, service: &str) -> bool {
+    pub fn counts(&self, service: &str) -> ServiceInstanceCounts {
         self.services
             .get(service)
-            .is_some_and(|(_, counts)| counts.ready > 0)
+            .map(|service| service.counts)
+            .unwrap_or_default()
+    }
+
+    pub fn is_ready(&self, service: &str) -> bool {
+        self.counts(service).ready > 0
     }
 
     pub fn power_off(&mut self) {
         self.is_off = true;
         self.services.clear();
-        for (_, state) in self
+        for job in self
             .jobs
             .values_mut()
-            .filter(|(_, state)| *state == JobState::Running)
+            .filter(|job| job.state == JobState::Running)
         {
-            *state = JobState::Interrupted;
+            job.state = JobState::Interrupted;
         }
     }
 
-    /// Returns the jobs that have started.
+    /// Returns the names of the entries that have started a container.
     pub fn apply(
         &mut self,
         entries: &BTreeMap<String, ScheduledProcessEntry>,
-        is_database_down: bool,
-    ) -> Vec<ScheduledProcessEntry> {
-        self.services.retain(|name, _| entries.contains_key(name));
-        self.jobs.retain(|name, (job, _)| entries.get(name) == Some(job));
-        let mut started = Vec::new();
-        for (name, entry) in entries {
-            match (entry.kind, self.jobs.get_mut(name)) {
-                (ScheduledProcessKind::Daemon, _) => self.run_service(entry, is_database_down),
-                (ScheduledProcessKind::Job, None) => {
-                    self.jobs.insert(name.clone(), (entry.clone(), JobState::Running));
-                    started.push(entry.clone());
-                }
-                (ScheduledProcessKind::Job, Some((_, state @ JobState::Running)))
-                    if !entry.image.contains("hangs") =>
-                {
-                    *state = if entry.image.contains("fails") {
-                        JobState::Failed
-                    } else {
-                        JobState::Done
-                    };
-                }
-                _ => {}
+        conditions: &Conditions,
+    ) -> Vec<String> {
+        self.jobs
+            .retain(|name, job| entries.get(name) == Some(&job.entry));
+        self.services.retain(|name, service| {
+            if entries.contains_key(name) {
+                return true;
             }
-        }
-        started
+            let removed = ScheduledProcessEntry {
+                instances: 0,
+                ..service.entry.clone()
+            };
+            service.apply(&removed, conditions);
+            service.counts.stopping > 0
+        });
+        let started = entries.iter().filter(|(name, entry)| match entry.kind {
+            ScheduledProcessKind::Daemon => self
+                .services
+                .entry(name.to_string())
+                .or_default()
+                .apply(entry, conditions),
+            ScheduledProcessKind::Job => self.run_job(name, entry, conditions),
+            ScheduledProcessKind::Command => false,
+        });
+        started.map(|(name, _)| name.clone()).collect()
     }
 
-    fn run_service(&mut self, entry: &ScheduledProcessEntry, is_database_down: bool) {
-        let mut counts = ServiceInstanceCounts::default();
-        let format = data_format(entry).unwrap_or(self.data_format);
-        if self
-            .services
-            .get(&entry.process)
-            .is_none_or(|(old, _)| old.image != entry.image)
+    fn run_job(&mut self, name: &str, entry: &ScheduledProcessEntry, conditions: &Conditions) -> bool {
+        let Some(job) = self.jobs.get_mut(name) else {
+            let job = SimulatedJob {
+                entry: entry.clone(),
+                state: JobState::Running,
+                age_steps: 0,
+            };
+            self.jobs.insert(name.into(), job);
+            return true;
+        };
+        job.age_steps += 1;
+        if job.state == JobState::Running
+            && job.age_steps > conditions.job_steps
+            && !entry.image.contains("hangs")
         {
-            counts.starting = entry.instances;
-        } else if is_database_down || entry.image.contains("crashes") || format < self.data_format {
-            counts.failing = entry.instances;
-        } else {
-            (counts.ready, self.data_format) = (entry.instances, format);
+            job.state = if conditions.crashes(entry) {
+                JobState::Failed
+            } else {
+                JobState::Done
+            };
         }
-        self.services
-            .insert(entry.process.clone(), (entry.clone(), counts));
+        false
     }
 
     pub fn report(&self, id: &str, is_applied: bool, now: UnixTime) -> ObservedNode {
-        let errors = self
-            .services
-            .values()
-            .filter(|(_, counts)| counts.failing > 0)
-            .count() as u32;
-        let jobs = self.jobs.iter().map(|(name, (entry, state))| {
-            (
-                name.clone(),
-                ReportedJobRun {
-                    revision: entry.revision.clone().unwrap(),
-                    state: *state,
-                    exit_code: None,
-                    since: now,
-                },
-            )
+        let failing = || {
+            self.services
+                .values()
+                .filter(|service| service.counts.failing > 0)
+        };
+        let jobs = self.jobs.iter().map(|(name, job)| {
+            let run = ReportedJobRun {
+                revision: job.entry.revision.clone().unwrap(),
+                state: job.state,
+                exit_code: (job.state == JobState::Failed).then_some(3),
+                since: now,
+            };
+            (name.clone(), run)
         });
+        let services = self
+            .services
+            .iter()
+            .map(|(name, service)| (name.clone(), service.counts));
         ObservedNode {
             id: id.into(),
             is_up: true,
+            is_drained: self.is_drained,
             is_applied,
             is_network_applied: is_applied,
             has_reported: true,
-            errors,
-            has_crash_loop: errors > 0,
-            services: self
-                .services
-                .iter()
-                .map(|(name, (_, counts))| (name.clone(), *counts))
-                .collect(),
+            errors: failing().count() as u32,
+            has_crash_loop: failing().any(|service| service.is_crashing),
+            services: services.collect(),
             jobs: jobs.collect(),
-            data: self.data.clone(),
+            data: Some(self.data.clone()),
+            requests: self.proxy.report(),
             ..ObservedNode::default()
         }
     }

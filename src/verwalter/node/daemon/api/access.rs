@@ -59,7 +59,8 @@ fn has_secrets(route: VerwalterEndpoint) -> bool {
     // This `match` has no wildcard arm, so that the author of a new route must decide whether its response
     // can contain secrets.
     match route {
-        VerwalterEndpoint::ApplicationFailure
+        VerwalterEndpoint::ApplicationBackups
+        | VerwalterEndpoint::ApplicationFailure
         | VerwalterEndpoint::ApplicationLog
         | VerwalterEndpoint::ApplicationReleases
         | VerwalterEndpoint::Audit

@@ -12,6 +12,7 @@ use verwalter_model::instances::ClusterProblemKind;
 use verwalter_model::schedule::roles;
 
 use super::access::SENSITIVE_ERRORS;
+use super::applications::ERROR_SUBJECT_PREFIX;
 use super::status::status_errors;
 use crate::daemon::outgoing_requests::OutgoingRequestKind;
 use crate::daemon::VerwalterDaemon;
@@ -130,6 +131,7 @@ impl VerwalterDaemon {
                 (_, Some(ClusterProblemKind::Unreachable)) => StatusErrorKind::NodeUnreachable,
                 (_, Some(ClusterProblemKind::Errors)) => StatusErrorKind::NodeHasErrors,
                 _ if subject == "leader" => StatusErrorKind::NoLeader,
+                _ if subject.starts_with(ERROR_SUBJECT_PREFIX) => StatusErrorKind::ApplicationFailing,
                 _ if subject.ends_with(BACKUP_SUBJECT) => StatusErrorKind::Backup,
                 _ if is_scheduling_problem(&subject) => StatusErrorKind::Scheduling,
                 _ => StatusErrorKind::Other,

@@ -30,6 +30,7 @@ use common::lithos_config::master::LithosDirectories;
 use serde_json::{json, Value};
 use sys::path::ConfinedRootDir;
 use sys::poller::EpollEventBuffer;
+use verwalter_model::application::variables::{is_application, restore_refusal};
 use verwalter_model::audit;
 use verwalter_model::distribution::manifest::is_application_name;
 use verwalter_model::schedule::{ClusterSchedule, ScheduleIdentityStamp};
@@ -166,6 +167,9 @@ fn dispatch(
             query_parameter(request, "name"),
             now,
         )),
+        VerwalterEndpoint::ApplicationBackups => {
+            HttpResponse::json(&applications::backups(application_name(matched)?))
+        }
         VerwalterEndpoint::ApplicationLog => application_logs::read(application_name(matched)?, request)?,
         VerwalterEndpoint::ApplicationFailure => {
             application_logs::failure(daemon, application_name(matched)?)
@@ -243,9 +247,11 @@ fn dispatch(
             rendered.map_err(|reason| not_found(&reason))
         })?,
         VerwalterEndpoint::Restore => run_action(daemon, |daemon| {
-            let restored = daemon
-                .active_schedule
-                .restore_previous(matched.param("role"), now.monotonic);
+            let (role, schedule) = (matched.param("role"), daemon.network.exchange().last());
+            if schedule.is_some_and(|schedule| is_application(schedule.data(), role)) {
+                return Err(HttpResponse::error(409, &restore_refusal(role)));
+            }
+            let restored = daemon.active_schedule.restore_previous(role, now.monotonic);
             restored.map_err(|reason| not_found(&reason))
         })?,
         VerwalterEndpoint::Rollback => {

@@ -21,6 +21,8 @@ pub enum VerwalterEndpoint {
     Applications,
     /// `/v1/applications/APPLICATION/releases`
     ApplicationReleases,
+    /// `/v1/applications/APPLICATION/backups`
+    ApplicationBackups,
     /// `/v1/applications/APPLICATION/log`
     ApplicationLog,
     /// `/v1/applications/APPLICATION/failure`
@@ -170,6 +172,12 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
         VerwalterEndpoint::ApplicationReleases,
     ),
     HttpRoute::get(
+        "/v1/applications/{application}/backups",
+        "Stored backups of an application's volumes, newest first. Only the data node has them.",
+        "`{\"backups\": […]}`",
+        VerwalterEndpoint::ApplicationBackups,
+    ),
+    HttpRoute::get(
         "/v1/applications/{application}/log",
         "Latest output of an application on this node. `?after=CURSOR` continues after an earlier \
          response, `?before=OLDER` returns earlier lines, and `?process=NAME` selects a service or job.",
@@ -271,7 +279,7 @@ pub const ROUTES: HttpRouteTable<VerwalterEndpoint> = HttpRouteTable(&[
     ),
     HttpRoute::post(
         "/v1/restore/{role}",
-        "Restores the previous rendered state of a role on this node.",
+        "Restores the previous rendered state of a role on this node. Refuses an application.",
         "",
         "`\"ok\"`",
         VerwalterEndpoint::Restore,

@@ -11,7 +11,7 @@ use verwalter_decisions::schedule_exchange::{ScheduleReplicationStateMachine, Sc
 use verwalter_model::schedule::roles;
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
-use super::access;
+use super::{access, applications};
 use crate::daemon::membership::peers::public_address_warning;
 use crate::daemon::VerwalterDaemon;
 use crate::render::VERSION;
@@ -38,6 +38,7 @@ pub fn status_errors(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<St
     };
     errors.extend(network.no_leader_error(now.monotonic).map(no_leader));
     errors.extend(unreachable_zones(daemon, now));
+    errors.extend(applications::unexplained_failures(daemon));
     let health_problems = daemon.instances.problems();
     errors.extend(
         health_problems
@@ -79,6 +80,7 @@ pub fn node_status(daemon: &VerwalterDaemon, now: ClockReading) -> Value {
         "warnings": warnings(daemon, now),
         "failed_roles": failed,
         "own_roles": active_schedule.status(now.monotonic),
+        "applications": applications::summaries(daemon),
         "problems": problems,
         "troubles": health_problems,
         "instances": daemon.instances.local_instances(),
@@ -120,6 +122,7 @@ fn warnings(daemon: &VerwalterDaemon, now: ClockReading) -> BTreeMap<&'static st
                 .as_ref()
                 .and_then(|monitor| monitor.warning()),
         ),
+        ("volumes", super::applications::backup_forecasts(daemon)),
         ("wireguard", daemon.instances.wireguard_key_error()),
         (
             "forwarding",

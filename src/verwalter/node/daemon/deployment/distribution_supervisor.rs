@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use common::daemon::journal::JOURNAL_STREAM_VARIABLE;
 use common::lithos_config::master::LithosDirectories;
-use common::metrics::instance::InstanceExitCause;
+use common::metrics::instance::{InstanceExitCause, ServiceInstancePhase};
 use serde_json::{json, Map, Value};
 use sys::poller::{EpollInterest, EpollPoller};
 use sys::process::{spawn, wait, ChildProcess, ChildWaitOptions, ProcessSpawnOptions};
@@ -26,7 +26,7 @@ use verwalter_model::distribution::ipc::{
     ImageDistributionSettings, JsonLineChannel, NodeProxyStatus, RoleHealthLevel, RoleImagesAndHealth,
 };
 use verwalter_model::distribution::{image_dir, DISTRIBUTION_PORT_OFFSET};
-use verwalter_model::instances::state::ReportedInstanceExitCause;
+use verwalter_model::instances::state::{ReportedInstanceExitCause, ReportedInstancePhase};
 use verwalter_model::instances::{instance_problems, InstancesByRole, ServiceInstanceStatus};
 use verwalter_model::schedule::rollout::RoleRolloutProgress;
 
@@ -415,18 +415,21 @@ fn collect_inputs(
     let local_roles = statuses.iter().map(|status| status.role.clone()).collect();
     for status in statuses {
         if let Some(role) = roles.get_mut(&status.role) {
-            let is_application = applied
-                .get(&status.role)
-                .and_then(|variables| variables.get("template"))
-                .is_some_and(|template| template == APPLICATION_TEMPLATE);
+            let application = applied.get(&status.role).filter(|variables| {
+                variables
+                    .get("template")
+                    .is_some_and(|template| template == APPLICATION_TEMPLATE)
+            });
             role.state = role_state(
                 &status.role,
-                is_application,
+                application,
                 status.state,
                 status.error,
                 instances.local_instances(),
             );
-            observe(role, instances.local_instances().get(&status.role), wall_time);
+            let services = instances.local_instances().get(&status.role);
+            observe(role, services, wall_time);
+            role.pending_checks = services.map(pending_checks).unwrap_or_default();
         }
     }
     let mut needed: BTreeSet<String> = RoleImagesAndHealth::from_variables(scheduled.values()).images;
@@ -435,7 +438,14 @@ fn collect_inputs(
     let rollouts = schedule
         .into_iter()
         .flat_map(|schedule| RoleRolloutProgress::all(schedule.data()));
+    let mut local_instances = instances
+        .local_instances()
+        .values()
+        .flat_map(BTreeMap::values)
+        .flatten();
     DaemonToDistributionUpdate {
+        has_unknown_instances: local_instances
+            .any(|instance| instance.state == ReportedInstancePhase::Unknown),
         peers: network.peers().keys().filter_map(|id| peer_entry(*id)).collect(),
         unreachable_nodes: instances
             .unreachable_nodes(network, now)
@@ -454,6 +464,9 @@ fn collect_inputs(
             .map(|schedule| {
                 application_statuses(schedule.data(), &catalog.applications, instances.problems())
             })
+            .unwrap_or_default(),
+        former_data_nodes: schedule
+            .map(|schedule| verwalter_model::application::status::former_data_nodes(schedule.data()))
             .unwrap_or_default(),
         schedule: schedule
             .map(|schedule| schedule.stamp().hash.clone())
@@ -488,14 +501,15 @@ fn proxy_status(
 }
 
 /// Derives the health of a role (application) on this node from the result of rendering its templates and
-/// from the status of its instances.
+/// from the status of its instances. `application` has the role's variables if the role is an application.
 fn role_state(
     role: &str,
-    is_application: bool,
+    application: Option<&Map<String, Value>>,
     rendering: RenderState,
     error: Option<String>,
     instances: &InstancesByRole,
 ) -> RoleHealthLevel {
+    let is_application = application.is_some();
     let problem = instance_problems("", instances).find(|problem| problem.role == role);
     // If lithos has refused an application's release, the instances still belong to the previous one. A custom
     // template may instead fail because it waits for its own instances.
@@ -505,6 +519,10 @@ fn role_state(
         .into_iter()
         .flat_map(BTreeMap::values)
         .flatten();
+    let scheduled = application.and_then(|variables| variables.get("daemons")?.as_object());
+    let mut scheduled = scheduled.into_iter().flat_map(Map::values);
+    let lacks_instances = role_instances.clone().next().is_none()
+        && scheduled.any(|service| service["instances"].as_u64() > Some(0));
     match (rendering, problem, error) {
         (RenderState::Applied, Some(problem), _) | (_, Some(problem), Some(_)) => {
             let mut reason = format!("{role}/{} {}", problem.daemon, problem.text);
@@ -531,11 +549,29 @@ fn role_state(
         (_, None, Some(error)) => {
             RoleHealthLevel::Failing(error.lines().take(MAX_ERROR_LINES).map(String::from).collect())
         }
-        (RenderState::Applied, ..) if role_instances.all(|instance| instance.is_ready()) => {
+        (RenderState::Applied, ..)
+            if !lacks_instances && role_instances.all(|instance| instance.is_ready()) =>
+        {
             RoleHealthLevel::Running
         }
         _ => RoleHealthLevel::Starting,
     }
+}
+
+/// Returns the failing check of each service that has an instance which has not become ready yet.
+fn pending_checks(services: &BTreeMap<String, Vec<ServiceInstanceStatus>>) -> BTreeMap<String, String> {
+    use ServiceInstancePhase::{Starting, Unready};
+    let checks = services.iter().filter_map(|(name, instances)| {
+        // A process that exits by itself fails its check only as a consequence.
+        let mut pending = instances.iter().filter(|instance| {
+            matches!(
+                instance.state,
+                ReportedInstancePhase::Reported(Starting | Unready)
+            ) && !instance.crashes
+        });
+        Some((name.clone(), pending.find_map(|instance| instance.check.clone())?))
+    });
+    checks.collect()
 }
 
 /// Sets `role.is_observed` if an instance of the role has run for less than [`OBSERVATION_PERIOD`], and is
@@ -598,6 +634,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_application_without_its_scheduled_instances_is_not_running() {
+        for (count, expected) in [(2, RoleHealthLevel::Starting), (0, RoleHealthLevel::Running)] {
+            let variables = json!({"daemons": {"web": {"instances": count}}});
+            let state = role_state(
+                "shop",
+                variables.as_object(),
+                RenderState::Applied,
+                None,
+                &InstancesByRole::new(),
+            );
+            assert_eq!(state, expected);
+        }
+    }
+
+    #[test]
+    fn only_the_checks_of_new_instances_are_pending() {
+        let services = json!({
+            "web": [{"state": "ready"}, {"state": "starting", "check": "no port"}],
+            "db": [{"state": "unhealthy", "check": "timeout"}],
+            "worker": [{"state": "starting", "crashes": true, "check": "no port"}],
+        });
+        let checks = pending_checks(&serde_json::from_value(services).unwrap());
+        assert_eq!(json!(checks), json!({"web": "no port"}));
+    }
+
+    #[test]
     fn an_application_reports_the_error_of_its_own_release() {
         let headline = |cause: &str, error: Option<&str>| {
             let instances =
@@ -605,7 +667,7 @@ mod tests {
             let instances = serde_json::from_value(instances).unwrap();
             match role_state(
                 "shop",
-                true,
+                Some(&Map::new()),
                 RenderState::Applied,
                 error.map(String::from),
                 &instances,

@@ -19,6 +19,9 @@ impl VerwalterDaemon {
             return self.backends.clear_render_request();
         }
         self.backends.reload();
+        if let Some(schedule) = self.network.exchange().last() {
+            self.request_path.follow_schedule(schedule, now);
+        }
         if self.backends.needs_render() {
             self.backends.clear_render_request();
             // A role that is not applied is rendered or retried anyway.
@@ -35,6 +38,8 @@ impl VerwalterDaemon {
         if let Some(counts) = self.request_path.take_response_counts() {
             self.own_metrics.count_responses(&counts);
         }
+        self.own_metrics
+            .set_volume_sizes(&self.instances.local_applications().data_directories);
         self.backends.avoid_nodes(self.request_path.unreachable_nodes());
         // Without the role, this node has nothing to repair the network from.
         if self.request_path.take_repair_request() && self.active_schedule.is_applied(NETWORK_ROLE) {

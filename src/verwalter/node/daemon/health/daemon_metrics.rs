@@ -7,6 +7,7 @@ use std::path::Path;
 use common::daemon::metric_files::CANTAL_PATH;
 use common::metrics::{schedule, MetricsWriter, PublishedMetricSpec};
 use sys::time::UnixTime;
+use verwalter_model::application::data::DataReport;
 
 use super::request_metrics::{self, METRICS_PER_APPLICATION};
 use crate::probes::responses::ResponseCounts;
@@ -30,15 +31,17 @@ pub struct VerwalterDaemonMetrics {
     /// The last published value of each text-valued (state) metric, in the order of [`STATES`].
     states: [Option<(String, UnixTime)>; STATES.len()],
     applications: Vec<String>,
+    /// The application and name of each volume. Their sizes follow the metrics of the applications.
+    volumes: Vec<(String, String)>,
 }
 
 impl VerwalterDaemonMetrics {
     /// Opens the metric files. A failure is only logged, because scheduling works without metrics.
     pub fn open() -> VerwalterDaemonMetrics {
-        VerwalterDaemonMetrics::with_applications(Vec::new())
+        VerwalterDaemonMetrics::with_subjects(Vec::new(), Vec::new())
     }
 
-    fn with_applications(applications: Vec<String>) -> VerwalterDaemonMetrics {
+    fn with_subjects(applications: Vec<String>, volumes: Vec<(String, String)>) -> VerwalterDaemonMetrics {
         let mut metrics = vec![
             PublishedMetricSpec::counter("global", "actions_executed"),
             // The misspelled name is kept for compatibility with older releases.
@@ -49,6 +52,15 @@ impl VerwalterDaemonMetrics {
             PublishedMetricSpec::level("peers", "known"),
         ];
         metrics.extend(applications.iter().flat_map(|name| request_metrics::specs(name)));
+        metrics.extend(volumes.iter().map(|(application, volume)| {
+            let mut spec = PublishedMetricSpec::level("volume", "bytes");
+            let labels = [
+                ("application".into(), application.clone()),
+                ("volume".into(), volume.clone()),
+            ];
+            spec.description.0.extend(labels);
+            spec
+        }));
         metrics.extend(STATES.map(PublishedMetricSpec::state));
         let path = std::env::var_os(CANTAL_PATH).filter(|path| Path::new(path).is_absolute());
         let writer = path.map(|path| MetricsWriter::open(path.as_ref(), &metrics));
@@ -65,23 +77,60 @@ impl VerwalterDaemonMetrics {
             writer,
             states: Default::default(),
             applications,
+            volumes,
+        }
+    }
+
+    /// Replaces the metric files, and carries over the values that remain.
+    fn change_subjects(&mut self, applications: Vec<String>, volumes: Vec<(String, String)>) {
+        let previous = std::mem::replace(self, VerwalterDaemonMetrics::with_subjects(applications, volumes));
+        if let (Some(old), Some(new)) = (&previous.writer, &self.writer) {
+            let count = if previous.applications == self.applications {
+                self.first_volume_index()
+            } else {
+                NUMERIC_METRIC_COUNT
+            };
+            (0..count).for_each(|index| new.set(index, old.get(index) as i64));
+        }
+        for (name, state) in STATES.into_iter().zip(previous.states) {
+            let (text, since) = state.unwrap_or_default();
+            self.set_state(name, text, since);
+        }
+    }
+
+    fn first_volume_index(&self) -> usize {
+        NUMERIC_METRIC_COUNT + self.applications.len() * METRICS_PER_APPLICATION
+    }
+
+    /// `reports` has this node's report for each application.
+    pub fn set_volume_sizes(&mut self, reports: &BTreeMap<String, DataReport>) {
+        let sizes = reports.iter().flat_map(|(application, report)| {
+            report
+                .volume_bytes
+                .iter()
+                .map(move |(volume, bytes)| ((application, volume), *bytes))
+        });
+        let names = sizes.clone().map(|(name, _)| name);
+        if !names.clone().eq(self
+            .volumes
+            .iter()
+            .map(|(application, volume)| (application, volume)))
+        {
+            let volumes = names.map(|(application, volume)| (application.clone(), volume.clone()));
+            self.change_subjects(self.applications.clone(), volumes.collect());
+        }
+        let Some(writer) = &self.writer else { return };
+        for (index, (_, bytes)) in (self.first_volume_index()..).zip(sizes) {
+            if writer.get(index) != bytes {
+                writer.set(index, i64::try_from(bytes).unwrap_or(i64::MAX));
+            }
         }
     }
 
     /// Adds the responses of one round. A change in the set of applications replaces the metric files.
     pub fn count_responses(&mut self, counts: &BTreeMap<String, ResponseCounts>) {
         if !counts.keys().eq(&self.applications) {
-            let previous = std::mem::replace(
-                self,
-                VerwalterDaemonMetrics::with_applications(counts.keys().cloned().collect()),
-            );
-            if let (Some(old), Some(new)) = (previous.writer, &self.writer) {
-                (0..NUMERIC_METRIC_COUNT).for_each(|index| new.set(index, old.get(index) as i64));
-            }
-            for (name, state) in STATES.into_iter().zip(previous.states) {
-                let (text, since) = state.unwrap_or_default();
-                self.set_state(name, text, since);
-            }
+            self.change_subjects(counts.keys().cloned().collect(), self.volumes.clone());
         }
         let Some(writer) = &self.writer else { return };
         for (position, counts) in counts.values().enumerate() {
@@ -123,7 +172,7 @@ impl VerwalterDaemonMetrics {
             .is_none_or(|(published, _)| *published != text)
         {
             writer.set_state(
-                NUMERIC_METRIC_COUNT + self.applications.len() * METRICS_PER_APPLICATION,
+                self.first_volume_index() + self.volumes.len(),
                 index,
                 if text.is_empty() { UnixTime::ZERO } else { now },
                 &text,

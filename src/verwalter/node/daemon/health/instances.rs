@@ -225,12 +225,20 @@ impl InstanceHealthTracker {
     }
 
     pub fn set_request_path(&mut self, report: &RequestPathReport) {
+        self.has_role_changes |= self.request_path.requests != report.requests;
+        self.local_applications.requests.clone_from(&report.requests);
         self.request_path.clone_from(report);
         self.update_pending = true;
     }
 
     pub fn unverified_domains(&self) -> &BTreeSet<String> {
         &self.request_path.unverified_domains
+    }
+
+    /// Returns whether a release waits for a snapshot on this node.
+    pub fn awaits_snapshot(&self) -> bool {
+        let monitor = self.data_monitor.as_ref();
+        monitor.is_some_and(DataMonitor::has_open_request)
     }
 
     pub fn request_scan(&mut self, now: ClockReading) {
@@ -291,12 +299,7 @@ impl InstanceHealthTracker {
         if now.monotonic + TIMER_SLACK >= self.next_scan_at {
             self.scan(network, now);
             self.scan_applications(network, now);
-            let interval = if self.local_applications.is_in_transition()
-                || self
-                    .data_monitor
-                    .as_ref()
-                    .is_some_and(DataMonitor::has_open_request)
-            {
+            let interval = if self.local_applications.is_in_transition() || self.awaits_snapshot() {
                 TRANSITION_SCAN_INTERVAL
             } else {
                 SCAN_INTERVAL
@@ -350,6 +353,7 @@ impl InstanceHealthTracker {
         if let (Some(monitor), Some(schedule)) = (&mut self.data_monitor, network.exchange().last()) {
             report.data_directories = monitor.scan(schedule, self.was_applied, now);
         }
+        report.requests.clone_from(&self.request_path.requests);
         if report != self.local_applications {
             self.local_applications = report;
             (self.update_pending, self.has_role_changes) = (true, true);
@@ -591,6 +595,10 @@ impl InstanceHealthTracker {
     /// Returns the service instances on this node.
     pub fn local_instances(&self) -> &InstancesByRole {
         &self.local_services
+    }
+
+    pub fn local_applications(&self) -> &NodeApplicationReport {
+        &self.local_applications
     }
 
     /// Returns the service instances that the peer `id` has reported. Only the leader has every report.

@@ -8,3 +8,4 @@ pub mod instances;
 mod local_node;
 mod missing_instances;
 mod request_metrics;
+pub mod snapshot_events;

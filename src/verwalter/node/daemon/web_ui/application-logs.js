@@ -90,10 +90,12 @@ export class ApplicationLogView {
   async #read(node, reader) {
     const isSearching = this.#isSearching(reader), position = isSearching ? { before: reader.older } : { after: reader.cursor };
     const query = new URLSearchParams(Object.entries({ process: this.#process.value, ...position }).filter(([, value]) => value));
+    // The node does not percent-decode the query, and the request log's name starts with "@".
+    const path = `/v1/applications/${encodeURIComponent(this.#application)}/log?${String(query).replaceAll("%40", "@")}`;
     let hasMore = false;
     reader.isBusy = true;
     try {
-      const page = await get(home(node, `/v1/applications/${encodeURIComponent(this.#application)}/log?${query}`));
+      const page = await get(home(node, path));
       // The filter may have changed during the request.
       if (this.#readers.get(node) !== reader) return;
       this.#add(node, page.lines, isSearching);

@@ -1,8 +1,9 @@
-// The page of one application: its problems, rollout, services, instances, charts, releases, jobs and logs.
+// The page of one application: its problems, rollout, services, instances, charts, releases, jobs, backups and logs.
 import { ApplicationCharts } from "./application-charts.js";
 import { ApplicationLogView } from "./application-logs.js";
 import { backupSummary, dataOperationTitle, fetchApplications, healthOf, incomingVersion, isOutage, servicesOf } from "./applications.js";
-import { fares, troubles } from "./instances.js";
+import { BackupList } from "./backups.js";
+import { fares, troubles, withoutCommand } from "./instances.js";
 import { el, get, live, show } from "./live.js";
 import { drainButton } from "./placing.js";
 import { ReleaseHistory } from "./releases.js";
@@ -12,14 +13,15 @@ import { instanceBar, loading, pill, relativeTime, sectionHeading } from "./widg
 
 const REFRESH_SECONDS = 2;
 const MAX_VISIBLE_PROBLEMS = 3;
-const SECTION_TITLES = ["Services", "Metrics", "Releases", "Jobs", "Logs"];
+const REQUEST_LOG = { process: "@requests" };
+const SECTION_TITLES = ["Services", "Metrics", "Releases", "Jobs", "Backups", "Logs"];
 
 const name = decodeURIComponent(location.pathname.replace(/^.*\/application\//, ""));
 const summary = el("div", {}, loading());
 const tabs = el("nav", { class: "tabs" }, SECTION_TITLES.map(title => el("a", { href: `#${title.toLowerCase()}` }, title)));
 const sections = Object.fromEntries(SECTION_TITLES.map(title => [title, el("section", { id: title.toLowerCase() })]));
 const releases = new ReleaseHistory(name, render), charts = new ApplicationCharts(name, sections.Metrics);
-const logs = new ApplicationLogView(name, sections.Logs);
+const logs = new ApplicationLogView(name, sections.Logs), backups = new BackupList(name, render);
 /** The latest `{status, application, isComplete}`. */
 let state = null;
 /** The last output of a failing instance, by node. */
@@ -78,16 +80,19 @@ function problems() {
     some(instanceNotices(), MAX_VISIBLE_PROBLEMS, notices => notices),
     some(nodeProblems, MAX_VISIBLE_PROBLEMS, part => part.map(({ node, kind, text }) =>
       kind === "silent" ? notice("bad", `${node} is unreachable`) : notice("warn", `${node} ${text}`, nodeLink(node)))),
-    problems.map(problem => notice(isOutage(problem) ? "bad" : "warn", problem.message)),
+    problems.map(problem => problem.has_server_errors
+      ? notice("bad", withoutCommand(problem.message), el("button", { onclick: () => logs.reveal(REQUEST_LOG) }, "View requests"))
+      : notice(isOutage(problem) ? "bad" : "warn", problem.message)),
     rollout.failed ? notice("warn", `Release ${rollout.failed} failed: ${rollout.why}`, logsButton({})) : null,
   ];
 }
 
 function rolloutProgress() {
   const { application } = state, { rollout } = application, version = incomingVersion(application);
-  if (application.status.newest?.phase === "stabilizing") return notice("busy", `Checking that ${rollout.to} stays ready`);
+  const waitingFor = application.status.newest?.waiting_for, waiting = waitingFor ? el("p", {}, `Waiting for ${waitingFor}`) : null;
+  if (application.status.newest?.phase === "stabilizing") return notice("busy", `Checking that ${rollout.to} stays ready`, null, waiting);
   if (!version) return null;
-  if (application.status.preparing) return notice("busy", `Preparing ${version}: its jobs run before the rollout`);
+  if (application.status.preparing) return notice("busy", `Preparing ${version}: its jobs run before the rollout`, null, waiting);
   const nodes = Object.keys(application.nodes).filter(node => Object.keys(application.nodes[node].scheduled).length);
   const stages = [["failing", "bad", "failing"], ["well", "good", "updated"], ["done", "busy", "updating"]];
   const chip = node => {
@@ -98,15 +103,17 @@ function rolloutProgress() {
   return notice("busy", releases.rolloutTitle(version), el("span", {}, `${updated} of ${count(nodes.length, "node")} updated`), [
     el("progress", { max: nodes.length, value: updated, "aria-label": "Rollout progress" }),
     el("div", { class: "actions" }, nodes.map(chip)),
-    rollout.waits ? el("p", {}, `Waiting: ${rollout.waits}`) : null,
+    rollout.waits ? el("p", {}, `Waiting: ${rollout.waits}`) : waiting,
   ]);
 }
 
 function serviceTile([service, process]) {
-  return el("div", { class: process.failing ? "tile is-bad" : "tile" },
+  const readiness = process.state === "stopped" ? "Stopped" : `${state.isComplete ? process.ready : "?"} of ${process.instances} ready`;
+  const hasFailingRequests = state.application.status.services?.[service]?.has_failing_requests;
+  return el("div", { class: process.state === "failing" ? "tile is-bad" : "tile" },
     el("div", { class: "heading" }, el("b", {}, service), releases.restartButton(state.application, service)),
     instanceBar(process),
-    el("span", { class: "quiet" }, `${state.isComplete ? process.ready : "?"} of ${process.instances} ready`, process.has_volume ? " · volume" : null));
+    el("span", { class: "quiet" }, readiness, hasFailingRequests ? " · requests fail" : null, process.has_volume ? " · volume" : null));
 }
 
 /** Returns a row for each reported instance, and for each scheduled service whose node reports none. */
@@ -170,6 +177,7 @@ function render() {
   const jobs = Object.entries(application.status.jobs);
   show(sections.Jobs, sectionHeading("Jobs"), el("div", { class: "stacked" },
     jobs.length ? table(["Job", "Result", "Last run", "Runs", ""], jobs.map(jobRow)) : el("p", { class: "quiet" }, "This application has no jobs.")));
+  show(sections.Backups, sectionHeading("Backups"), el("div", { class: "stacked" }, backups.table(application.status.data)));
   charts.update(servicesOf(application).map(([service]) => service), releases.chartMarks());
   logs.update(application, troubles(status).filter(({ kind }) => kind === "silent").map(({ node }) => node));
 }
@@ -189,7 +197,9 @@ document.title = `${name} · verwalter`;
 document.querySelector("main").replaceChildren(summary, tabs, ...Object.values(sections));
 document.addEventListener("acted", live("/v1/status", REFRESH_SECONDS, async status => {
   const { applications, isComplete } = await fetchApplications(status, `?name=${encodeURIComponent(name)}`);
+  const opensRequestLog = !state && location.hash === "#requests";
   state = { status, application: Object.values(applications)[0], isComplete };
   render();
+  if (opensRequestLog) logs.reveal(REQUEST_LOG);
   fetchFailureOutput();
 }));

@@ -34,17 +34,19 @@ const DATA_OPERATIONS = {
 
 export const dataOperationTitle = ({ kind, target }) => `${DATA_OPERATIONS[kind] ?? `Running ${kind} on`} ${target}`;
 
-export function healthOf(application, isComplete) {
-  const services = servicesOf(application).map(([, service]) => service);
-  const hasErrors = application.status.problems.some(isOutage);
-  if (hasErrors || services.some(service => service.failing)) return { mark: "bad", text: "Failing" };
-  if (application.is_in_maintenance) return { mark: "warn", text: "Maintenance" };
-  if (!isComplete) return { mark: "quiet", text: "Unknown" };
-  if (incomingVersion(application)) return { mark: "busy", text: "Deploying" };
-  if (services.some(service => service.ready < service.instances)) return { mark: "warn", text: "Degraded" };
-  if (application.rollout.failed) return { mark: "warn", text: "Release failed" };
-  return application.rollout.to ? { mark: "good", text: "Healthy" } : { mark: "quiet", text: "Not deployed" };
-}
+const STATES = {
+  stopped: { mark: "warn", text: "Stopped" },
+  failing: { mark: "bad", text: "Failing" },
+  maintenance: { mark: "warn", text: "Maintenance" },
+  deploying: { mark: "busy", text: "Deploying" },
+  degraded: { mark: "warn", text: "Degraded" },
+  release_failed: { mark: "warn", text: "Release failed" },
+  not_deployed: { mark: "quiet", text: "Not deployed" },
+  healthy: { mark: "good", text: "Healthy" },
+};
+
+/** Only a leader of 0.14 or later keeps the state up to date. */
+export const healthOf = (application, isComplete) => isComplete && STATES[application.status.state] || { mark: "quiet", text: "Unknown" };
 
 const MARK_ORDER = ["bad", "warn", "busy", "good", "quiet"];
 
@@ -55,7 +57,8 @@ export function applicationCards({ applications, isComplete }) {
   const serviceRow = ([name, service]) => [
     el("span", { class: "line" }, name),
     instanceBar(service),
-    el("span", { class: service.failing ? "number bad" : "number quiet" }, `${isComplete ? service.ready : "?"}/${service.instances} ready`),
+    el("span", { class: service.state === "failing" ? "number bad" : "number quiet" },
+      service.state === "stopped" ? "stopped" : `${isComplete ? service.ready : "?"}/${service.instances} ready`),
   ];
   return el("div", { class: "applications" }, all.map(({ name, application, health }) =>
     el("a", { class: `tile application is-${health.mark}`, href: applicationUrl(name) },

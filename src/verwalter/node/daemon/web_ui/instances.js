@@ -10,8 +10,15 @@ const MOST = 20;
 export const troubles = status => list(status.troubles).map(object);
 export const subject = ({ node, role, daemon }) => role ? `${role}/${daemon} on ${node}` : daemon ? `${daemon} on ${node}` : String(node);
 
+/** Removes the final hint to a shell command from a message that is shown with a link instead. */
+export const withoutCommand = text => String(text).replace(/; see `[^`]*`$/, "");
+
 /** One of them in a line, with a way to the role on the machine where it is wrong. */
-export function trouble({ node, role, daemon, text }, machine) {
+export function trouble({ node, role, daemon, text, kind }, machine) {
+  if (kind === "responses") {
+    const href = `${applicationUrl(String(daemon).replace("requests to ", ""))}#requests`;
+    return [`${node} ${withoutCommand(text)}. `, el("a", { href }, "View the request log"), "."];
+  }
   const page = role ? address(role) : "/", where = machine && !machine.here ? home(machine.hostname, page) : page;
   return role ? [el("a", { href: isApplication(role) ? applicationUrl(role) : where }, `${role}/${daemon}`), ` on ${node} ${text}`] : `${node} ${text}.`;
 }
@@ -30,7 +37,7 @@ export async function instancesOf(role, hosts, status, peers) {
 /** `ready for 3 hours`, `crashes: exit code 1, 27 restarts`. */
 export function fares({ state, since: at, restarts, cause, crashes }, now) {
   const past = [cause, restarts ? count(restarts, "restart") : null].filter(Boolean).join(", ");
-  const mark = crashes || state === "not ready" ? "bad" : state === "ready" ? "good" : "warn";
+  const mark = crashes || ["not ready", "unhealthy"].includes(state) ? "bad" : state === "ready" ? "good" : "warn";
   return [mark, crashes ? "crash loop" : state === "stopping" ? state : `${state}${since(now, at)}`, past];
 }
 

@@ -5,7 +5,7 @@
 //! | `cluster` (the overview), `application`, `role`, `logs`, `events` | the page with that name |
 //! | `groups`, `charts`, `follow`, `images`, `instances` | page sections: service groups, charts, live logs, deployed images, instance health |
 //! | `applications`, `nodes` | the application cards and the node table of the overview |
-//! | `application-charts`, `request-charts`, `application-logs`, `releases` | sections of an application's page |
+//! | `application-charts`, `request-charts`, `application-logs`, `releases`, `backups` | sections of an application's page |
 //! | `act` | the preview of an action, which it then submits |
 //! | `placing` | the buttons that drain a node and rebalance instances |
 //! | `schedule`, `view`, `widgets` | nothing: these are helpers for reading schedules and for shared page elements |
@@ -31,7 +31,7 @@ const FRAME: WebPageLayout<'_> = WebPageLayout {
 
 /// The static assets of the web UI, as URL path, content type and content.
 #[rustfmt::skip]
-const ASSETS: [(&str, &str, &str); 22] = [
+const ASSETS: [(&str, &str, &str); 23] = [
     ("/cluster.css", "text/css", include_str!("cluster.css")),
     ("/act.js", "text/javascript", include_str!("act.js")),
     ("/application-charts.js", "text/javascript", include_str!("application-charts.js")),
@@ -39,6 +39,7 @@ const ASSETS: [(&str, &str, &str); 22] = [
     ("/request-charts.js", "text/javascript", include_str!("request-charts.js")),
     ("/application.js", "text/javascript", include_str!("application.js")),
     ("/applications.js", "text/javascript", include_str!("applications.js")),
+    ("/backups.js", "text/javascript", include_str!("backups.js")),
     ("/charts.js", "text/javascript", include_str!("charts.js")),
     ("/cluster.js", "text/javascript", include_str!("cluster.js")),
     ("/events.js", "text/javascript", include_str!("events.js")),

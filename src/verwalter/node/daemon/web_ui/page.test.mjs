@@ -56,15 +56,25 @@ test("machines with the same change are named together", async () => {
   assert.equal(groups[0].node, undefined);
 });
 
-test("an application's health puts failures before a rollout, and is unknown without the leader", async () => {
+test("an application shows the leader's state, which is unknown without a current leader", async () => {
   const { healthOf } = await import("/applications.js");
-  const health = (web, rollout, isComplete = true) => healthOf({
-    processes: { web: { kind: "service", instances: 2, ready: 2, failing: 0, ...web }, migrate: { kind: "job", instances: 1, ready: 0 } },
-    rollout: { from: "v1", to: "v1", ...rollout }, status: { problems: [] },
-  }, isComplete).text;
-  assert.deepEqual(
-    [health(), health({ ready: 1 }), health({ ready: 1 }, { to: "v2" }), health({ failing: 1 }, { to: "v2" }), health({}, { failed: "v2" }), health({}, {}, false)],
-    ["Healthy", "Degraded", "Deploying", "Failing", "Release failed", "Unknown"]);
+  const health = (state, isComplete = true) => Object.values(healthOf({ status: { state } }, isComplete)).join(" ");
+  assert.deepEqual([health("healthy"), health("stopped"), health("failing"), health("release_failed"), health("healthy", false), health(undefined)],
+    ["good Healthy", "warn Stopped", "bad Failing", "warn Release failed", "quiet Unknown", "quiet Unknown"]);
+});
+
+test("the current release is green only if it is stable and the application is not failing", async () => {
+  const { resultOf } = await import("/releases.js");
+  const current = (result, status) => resultOf({ version: "v5", result }, { rollout: { from: "v5", to: "v5" }, status });
+  const results = [current("deployed", { state: "healthy" }), current("deployed", { state: "failing" }), current("unstable", {}),
+    current(null, { newest: { version: "v5", phase: "stabilizing" } }), current("deployed", { state: "stopped" })];
+  assert.deepEqual(results.map(({ mark, text }) => `${mark} ${text}`),
+    ["good current", "bad current, failing", "bad current, unstable", "busy stabilizing", "quiet current, stopped"]);
+});
+
+test("a message with a link omits its shell command", async () => {
+  const { withoutCommand } = await import("/instances.js");
+  assert.equal(withoutCommand("returns server errors (5xx); see `vagga --on shop _logs @requests`"), "returns server errors (5xx)");
 });
 
 test("a release looks failed after an automatic or manual rollback", async () => {

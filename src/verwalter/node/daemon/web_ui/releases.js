@@ -10,16 +10,18 @@ const SHORT_COMMIT_CHARS = 10;
 const MAX_VISIBLE_RELEASES = 6;
 
 const shortCommit = release => release.commit?.slice(0, SHORT_COMMIT_CHARS);
-const hasFailed = release => ["rolled back", "job failed"].includes(release.result) || Boolean(release.undone_by);
+const hasFailed = release => ["rolled back", "job failed", "unstable"].includes(release.result) || Boolean(release.undone_by);
 
 /** Returns the `mark`, `text` and optional `reason` with which a release's result is shown. */
 export function resultOf(release, application) {
   if (release.version === incomingVersion(application)) return { mark: "busy", text: application.status.preparing ? "running jobs" : "rolling out" };
   if (release.undone_by) return { mark: "bad", text: "rolled back", reason: "by an operator" };
-  if (hasFailed(release)) return { mark: "bad", text: release.result, reason: release.reason };
-  if (release.version !== application.rollout.from) return { mark: "quiet", text: release.result === "deployed" ? "replaced" : release.result ?? "pending" };
-  const isFailing = Object.values(application.processes).some(process => process.failing);
-  return isFailing ? { mark: "bad", text: "current, failing" } : { mark: "good", text: "current" };
+  const isCurrent = release.version === application.rollout.from, { state, newest } = application.status;
+  if (hasFailed(release)) return { mark: "bad", text: isCurrent ? `current, ${release.result}` : release.result, reason: release.reason };
+  if (!isCurrent) return { mark: "quiet", text: release.result === "deployed" ? "replaced" : release.result ?? "pending" };
+  if (state === "failing") return { mark: "bad", text: "current, failing" };
+  if (newest?.version === release.version && newest.phase === "stabilizing") return { mark: "busy", text: "stabilizing" };
+  return state === "stopped" ? { mark: "quiet", text: "current, stopped" } : { mark: "good", text: "current" };
 }
 
 export class ReleaseHistory {

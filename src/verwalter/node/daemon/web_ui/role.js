@@ -90,7 +90,7 @@ function here(own) {
     own.drift.length ? el("div", { class: "warn" }, `Modified outside verwalter: ${own.drift.join(", ")}`) : null,
     own.is_held ? el("div", { class: "warn" }, "An earlier state was restored. It stays active until the schedule changes the role or you reapply it.") : null,
     own.is_leaving ? null : el("p", { class: "buttons" }, order("Reapply", "render", "Render the role from the current schedule and run its commands on this node."),
-      order("Restore previous state", "restore", `Restore the previous state of ${name} on this node?`),
+      isApplication(name) ? null : order("Restore previous state", "restore", `Restore the previous state of ${name} on this node?`),
       measurements(`/groups?${new URLSearchParams({ "groups.find": `lithos.${name}:` })}`)),
   ];
 }

@@ -29,7 +29,7 @@ export const byName = new Intl.Collator(undefined, { numeric: true }).compare;
 /** What the toolbox says of the upgrade of a role, `[mark, text]`; null: there is nothing to say. */
 export function upgrade(data, name) {
   const { to, failed, why, waits } = object(object(data.upgrades)[name]);
-  if (text(failed)) return ["warn", `${failed} was rolled back${text(why) ? `: ${why}` : ""}`];
+  if (text(failed)) return ["warn", `${failed} ${failed === to ? "is unstable" : "was rolled back"}${text(why) ? `: ${why}` : ""}`];
   return text(waits) ? ["warn", `the rolling update to ${text(to)} is waiting: ${waits}`] : null;
 }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::ClockReading;
+use verwalter_model::application::summary::ApplicationSummary;
 use verwalter_model::distribution::ipc::RoleHealthLevel;
 use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest, CONFIGURATION};
 use verwalter_model::distribution::messages::{
@@ -46,8 +47,19 @@ pub(super) fn describe(
             super::reports::application_status(process, name)?.data_node()?,
         ))
     };
+    let summary = |name: &String| {
+        let (inputs, status) = (&process.inputs, process.inputs.application_status.get(name)?);
+        let has_leader = inputs.no_leader_reason.is_none();
+        Some((
+            name.clone(),
+            ApplicationSummary::new(status, inputs.rollouts.get(name), has_leader),
+        ))
+    };
     ActiveConfiguration {
-        data_nodes: applications.keys().filter_map(data_node).collect(),
+        summaries: applications.keys().filter_map(summary).collect(),
+        data_nodes: (process.inputs.former_data_nodes.clone().into_iter())
+            .chain(applications.keys().filter_map(data_node))
+            .collect(),
         revisions,
         applications,
         startup_fingerprints,
@@ -114,6 +126,19 @@ pub(super) fn complete_status(
     }
 }
 
+/// Returns the unreachable nodes that may accept deploy keys, each with its last announcement.
+pub(super) fn unreachable_key_holders(
+    process: &ImageDistributionProcess,
+) -> impl Iterator<Item = (&String, &NodeReleaseAnnouncement)> {
+    // A node that is up but has never responded on the distribution port has no `accept.yaml`.
+    process
+        .exchange
+        .unreachable_peers()
+        .filter(move |(node, announcement)| {
+            !announcement.node.is_empty() || process.inputs.unreachable_nodes.contains(*node)
+        })
+}
+
 fn unrevoked_keys(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
@@ -131,17 +156,11 @@ fn unrevoked_keys(
                 active.version == release.manifest.version || status.newer_versions.contains(&active.version)
             })
     };
-    // Skip a node that is up but has never responded on the distribution port. Such a node has no
-    // `accept.yaml`, so it accepts no deploy key at all.
-    let unreachable = process.exchange.unreachable_peers();
-    let unreachable = unreachable.filter(|(node, announcement)| {
-        !announcement.node.is_empty() || process.inputs.unreachable_nodes.contains(*node)
-    });
     let nodes = process
         .exchange
         .announcements()
         .map(|announcement| (&announcement.node, announcement))
-        .chain(unreachable);
+        .chain(unreachable_key_holders(process));
     nodes
         .filter(|(_, announcement)| !is_confirmed_by_version(announcement))
         .map(|(node, announcement)| {

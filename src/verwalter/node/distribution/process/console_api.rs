@@ -5,18 +5,15 @@
 
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
-use common::secrets::Ed25519PrivateKey;
 use serde_derive::Deserialize;
 use serde_json::json;
-use sys::random;
-use verwalter_decisions::releases::repeat::{previous_release, repeat, RedeployAction};
-use verwalter_model::distribution::manifest::{
-    generate_version_name, ReleaseManifest, SignedReleaseManifest,
-};
+use verwalter_decisions::releases::repeat::previous_release;
+use verwalter_model::distribution::manifest::generate_version_name;
+use verwalter_model::distribution::release_request::{RedeployAction, ReleaseRequest};
 
+use super::release_requests;
 use super::report_api::describe_release;
-use super::running_release;
-use crate::distribution::process::routes::DistributionApiRejection;
+use crate::distribution::process::routes::{parse_body, DistributionApiRejection};
 use crate::distribution::process::{deploy_api, ImageDistributionProcess};
 
 /// The `key` of a release that was created in the web UI, in place of a fingerprint.
@@ -62,11 +59,10 @@ pub fn redeploy(
     request: &HttpRequest,
     now: ClockReading,
 ) -> Result<String, DistributionApiRejection> {
-    let body: ConsoleRedeployRequest = serde_json::from_slice(&request.body)
-        .map_err(|e| (400, format!("invalid JSON request body: {e}")))?;
-    let action = match (action, &body.version, &body.service) {
-        ("rollback", version, None) => RedeployAction::Rollback(version.as_deref()),
-        ("restart", None, service) => RedeployAction::Restart(service.as_deref()),
+    let body: ConsoleRedeployRequest = parse_body(request)?;
+    let action = match (action, body.version, body.service) {
+        ("rollback", version, None) => RedeployAction::Rollback(version),
+        ("restart", None, service) => RedeployAction::Restart(service),
         _ => {
             return Err((
                 400,
@@ -74,11 +70,10 @@ pub fn redeploy(
             ))
         }
     };
-    let history = deploy_api::release_history(process, application);
-    let newest = history
-        .releases
+    let releases = process.store.releases.for_application(application);
+    let newest = releases
         .first()
-        .filter(|newest| newest.version == body.newest);
+        .filter(|newest| newest.manifest.version == body.newest);
     let newest = newest.ok_or_else(|| {
         let version = &body.newest;
         (
@@ -88,44 +83,21 @@ pub fn redeploy(
             ),
         )
     })?;
-    let signed_at_secs = now.wall.as_secs().max(newest.signed_at_secs.saturating_add(1));
-    let version = generate_version_name(signed_at_secs);
-    let (original, summary) =
-        repeat(&history, application, action, &version).map_err(|reason| (409, reason))?;
-    let manifest = ReleaseManifest {
-        version: version.clone(),
-        key: CONSOLE_KEY_NAME.into(),
-        signed_at_secs,
-        ..original
+    let request = ReleaseRequest {
+        action,
+        version: generate_version_name(
+            now.wall
+                .as_secs()
+                .max(newest.manifest.signed_at_secs.saturating_add(1)),
+        ),
+        based_on: Some(body.newest),
+        detached_volumes: Default::default(),
+        downgrades_data_stores: false,
+        is_preview: false,
     };
-    let release = sign_with_temporary_key(manifest).ok_or((
-        500,
-        "cannot generate a key; check that no seccomp filter blocks getrandom(2)".into(),
-    ))?;
-    if let Some(name) = release.restricted_variables().first() {
-        let reason = format!(
-            "cannot repeat this release in the web UI, because only an owner's key may set its variable {name:?}; \
-             use `vagga --on {application}` with that key"
-        );
-        return Err((403, reason));
-    }
-    let sandbox = process.store.sandbox(&process.rules, application);
-    sandbox
-        .and_then(|sandbox| deploy_api::check_application(process, &release, &sandbox, true))
-        .map_err(|reason| (403, reason))?;
-    running_release::check_volumes(process, &release)?;
-    process
-        .store
-        .releases
-        .add(release)
-        .map_err(|reason| (507, reason))?;
-    process.needs_reconcile = true;
+    let built = release_requests::build(process, application, &request, CONSOLE_KEY_NAME, now)?;
+    let (release, summary) = built.ok_or((409, "the request changes nothing".to_string()))?;
+    release_requests::store(process, &release, true)?;
     log::info!("{summary}, as requested in the web UI");
-    Ok(version)
-}
-
-/// The manifest format requires a signature. The other nodes accept the release because of the cluster key, and
-/// give it only the permissions of a deploy key.
-fn sign_with_temporary_key(manifest: ReleaseManifest) -> Option<SignedReleaseManifest> {
-    SignedReleaseManifest::new(manifest, &Ed25519PrivateKey::from_seed(&random::bytes().ok()?)?)
+    Ok(request.version)
 }

@@ -32,15 +32,20 @@ use verwalter_model::distribution::{
 };
 
 use super::routes::DistributionApiRejection;
-use super::{configuration, reports, ImageDistributionProcess};
+use super::{configuration, key_revocation, old_clients, reports, ImageDistributionProcess};
+use crate::distribution::container_summary::ImageSummary;
 use crate::distribution::process::running_release;
 use crate::distribution::secret_rules;
+use crate::distribution::store::ImageStore;
 
 /// Maximum difference between a manifest's signing time and this node's clock.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(600);
 /// Maximum number of uploaded image indexes (lists of files and blocks) that are kept while no release refers
 /// to them. The limit applies separately to partially and to completely uploaded indexes.
 const MAX_PENDING_INDEX_UPLOADS: usize = 4;
+
+/// The data that a client must upload, by image name.
+pub type RequestedParts = BTreeMap<String, ImagePartsToUpload>;
 
 /// The uploaded image indexes (lists of files and blocks) that no stored release refers to yet. They are
 /// stored with their image names, oldest first.
@@ -159,6 +164,7 @@ pub(super) fn handle_preflight(
         newest: newest.map(|release| release.manifest.clone()),
         has_newest_failed: newest.is_some_and(|newest| failed == Some(&newest.manifest.version))
             || status.as_ref().is_some_and(|status| status.needs_jobs),
+        nodes_before_0_14: Some(reports::nodes_before_0_14(process)),
         nodes_before_0_13: Some(reports::nodes_before_0_13(process)),
         nodes_before_0_12: Some(reports::nodes_before_0_12(process)),
         is_application: status.is_some(),
@@ -239,6 +245,26 @@ pub(super) fn handle_file_times(
     ))
 }
 
+pub(super) fn handle_image_summary(
+    process: &mut ImageDistributionProcess,
+    image: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+    let store = &process.store;
+    let layout = store
+        .image_reference(image)
+        .and_then(|image| store.indexes.get(image));
+    let (dir, layout) = store
+        .path(image)
+        .zip(layout)
+        .ok_or_else(|| (404, format!("this node does not have {image}")))?;
+    let summary =
+        ImageSummary::read(&dir, &layout).map_err(|e| (500, format!("cannot read {image}: {e}")))?;
+    Ok(HttpResponse::json(&summary))
+}
+
 pub(super) fn handle_index_upload(
     process: &mut ImageDistributionProcess,
     [image, offset, length]: [&&str; 3],
@@ -304,17 +330,31 @@ pub fn handle_manifest_upload(
     let application = parsed
         .as_ref()
         .map(|release| release.manifest.application.clone());
-    let (by_owner, release) = match (
+    let (signer, release) = match (
         authorize_request(process, &application.unwrap_or_default(), request, now),
         parsed,
     ) {
         (Err(rejection @ (401, _)), _) | (Err(rejection), Ok(_)) => return Err(rejection),
         (_, Err(reason)) => return Err((400, reason)),
-        (Ok(signer), Ok(release)) => (
-            signer.is_owner(),
-            validate_release(process, &signer, release, now)?,
-        ),
+        (Ok(signer), Ok(release)) => (signer, release),
     };
+    check_signer(process, &signer, &release)?;
+    let is_new = process.store.releases.get(&release.name()).is_none();
+    if is_new {
+        check_signing_time(process, &release, now)?;
+    }
+    if old_clients::is_old(request) {
+        if is_new {
+            old_clients::check_settings(process, &release.manifest.application)?;
+            old_clients::check_mounts(process, &release)?;
+        }
+        if old_clients::store_copy(process, &signer, &release)? {
+            return Ok(HttpResponse::json(&ImagePartsToUpload::Images(
+                RequestedParts::new(),
+            )));
+        }
+    }
+    check_version_name(process, &release)?;
     let hostname = process.settings.hostname.clone();
     let sandbox = process
         .store
@@ -328,27 +368,20 @@ pub fn handle_manifest_upload(
             ),
         )
     })?;
-    let respond = |mut parts: BTreeMap<String, ImagePartsToUpload>| {
+    let respond = |mut parts: RequestedParts| {
         Ok(match release.manifest.format {
             ..2 => HttpResponse::json(&parts.remove(&release.image().name)),
             _ => HttpResponse::json(&ImagePartsToUpload::Images(parts)),
         })
     };
-    let is_new = process.store.releases.get(&release.name()).is_none();
     if is_new {
-        let releases = process
-            .store
-            .releases
-            .for_application(&release.manifest.application);
-        let newest = releases.first().map(|newest| &newest.manifest);
-        configuration::check_base(&release.manifest, newest).map_err(|reason| (409, reason))?;
-        release_rules::check_base(
-            &release.manifest,
-            releases.iter().map(|known| &*known.manifest.version),
-        )
-        .map_err(|reason| (409, reason))?;
-        check_application(process, &release, &sandbox, by_owner).map_err(|reason| (403, reason))?;
-        running_release::check_volumes(process, &release)?;
+        check_base(process, &release)?;
+        check_application(process, &release, &sandbox, signer.is_owner()).map_err(|reason| (403, reason))?;
+        running_release::check_rules(process, &release)?;
+        running_release::check_volumes(process, &release, None)?;
+        release_history(process, &release.manifest.application)
+            .check_downgrade(&release.manifest)
+            .map_err(|reason| (409, reason))?;
     }
     process
         .uploads
@@ -369,6 +402,20 @@ pub fn handle_manifest_upload(
         if !is_checked && !accept_index(process, image, &release, &sandbox, is_new)? {
             return respond([(image.name.clone(), ImagePartsToUpload::Description)].into());
         }
+    }
+    if is_new {
+        let requested = if release.is_configuration() {
+            key_revocation::check_configuration(process, &release)
+        } else {
+            running_release::check_container_files(process, &release)
+        };
+        if requested.as_ref().is_ok_and(|parts| !parts.is_empty()) {
+            return respond(requested?);
+        }
+        release
+            .image_names()
+            .for_each(|name| process.inspector.finish(name));
+        requested?;
     }
     let storage_error = |reason: String| (507, format!("{hostname}: {reason}"));
     let store = &mut process.store;
@@ -392,6 +439,34 @@ pub fn handle_manifest_upload(
         parts.insert(name.clone(), blocks.unwrap_or(ImagePartsToUpload::Unknown));
     }
     respond(parts)
+}
+
+/// Refuses a release that would undo another one, which its sender has not seen.
+pub fn check_base(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+) -> Result<(), DistributionApiRejection> {
+    let manifest = &release.manifest;
+    let known = process.store.releases.for_application(&manifest.application);
+    configuration::check_base(manifest, known.first().map(|newest| &newest.manifest))
+        .and_then(|()| {
+            release_rules::check_base(manifest, known.iter().map(|known| &*known.manifest.version))
+        })
+        .map_err(|reason| (409, reason))
+}
+
+/// Returns the index of an image that has passed [`accept_index`].
+pub fn stored_index(
+    store: &ImageStore,
+    image: &ReleaseManifestImageRef,
+) -> Result<Rc<ImageBlockLayout>, DistributionApiRejection> {
+    let layout = store.indexes.get(image);
+    layout.ok_or_else(|| {
+        (
+            507,
+            format!("cannot read the file list of {}; deploy again", image.name),
+        )
+    })
 }
 
 /// Checks one image of `release` and stores its index. Returns `false` if the client must upload the index.
@@ -467,7 +542,12 @@ pub(super) fn handle_release_history(
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application, request, now)?;
-    Ok(HttpResponse::json(&release_history(process, application)))
+    let mut history = release_history(process, application);
+    if old_clients::is_old(request) {
+        old_clients::check_settings(process, application)?;
+        history.releases = history.releases.iter().map(old_clients::view).collect();
+    }
+    Ok(HttpResponse::json(&history))
 }
 
 pub fn release_history(process: &ImageDistributionProcess, application: &str) -> ApplicationReleaseHistory {
@@ -493,14 +573,12 @@ pub fn release_history(process: &ImageDistributionProcess, application: &str) ->
     history
 }
 
-/// Runs the checks on an uploaded release manifest that do not need the image: signature, variables, version
-/// name conflicts and clock skew.
-fn validate_release(
+/// Checks the signature of an uploaded release, and that its key may set the release's variables.
+fn check_signer(
     process: &ImageDistributionProcess,
     signer: &AuthorizedSigner,
-    release: SignedReleaseManifest,
-    now: ClockReading,
-) -> Result<SignedReleaseManifest, DistributionApiRejection> {
+    release: &SignedReleaseManifest,
+) -> Result<(), DistributionApiRejection> {
     let manifest = &release.manifest;
     if !release.is_signed_by(&signer.key) || process.rules.find_signer(&manifest.key) != Some(signer) {
         return Err((
@@ -512,7 +590,7 @@ fn validate_release(
     }
     if !signer.is_owner() {
         release.check_shell_safe().map_err(|reason| (403, reason))?;
-        if let Some((name, reason)) = release_variables::violations(&release)
+        if let Some((name, reason)) = release_variables::violations(release)
             .find(|(name, _)| *name != release_variables::IGNORED_VARIABLE)
         {
             return Err((
@@ -521,6 +599,14 @@ fn validate_release(
             ));
         }
     }
+    Ok(())
+}
+
+fn check_version_name(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+) -> Result<(), DistributionApiRejection> {
+    let manifest = &release.manifest;
     let name_collision = release.images().iter().find_map(|image| {
         let stored = process.store.image_reference(&image.name)?;
         process
@@ -529,8 +615,7 @@ fn validate_release(
             .filter(|_| stored.id != image.id)
     });
     match process.store.releases.get(&release.name()).or(name_collision) {
-        Some(existing) if existing.has_same_content(&release) => Ok(release),
-        Some(existing) => Err((
+        Some(existing) if !existing.has_same_content(release) => Err((
             409,
             format!(
                 "{} {} already exists with different content (signed by {} at {}); choose another --version",
@@ -540,18 +625,24 @@ fn validate_release(
                 UtcDateTime::from_seconds(existing.manifest.signed_at_secs as i64)
             ),
         )),
-        None if manifest.signed_at_secs.abs_diff(now.wall.as_secs()) > MAX_CLOCK_SKEW.as_secs() => {
-            let (hostname, skew) = (
-                &process.settings.hostname,
-                units::seconds(manifest.signed_at_secs.abs_diff(now.wall.as_secs())),
-            );
-            Err((
-                403,
-                format!("the local clock and the clock of {hostname} differ by {skew}; synchronize them"),
-            ))
-        }
-        None => Ok(release),
+        _ => Ok(()),
     }
+}
+
+fn check_signing_time(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+    now: ClockReading,
+) -> Result<(), DistributionApiRejection> {
+    let skew_secs = release.manifest.signed_at_secs.abs_diff(now.wall.as_secs());
+    if skew_secs <= MAX_CLOCK_SKEW.as_secs() {
+        return Ok(());
+    }
+    let (hostname, skew) = (&process.settings.hostname, units::seconds(skew_secs));
+    Err((
+        403,
+        format!("the local clock and the clock of {hostname} differ by {skew}; synchronize them"),
+    ))
 }
 
 pub(super) fn handle_block_upload(
@@ -561,6 +652,11 @@ pub(super) fn handle_block_upload(
     now: ClockReading,
 ) -> Result<HttpResponse, DistributionApiRejection> {
     authorize_request(process, application_of(image).unwrap_or_default(), request, now)?;
+    if process.inspector.receive(&process.store, image, &request.body)
+        && process.store.image_reference(image).is_none()
+    {
+        return Ok(HttpResponse::json(&0));
+    }
     process.store.mark_uploading(image, now.monotonic);
     process
         .receive_limiter
@@ -597,6 +693,10 @@ pub(super) fn handle_rollout_status(
             .to_string(),
     ))?;
     let mut status = reports::rollout_status(process, &release);
+    // The stored release may have fields that were hidden from the client that copied it.
+    if old_clients::is_old(request) && release_rules::repeated_version(&release.manifest).is_some() {
+        status.content = None;
+    }
     if release.is_configuration() {
         configuration::complete_status(process, &release, &mut status);
     }

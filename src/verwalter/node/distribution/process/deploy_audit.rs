@@ -3,6 +3,7 @@
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
 use verwalter_model::audit::AuditRecord;
+use verwalter_model::distribution::accept::AuthorizedSigner;
 use verwalter_model::distribution::auth;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::release_rules::{
@@ -27,16 +28,30 @@ pub fn handle_manifest_upload(
     else {
         return response;
     };
-    let result = match &response {
-        Err((_, reason)) => format!("failed: {reason}"),
-        Ok(_) if process.store.releases.get(&release.name()).is_some() => "accepted".into(),
-        Ok(_) => return response,
-    };
-    AuditRecord::new(&signer.name, source, &describe(&release), &result).append(&process.settings.storage);
+    if response.is_err() || process.store.releases.get(&release.name()).is_some() {
+        record(
+            process,
+            signer,
+            source,
+            &describe(&release),
+            response.as_ref().err(),
+        );
+    }
     response
 }
 
-fn describe(release: &SignedReleaseManifest) -> String {
+pub fn record(
+    process: &ImageDistributionProcess,
+    signer: &AuthorizedSigner,
+    source: &str,
+    action: &str,
+    refusal: Option<&DistributionApiRejection>,
+) {
+    let result = refusal.map_or("accepted".into(), |(_, reason)| format!("failed: {reason}"));
+    AuditRecord::new(&signer.name, source, action, &result).append(&process.settings.storage);
+}
+
+pub fn describe(release: &SignedReleaseManifest) -> String {
     let manifest = &release.manifest;
     let verbs = [
         (CANCEL_VARIABLE, "cancel"),

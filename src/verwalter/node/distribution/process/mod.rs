@@ -4,6 +4,9 @@
 //! | module | purpose |
 //! |---|---|
 //! | `routes`, `deploy_api` | handlers for requests from peers and from deployment clients |
+//! | `release_requests` | creates the release for a rollback, restart, stop, start or cancellation |
+//! | `key_revocation` | revokes deploy keys, and refuses a configuration that would restore one |
+//! | `old_clients` | translates releases for clients before 0.14 |
 //! | `peer_requests` | sends requests to peers and processes the responses |
 //! | `configuration` | the status of a configuration deployment on all nodes |
 //! | `reports` | status reports for peers, the verwalter daemon and deployment clients |
@@ -14,7 +17,11 @@ mod configuration;
 mod console_api;
 mod deploy_api;
 mod deploy_audit;
+mod job_output;
+mod key_revocation;
+mod old_clients;
 mod peer_requests;
+mod release_requests;
 mod removal;
 mod report_api;
 mod reports;
@@ -44,8 +51,10 @@ use verwalter_model::distribution::rate_limit::TransferRateLimiter;
 use verwalter_model::distribution::MAX_BATCH_BYTES;
 
 use super::store::configuration::ConfigInstaller;
+use super::store::file_inspector::UploadFileInspector;
 use super::store::retention::ImageRetentionTracker;
 use super::store::revocations::PendingDeployKeyRevocations;
+use super::store::revoked_keys::{RevokedKeyList, KEYS_DIR};
 use super::store::schedule_reader::ScheduledImageNameReader;
 use super::store::ImageStore;
 use super::volumes;
@@ -92,6 +101,8 @@ pub struct ImageDistributionProcess {
     installer: ConfigInstaller,
     retention: ImageRetentionTracker,
     revocations: PendingDeployKeyRevocations,
+    revoked_keys: RevokedKeyList,
+    inspector: UploadFileInspector,
     persistent_configs: StatefulContainerConfigPaths,
     /// The emulators that were registered when the process started.
     emulated_architectures: BTreeSet<String>,
@@ -183,6 +194,11 @@ impl ImageDistributionProcess {
             installer: ConfigInstaller::open(&dir.join("installed.json")),
             retention: ImageRetentionTracker::open(&dir.join("good.json")),
             revocations: PendingDeployKeyRevocations::open(&dir.join("revoked.json")),
+            revoked_keys: RevokedKeyList::open(
+                &dir.join("revoked-keys.json"),
+                &settings.config.join(KEYS_DIR),
+            ),
+            inspector: UploadFileInspector::default(),
             persistent_configs: StatefulContainerConfigPaths::new(),
             emulated_architectures: architecture::emulated(),
             schedule_reader: ScheduledImageNameReader::new(&settings.schedule),
@@ -345,6 +361,14 @@ impl ImageDistributionProcess {
     ///
     /// Returns the time at which it must be called again.
     fn tick(&mut self, now: ClockReading) -> Option<MonotonicTime> {
+        // This precedes the installation of a configuration, which may add a revoked key again.
+        if self.revoked_keys.merge(
+            self.exchange
+                .announcements()
+                .flat_map(|node| &node.key_revocations),
+        ) {
+            self.reload_rules_and_keys();
+        }
         let is_due = |at: Option<MonotonicTime>| at.is_some_and(|at| at <= now.monotonic);
         let must_reconcile =
             self.needs_reconcile || self.store.is_due(now.monotonic) || is_due(self.retention.deadline());
@@ -375,9 +399,13 @@ impl ImageDistributionProcess {
                 .prepare(incoming, &self.applications.settings, &self.inputs, now.monotonic)
         };
         if !self.exchange.is_fetching_manifests()
-            && self
-                .installer
-                .install_pending(&self.store, &self.rules, now.monotonic, may_replace_sandboxes)
+            && self.installer.install_pending(
+                &self.store,
+                &self.rules,
+                &mut self.revoked_keys,
+                now.monotonic,
+                may_replace_sandboxes,
+            )
         {
             self.reload_rules_and_keys();
             // The report that announces the configuration must already contain its applications.

@@ -118,18 +118,19 @@ pub fn handle_request(
     let replica_nodes = settings.map_or(0, |settings| settings.replica_nodes.len());
     let mut lithos = instance_reader(process);
     let mut instances = lithos.poll(|_| true, now);
+    let is_reporting = lithos.is_reporting() && !process.inputs.has_unknown_instances;
     let releases = process.store.releases.for_application(application).into_iter();
     let mut report = ApplicationReport {
         node: node.clone(),
         nodes: nodes(process),
         rules_error: process.rules_error.clone(),
         no_leader_reason: process.inputs.no_leader_reason.clone(),
-        // The files of a lithos that has exited show states that may be long out of date.
+        // The files of a lithos that has exited or is frozen show states that may be long out of date.
         instances: instances
             .remove(application)
-            .filter(|_| lithos.is_reporting())
+            .filter(|_| is_reporting)
             .unwrap_or_default(),
-        has_unknown_instances: !lithos.is_reporting(),
+        has_unknown_instances: !is_reporting,
         rollout: process.inputs.rollouts.get(application).cloned(),
         wait_reason: scheduled.wait_reason,
         domains: settings
@@ -289,6 +290,10 @@ fn job_output(report: &ApplicationReport, application: &str) -> BTreeMap<String,
 }
 
 pub fn instance_reader(process: &ImageDistributionProcess) -> LithosInstanceStatusReader {
-    let metrics = process.settings.lithos_metrics.clone();
-    LithosInstanceStatusReader::new(metrics.unwrap_or(DEFAULT_METRICS_PREFIX.into()))
+    LithosInstanceStatusReader::new(metrics_prefix(process).into())
+}
+
+pub fn metrics_prefix(process: &ImageDistributionProcess) -> &Path {
+    let metrics = process.settings.lithos_metrics.as_deref();
+    metrics.unwrap_or(Path::new(DEFAULT_METRICS_PREFIX))
 }

@@ -48,15 +48,17 @@ pub(super) fn active_versions(
                 process.store.releases.for_role(application, role)?.recency(),
                 &role.state,
                 role.is_observed,
+                &role.pending_checks,
             ))
         });
-        let ((_, version), state, is_observed) = versions.max()?;
+        let ((_, version), state, is_observed, pending_checks) = versions.max()?;
         Some((
             application.into(),
             ActiveAppVersionHealth {
                 version: version.into(),
                 state: state.clone(),
                 is_observed,
+                pending_checks: pending_checks.clone(),
             },
         ))
     };
@@ -92,6 +94,7 @@ pub(super) fn build_announcement(
         active_uploads: store.active_uploads(now.monotonic),
         active_versions: active,
         grants: Some(process.rules.grants()),
+        key_revocations: process.revoked_keys.records().clone(),
         activation: Some(process.inputs.activation.clone()),
         pending_restarts: super::configuration::local_pending_restarts(process),
         proxy: process.inputs.proxy.clone(),
@@ -189,6 +192,7 @@ pub(super) fn build_report(process: &ImageDistributionProcess) -> ImageDistribut
         process.rules_error.as_ref(),
         process.installer.error(),
         process.retention.error(),
+        process.revoked_keys.error(),
     ];
     let errors = errors.into_iter().flatten().chain(&process.rules.problems);
     let errors = errors.chain(process.applications.errors.values());
@@ -321,6 +325,10 @@ pub fn nodes_before_0_13(process: &ImageDistributionProcess) -> BTreeSet<String>
     nodes_with_version(process, |version| {
         version.is_empty() || version.starts_with("0.12.")
     })
+}
+
+pub fn nodes_before_0_14(process: &ImageDistributionProcess) -> BTreeSet<String> {
+    &nodes_before_0_13(process) | &nodes_with_version(process, |version| version.starts_with("0.13."))
 }
 
 fn nodes_with_version(process: &ImageDistributionProcess, matches: fn(&str) -> bool) -> BTreeSet<String> {

@@ -6,13 +6,17 @@
 //! | `GET /v1/terms/APPLICATION` | deploy | returns the preflight information for a deployment |
 //! | `POST /v1/version` | deploy | accepts a release manifest and reports the missing data |
 //! | `GET /v1/file_times/APPLICATION/PROCESS/PART` | deploy | returns the file times of the process's newest `top` or `base` image |
+//! | `GET /v1/containers/IMAGE` | deploy | returns digests of the files, variables and settings in an image |
 //! | `GET /v1/index_chunks/APPLICATION` | deploy | returns the digests of the index chunks that an upload may omit |
 //! | `PUT /v1/index/IMAGE/OFFSET/LENGTH` | deploy | accepts a part of an image index |
 //! | `PUT /v1/blocks/IMAGE` | deploy | accepts blocks and returns the milliseconds to wait before the next batch |
 //! | `GET /v1/follow/APPLICATION/VERSION` | deploy | returns the rollout status |
 //! | `GET /v1/application/APPLICATION` | deploy | returns the state and the releases of an application |
+//! | `GET /v1/job_output/APPLICATION/JOB/CURSOR` | deploy | returns the next output lines of a release job on this node |
 //! | `GET /v1/deployed/APPLICATION` | deploy | returns the running release with its volumes |
-//! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a rollback or a restart |
+//! | `GET /v1/history/APPLICATION` | deploy | returns the manifests for a plan, and for the rollback or restart of an old client |
+//! | `POST /v1/request/APPLICATION` | deploy | rolls back, restarts, stops, starts or cancels |
+//! | `POST /v1/revoke` | owner | revokes deploy keys without a configuration deployment |
 //! | `GET /v1/releases/APPLICATION` | cluster | returns the releases for the web UI |
 //! | `POST /v1/rollback/APPLICATION`, `POST /v1/restart/APPLICATION` | cluster | repeats a stored release for the web UI |
 //! | `POST /v1/news` | cluster | accepts a peer's announcement and returns this node's, with a MAC |
@@ -26,6 +30,7 @@
 
 use cluster::http::{HttpConnectionId, HttpMethod, HttpRequest, HttpResponse};
 use cluster::{auth as cluster_auth, ClockReading};
+use serde::de::DeserializeOwned;
 use sys::random;
 use verwalter_model::distribution::auth;
 use verwalter_model::distribution::messages::ClusterJoinSettings;
@@ -33,8 +38,8 @@ use verwalter_model::distribution::rate_limit::TransferRateLimiter;
 use verwalter_model::secrets_key;
 use verwalter_model::ssh::login::NamedLogin;
 
-use super::{deploy_api, ImageDistributionProcess};
-use crate::distribution::process::{console_api, deploy_audit, report_api, running_release};
+use super::{deploy_api, key_revocation, release_requests, ImageDistributionProcess};
+use crate::distribution::process::{console_api, deploy_audit, job_output, report_api, running_release};
 
 /// Maximum number of concurrent block responses to peers in the same zone and in other zones.
 ///
@@ -61,19 +66,25 @@ pub(super) fn handle_request(
             deploy_api::handle_release_history(process, application, request, now)
         }
         (HttpMethod::Post, ["v1", "version"]) => {
-            let peer = process
-                .server
-                .socket_addresses(id)
-                .map(|(peer, _)| peer.ip().to_canonical().to_string());
-            let login = NamedLogin::from_request(request, process.keys.all());
-            let source = login.map(|login| login.source).or(peer).unwrap_or_default();
+            let source = client_address(process, id, request);
             deploy_audit::handle_manifest_upload(process, &source, request, now)
+        }
+        (HttpMethod::Post, ["v1", "request", application]) => {
+            let source = client_address(process, id, request);
+            release_requests::handle_request(process, application, &source, request, now)
+        }
+        (HttpMethod::Post, ["v1", "revoke"]) => {
+            let source = client_address(process, id, request);
+            key_revocation::handle_request(process, &source, request, now)
         }
         (HttpMethod::Get, ["v1", "index_chunks", application]) => {
             deploy_api::handle_index_chunks(process, application, request, now)
         }
         (HttpMethod::Get, ["v1", "file_times", application, name, part]) => {
             deploy_api::handle_file_times(process, [application, name, part], request, now)
+        }
+        (HttpMethod::Get, ["v1", "containers", image]) => {
+            deploy_api::handle_image_summary(process, image, request, now)
         }
         (HttpMethod::Put, ["v1", "index", image, offset, length]) => {
             deploy_api::handle_index_upload(process, [image, offset, length], request, now)
@@ -86,6 +97,9 @@ pub(super) fn handle_request(
         }
         (HttpMethod::Get, ["v1", "application", application]) => {
             report_api::handle_request(process, application, request, now)
+        }
+        (HttpMethod::Get, ["v1", "job_output", application, job, cursor]) => {
+            job_output::handle_request(process, [application, job, cursor], request, now)
         }
         (HttpMethod::Get, ["v1", "deployed", application]) => {
             running_release::describe(process, application, request, now)
@@ -124,6 +138,20 @@ pub(super) fn handle_request(
             response => response,
         };
     process.server.respond(id, result.unwrap_or_else(error_response));
+}
+
+pub fn parse_body<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, DistributionApiRejection> {
+    serde_json::from_slice(&request.body).map_err(|e| (400, format!("invalid JSON request body: {e}")))
+}
+
+/// Returns the address for the audit history. For a relayed request, that is the address of the SSH client.
+fn client_address(process: &ImageDistributionProcess, id: HttpConnectionId, request: &HttpRequest) -> String {
+    let peer = process
+        .server
+        .socket_addresses(id)
+        .map(|(peer, _)| peer.ip().to_canonical().to_string());
+    let login = NamedLogin::from_request(request, process.keys.all());
+    login.map(|login| login.source).or(peer).unwrap_or_default()
 }
 
 fn handle_peer_request(

@@ -1,22 +1,27 @@
-//! Describes the running release of an application, and protects its volumes from a new release.
+//! Describes the running release of an application, and protects its volumes and rules from a new release.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use cluster::http::{HttpRequest, HttpResponse};
 use cluster::ClockReading;
-use common::application::process::{DeployedApplication, RULES_VARIABLE};
+use common::application::process::{
+    DeployedApplication, ReleaseProcesses, PROCESSES_VARIABLE, RULES_VARIABLE,
+};
 use common::application::replicas::check_conversion;
 use common::lithos_config::host_resources::SandboxHostPaths;
 use common::lithos_config::master::LithosDirectories;
 use verwalter_model::distribution::manifest::SignedReleaseManifest;
 use verwalter_model::distribution::messages::require_upgrade;
-use verwalter_model::distribution::release_rules::{has_0_11_format, repeated_version};
+use verwalter_model::distribution::release_rules::{self, has_0_11_format, repeated_version};
 
-use super::report_api;
+use super::deploy_api::RequestedParts;
+use super::{old_clients, report_api};
 use crate::distribution::process::routes::DistributionApiRejection;
 use crate::distribution::process::{deploy_api, reports, ImageDistributionProcess};
-use crate::distribution::volume_rules::{detached, processes_with_volumes};
+use crate::distribution::volume_rules::{
+    container_file_path, detached, parse_volumes, processes_with_volumes,
+};
 
 /// Returns the running release, followed by a release that is being rolled out. Fails if they are unknown.
 pub fn active_releases<'a>(
@@ -91,16 +96,90 @@ pub fn describe(
         deployed.version = Some(release.manifest.version.clone());
         (deployed.rules, deployed.commit) = (text(RULES_VARIABLE), text("commit"));
         deployed.is_dirty = variables.get("dirty").is_some_and(|dirty| dirty == true);
+        deployed.mount_kinds = release_rules::mount_kinds(&release.manifest);
         deployed.processes =
             processes_with_volumes(release, &process.store).map_err(|reason| (503, reason))?;
     }
-    Ok(HttpResponse::json(&deployed))
+    let mut response = serde_json::json!(deployed);
+    if old_clients::is_old(request) {
+        old_clients::check_settings(process, application)?;
+        old_clients::hide_new_fields(&mut response[PROCESSES_VARIABLE]);
+    }
+    Ok(HttpResponse::json(&response))
+}
+
+/// Fails if `release` returns to older deployment rules without a confirmation.
+pub fn check_rules(
+    process: &ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+) -> Result<(), DistributionApiRejection> {
+    // `check_volumes` refuses the release if the running one is unknown.
+    let active = active_releases(process, &release.manifest.application).unwrap_or_default();
+    active.iter().try_for_each(|running| {
+        release_rules::check_rules(&release.manifest, &running.manifest).map_err(|reason| (409, reason))
+    })
+}
+
+fn is_0_11(release: &SignedReleaseManifest) -> bool {
+    release.processes().is_some_and(has_0_11_format)
+}
+
+/// Only the container files in its images name the volumes of a new release of 0.11.
+fn has_unknown_volumes(release: &SignedReleaseManifest) -> bool {
+    is_0_11(release) && repeated_version(&release.manifest).is_none()
+}
+
+/// Checks the volumes of a new release of 0.11. Returns the blocks that the check needs first, if any.
+pub fn check_container_files(
+    process: &mut ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+) -> Result<RequestedParts, DistributionApiRejection> {
+    let mut requested = RequestedParts::new();
+    let active = active_releases(process, &release.manifest.application).unwrap_or_default();
+    if !has_unknown_volumes(release) || active.into_iter().all(is_0_11) {
+        return Ok(requested);
+    }
+    let mut processes = release.processes().cloned().unwrap_or_default();
+    for image in release.images() {
+        let mut users = BTreeMap::new();
+        for (name, user) in processes
+            .iter_mut()
+            .filter(|(_, user)| user.has_volume && user.image == image.name)
+        {
+            users.insert(container_file_path(name), user);
+        }
+        if users.is_empty() {
+            continue;
+        }
+        let layout = deploy_api::stored_index(&process.store, image)?;
+        match process
+            .inspector
+            .read(image, &layout, |path| users.contains_key(path))
+        {
+            Ok(files) => {
+                for (path, user) in users {
+                    user.volumes = files
+                        .get(&path)
+                        .and_then(|content| parse_volumes(content))
+                        .unwrap_or_default();
+                }
+            }
+            Err(blocks) => drop(requested.insert(image.name.clone(), blocks)),
+        }
+    }
+    if requested.is_empty() {
+        check_volumes(process, release, Some(&processes))?;
+    }
+    Ok(requested)
 }
 
 /// Fails if `release` detaches a volume without a confirmation. Status 507 makes a client try the next node.
+///
+/// `inspected` has the processes with the volumes from [`check_container_files`].
 pub fn check_volumes(
     process: &ImageDistributionProcess,
     release: &SignedReleaseManifest,
+    inspected: Option<&ReleaseProcesses>,
 ) -> Result<(), DistributionApiRejection> {
     let (manifest, application) = (&release.manifest, &release.manifest.application);
     let is_first = process.store.releases.for_application(application).is_empty()
@@ -108,12 +187,10 @@ pub fn check_volumes(
     if is_first || release.processes().is_none() {
         return Ok(());
     }
-    let is_0_11 = |release: &SignedReleaseManifest| release.processes().is_some_and(has_0_11_format);
     let with_volumes =
         |release| processes_with_volumes(release, &process.store).map_err(|reason| (507, reason));
     let repeated = repeated_version(manifest);
-    // The images, which name the volumes of such a release, arrive only after this check.
-    let has_unknown_volumes = is_0_11(release) && repeated.is_none();
+    let has_unknown_volumes = has_unknown_volumes(release);
     let mut lost = BTreeMap::new();
     for running in active_releases(process, application).map_err(|reason| (507, reason))? {
         let is_0_11_workflow =
@@ -128,14 +205,11 @@ pub fn check_volumes(
         if old.values().all(|process| process.volumes.is_empty()) {
             continue;
         }
-        if has_unknown_volumes {
-            return Err((409, format!(
-                "cannot check that this release keeps the volumes of {application} {}, which a newer vagga has \
-                 deployed; upgrade vagga and verwalter on this computer to 0.12.0 or later",
-                running.manifest.version
-            )));
+        match inspected {
+            Some(new) => lost.extend(detached(&old, new)),
+            None if has_unknown_volumes => {}
+            None => lost.extend(detached(&old, &with_volumes(release)?)),
         }
-        lost.extend(detached(&old, &with_volumes(release)?));
     }
     let options = Vec::from_iter(lost.keys().map(|name| format!("--detach-volume {name}"))).join(" ");
     lost.retain(|name, _| {

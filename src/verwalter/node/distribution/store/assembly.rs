@@ -391,7 +391,10 @@ impl ImageAssembler {
 
 /// Splits a batch of image blocks into pairs of block number and content. Returns `None` if the batch is
 /// malformed or a block does not match its digest.
-fn parse_verified_batch<'a>(layout: &ImageBlockLayout, body: &'a [u8]) -> Option<Vec<(usize, &'a [u8])>> {
+pub(super) fn parse_verified_batch<'a>(
+    layout: &ImageBlockLayout,
+    body: &'a [u8],
+) -> Option<Vec<(usize, &'a [u8])>> {
     let (line, rest) = body.split_at(body.iter().position(|byte| *byte == b'\n')?);
     let numbers = block_ranges::decode(std::str::from_utf8(line).ok()?, layout.block_count())?;
     let mut rest = rest.get(1..)?;

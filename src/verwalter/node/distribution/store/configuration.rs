@@ -25,6 +25,7 @@ use verwalter_model::distribution::sandbox::SandboxImageSettings;
 use verwalter_model::distribution::sandbox_rules::{startup_fingerprints, SANDBOXES_DIR};
 
 use super::releases::ReleaseManifestStore;
+use super::revoked_keys::{RevokedKeyList, KEYS_DIR};
 use super::{load_state, save_state, ImageStore, RETRY_INTERVAL};
 use crate::distribution::store::sandbox_changes::PendingSandboxChanges;
 
@@ -34,7 +35,7 @@ use crate::distribution::store::sandbox_changes::PendingSandboxChanges;
 /// last, because it refers to the other directories.
 fn install_order(name: &str) -> usize {
     match name {
-        "keys" => 0,
+        KEYS_DIR => 0,
         SANDBOXES_DIR => 1,
         "scheduler" => 3,
         _ => 2,
@@ -109,6 +110,7 @@ impl ConfigInstaller {
         &mut self,
         store: &ImageStore,
         rules: &DeployAcceptanceRules,
+        revoked_keys: &mut RevokedKeyList,
         now: MonotonicTime,
         mut may_replace_sandboxes: impl FnMut(&Path) -> bool,
     ) -> bool {
@@ -132,7 +134,8 @@ impl ConfigInstaller {
         let fingerprints = || sandboxes.map(|dir| startup_fingerprints(dir)).unwrap_or_default();
         let before = fingerprints();
         let done = due.into_iter().try_for_each(|(name, release)| {
-            install(store, rules, name, release).map_err(|error| format!("configuration {name}: {error}"))?;
+            install(store, rules, revoked_keys, name, release)
+                .map_err(|error| format!("configuration {name}: {error}"))?;
             self.installed.insert(
                 name.clone(),
                 (release.manifest.signed_at_secs, release.manifest.version.clone()),
@@ -162,7 +165,7 @@ impl ConfigInstaller {
         Some(ActiveAppVersionHealth {
             version,
             state,
-            is_observed: false,
+            ..ActiveAppVersionHealth::default()
         })
     }
 
@@ -185,6 +188,7 @@ impl ConfigInstaller {
 fn install(
     store: &ImageStore,
     rules: &DeployAcceptanceRules,
+    revoked_keys: &mut RevokedKeyList,
     name: &str,
     release: &SignedReleaseManifest,
 ) -> Result<(), String> {
@@ -212,8 +216,16 @@ fn install(
     if listing::from_directory(target).ok().flatten() == Some(expected) {
         return Ok(());
     }
-    replace_directory(&from, name, target)
-        .map_err(|e| format!("cannot replace {}: {e}", target.display()))?;
+    let replaced = if name == KEYS_DIR {
+        let revocations = revoked_keys.revocations_by(&from.join(name), release.manifest.signed_at_secs);
+        let replaced = replace_directory(&from, name, target, |new| revoked_keys.delete_revoked_files(new));
+        // The keys are revoked even if the disk has no space for the new directory.
+        revoked_keys.merge(&revocations);
+        replaced
+    } else {
+        replace_directory(&from, name, target, |_| Ok(()))
+    };
+    replaced.map_err(|e| format!("cannot replace {}: {e}", target.display()))?;
     log::info!(
         "replaced {} with the configuration deployed as {}",
         target.display(),
@@ -222,7 +234,13 @@ fn install(
     Ok(())
 }
 
-fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
+/// `adjust` receives the new directory before it takes the place of `target`.
+fn replace_directory(
+    from: &Path,
+    name: &str,
+    target: &Path,
+    adjust: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<()> {
     let (parent_path, dir_name) = target
         .parent()
         .zip(target.file_name())
@@ -250,6 +268,7 @@ fn replace_directory(from: &Path, name: &str, target: &Path) -> io::Result<()> {
             ..DirTreeCopyOptions::default()
         },
     )?;
+    adjust(&parent_path.join(&new))?;
     nix::unistd::syncfs(&dir)?;
     parent.remove_all(&previous)?;
     match renameat2(&dir, &*new, &dir, dir_name, RenameFlags::RENAME_EXCHANGE) {

@@ -9,6 +9,7 @@
 //! STORAGE/carry/removed.json                     removed applications, whose releases must not return
 //! STORAGE/carry/good.json                        last known good images
 //! STORAGE/carry/revoked.json                     revoked deploy keys that other nodes may still accept
+//! STORAGE/carry/revoked-keys.json                deploy keys that must not return
 //! STORAGE/carry/restarts.json                    changed sandboxes whose containers have not restarted
 //! IMAGE-DIR/.carry.IMAGE/                        partially downloaded image
 //! ```
@@ -17,11 +18,13 @@
 
 mod assembly;
 pub(crate) mod configuration;
+pub(crate) mod file_inspector;
 mod image;
 mod indexes;
 mod releases;
 pub(crate) mod retention;
 pub(crate) mod revocations;
+pub(crate) mod revoked_keys;
 mod sandbox_changes;
 pub(crate) mod schedule_reader;
 mod send_counts;
@@ -39,7 +42,7 @@ use serde::Serialize;
 use sys::fs::{remove_tree, replace};
 use sys::time::MonotonicTime;
 use verwalter_decisions::image_exchange::MissingImagePartsLookup;
-use verwalter_model::distribution::accept::DeployAcceptanceRules;
+use verwalter_model::distribution::accept::{DeployAcceptanceRules, DiskSpaceReserve};
 use verwalter_model::distribution::ipc::DaemonToDistributionUpdate;
 use verwalter_model::distribution::manifest::{
     application_of, ReleaseManifestImageRef, SignedReleaseManifest, CONFIGURATION,
@@ -80,6 +83,8 @@ pub struct ImageStore {
     /// The images that the roles (applications) on this node need, and the old and new images of each rolling
     /// update.
     needed: BTreeSet<String>,
+    /// The names of the releases that a restore of a recent backup may need.
+    backup_releases: BTreeSet<String>,
     /// For each configuration directory, the release from which it should be installed, indexed by directory
     /// name.
     effective_config: BTreeMap<String, Rc<SignedReleaseManifest>>,
@@ -124,6 +129,7 @@ impl ImageStore {
             config_staging_dir,
             images: BTreeMap::new(),
             needed: BTreeSet::new(),
+            backup_releases: BTreeSet::new(),
             effective_config: BTreeMap::new(),
             reconciled_at: MonotonicTime::ZERO,
             last_transfer_at: MonotonicTime::ZERO,
@@ -198,6 +204,7 @@ impl ImageStore {
         self.reconciled_at = now.monotonic;
         self.effective_config = configuration::effective_releases(&self.releases, rules);
         self.needed = self.needed_images(inputs);
+        self.backup_releases = retention::backup_releases(inputs);
         self.sync_with_releases(now.monotonic);
         let names = SandboxImageSettings::names()
             .into_iter()
@@ -253,6 +260,8 @@ impl ImageStore {
                     .get(&format!("{application}/{}", status.preparing.as_ref()?))
             });
         needed.extend(preparing.flat_map(|release| release.image_names().cloned()));
+        let restored = retention::restored_releases(inputs).filter_map(|name| self.releases.get(&name));
+        needed.extend(restored.flat_map(|release| release.image_names().cloned()));
         needed
     }
 
@@ -270,6 +279,7 @@ impl ImageStore {
             };
             release.image_names().any(may_be_on_disk)
                 || release.image_names().all(|name| needed.contains(name))
+                || self.backup_releases.contains(&release.name())
                 || effective_config.values().any(|effective| **effective == *release)
         });
         let mut releases: Vec<&Rc<SignedReleaseManifest>> = self.releases.all().collect();
@@ -325,7 +335,7 @@ impl ImageStore {
                 reference,
                 &layout,
                 &self.reusable_images(&sandbox.image_dir, name, &layout, release),
-                rules.disk_reserve,
+                disk_reserve(release, rules),
             )
         });
         let Some(image) = self.images.get_mut(name) else {
@@ -417,7 +427,7 @@ impl ImageStore {
             name,
             layout,
             &self.reusable_images(&sandbox.image_dir, name, layout, release),
-            rules.disk_reserve,
+            disk_reserve(release, rules),
         )
     }
 
@@ -624,6 +634,15 @@ impl ImageStore {
         matching
             .sort_by_key(|(name, image)| (!image.release.is_configuration(), !self.needed.contains(*name)));
         matching.into_iter().map(|(name, _)| name.clone()).collect()
+    }
+}
+
+/// A configuration may use the reserve, because it is small and may revoke a key or free the disk.
+fn disk_reserve(release: &SignedReleaseManifest, rules: &DeployAcceptanceRules) -> DiskSpaceReserve {
+    if release.is_configuration() {
+        DiskSpaceReserve::Size(0)
+    } else {
+        rules.disk_reserve
     }
 }
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use common::daemon::executable;
 use common::image::NEEDED_IMAGES_FILE;
-use sys::fs::replace;
+use sys::fs::{replace, space};
 use sys::time::MonotonicTime;
 use verwalter_model::distribution::accept::DeployAcceptanceRules;
-use verwalter_model::distribution::ipc::{ImageRetentionReason, RoleHealthLevel};
+use verwalter_model::distribution::ipc::{DaemonToDistributionUpdate, ImageRetentionReason, RoleHealthLevel};
 use verwalter_model::distribution::messages::ActiveAppVersionHealth;
 
 use super::schedule_reader::ScheduledImageNameReader;
@@ -30,6 +30,43 @@ const MAX_KNOWN_GOOD_RELEASES: usize = 2;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
 /// Interval between checks of whether `lithos_clean` has exited.
 const CLEANER_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Images that only backups need are removed unless this much space, and at least a second reserve, is free above
+/// the reserve. The next release must fit there.
+const MIN_SPARE_BYTES: u64 = 2 << 30;
+
+/// Returns the names of the releases to which the backups of the last week may belong.
+pub(super) fn backup_releases(inputs: &DaemonToDistributionUpdate) -> BTreeSet<String> {
+    let names = inputs
+        .application_status
+        .iter()
+        .flat_map(|(application, status)| {
+            let versions = status.data.iter().flat_map(|data| &data.backup_releases);
+            versions.map(move |version| format!("{application}/{version}"))
+        });
+    names.collect()
+}
+
+/// Returns the names of the releases that a restore is about to install.
+pub(super) fn restored_releases(inputs: &DaemonToDistributionUpdate) -> impl Iterator<Item = String> + '_ {
+    inputs
+        .application_status
+        .iter()
+        .flat_map(|(application, status)| {
+            let pending = status.data.iter().flat_map(|data| &data.operation);
+            let operations = pending.chain(&status.data_reservation);
+            let versions = operations
+                .filter(|operation| operation.restore.choice.with_release)
+                .flat_map(|operation| operation.restore.release.versions());
+            versions.map(move |version| format!("{application}/{version}"))
+        })
+}
+
+fn has_spare_space(dir: &Path, rules: &DeployAcceptanceRules) -> bool {
+    space(dir).is_ok_and(|disk| {
+        let reserve = rules.disk_reserve.bytes_for(disk.size);
+        disk.available.saturating_sub(reserve) >= reserve.max(MIN_SPARE_BYTES)
+    })
+}
 
 /// Tracks which images must be retained and triggers the removal of the others.
 #[derive(Debug)]
@@ -175,6 +212,22 @@ impl ImageRetentionTracker {
             let images = releases.into_iter().flat_map(|release| release.image_names());
             reasons.extend(images.map(|image| (image.clone(), ImageRetentionReason::Recent)));
         }
+        let mut has_space = BTreeMap::new();
+        let releases = store.backup_releases.iter();
+        for name in releases
+            .filter_map(|name| store.releases.get(name))
+            .flat_map(|release| release.image_names())
+        {
+            let dir = store.images.get(name).and_then(|image| image.dir.as_ref());
+            if dir.is_some_and(|dir| {
+                *has_space
+                    .entry(dir)
+                    .or_insert_with(|| has_spare_space(dir, rules))
+            }) {
+                // Older clients cannot read a reason that they do not know.
+                reasons.insert(name.clone(), ImageRetentionReason::Recent);
+            }
+        }
         reasons.extend(
             self.known_good
                 .values()
@@ -302,12 +355,47 @@ mod tests {
     use std::rc::Rc;
 
     use sys::testing::TestTempDir;
+    use verwalter_model::distribution::accept::DiskSpaceReserve;
     use verwalter_model::distribution::manifest::SignedReleaseManifest;
     use verwalter_model::testing::load_rules;
     use verwalter_model::testing::{keys, sample_manifest};
 
     use super::*;
     use crate::distribution::store::image::{ImageDownloadPhase, LocallyStoredImage};
+
+    #[test]
+    fn the_images_of_a_backup_stay_while_the_disk_has_space() {
+        let (dir, now) = (TestTempDir::new(), MonotonicTime::ZERO);
+        let mut rules = load_rules(&dir.0, "applications: {shop: {keep: 3}}\n")
+            .unwrap()
+            .unwrap();
+        let mut store = ImageStore::open(&dir.0).unwrap();
+        let mut names = Vec::new();
+        for number in 0..10 {
+            let mut manifest = sample_manifest(&format!("v{number}"));
+            (manifest.signed_at_secs, manifest.images[0].name) = (number, format!("shop.{number:012}"));
+            let release = Rc::new(SignedReleaseManifest::new(manifest, &keys()[0]).unwrap());
+            let mut image = LocallyStoredImage::new(&release.manifest.images[0], &release, now);
+            (image.dir, image.is_wanted) = (Some(dir.0.clone()), false);
+            names.push(release.manifest.images[0].name.clone());
+            store
+                .images
+                .insert(release.manifest.images[0].name.clone(), image);
+            store
+                .releases
+                .add(SignedReleaseManifest::clone(&release))
+                .unwrap();
+        }
+        store.backup_releases.insert("shop/v1".into());
+        let tracker = ImageRetentionTracker::open(&dir.0.join("good.json"));
+        let has_space = space(&dir.0).unwrap().available >= MIN_SPARE_BYTES;
+        for (percent, is_kept) in [(0, has_space), (60, false)] {
+            rules.disk_reserve = DiskSpaceReserve::Percent(percent);
+            let reasons = tracker.current_reasons(&store, &rules);
+            assert!(!reasons.contains_key(&names[0]) && reasons.contains_key(&names[9]));
+            assert_eq!(reasons.contains_key(&names[1]), is_kept);
+        }
+    }
 
     #[test]
     fn an_image_that_only_a_skipped_schedule_named_is_released_with_the_next_one() {

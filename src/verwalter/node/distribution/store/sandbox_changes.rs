@@ -63,9 +63,9 @@ impl PendingSandboxChanges {
 }
 
 fn is_running(instance: &ServiceInstanceStatus) -> bool {
-    use ServiceInstancePhase::{Ready, Starting, Unready};
+    use ServiceInstancePhase::{Ready, Starting, Unhealthy, Unready};
     matches!(
         instance.state,
-        ReportedInstancePhase::Reported(Starting | Ready | Unready)
+        ReportedInstancePhase::Reported(Starting | Ready | Unready | Unhealthy)
     )
 }

@@ -6,6 +6,8 @@
 //! memory is freed immediately. Before any operator code runs, a seccomp filter blocks all system calls
 //! except those needed for memory, forking and the two pipes to the daemon.
 
+#[cfg(test)]
+mod application_tests;
 mod code;
 mod confinement;
 mod lua;

@@ -390,89 +390,13 @@ fn the_toolbox_passes_its_tests() {
         include_str!("toolbox/tests.lua"),
         include_str!("toolbox/placement_tests.lua"),
         include_str!("toolbox/safety_tests.lua"),
-        include_str!("toolbox/applications/tests.lua"),
     ] {
-        let simulation = include_str!("toolbox/applications/simulation.lua");
-        let files = [("main", main), ("tests", tests), ("simulation", simulation)];
+        let files = [("main", main), ("tests", tests)];
         let (schedule, log) = run_with_limits(limits, &files, &json!({}));
         let ran = schedule.unwrap_or_else(|e| panic!("in the last of these tests:\n{log}\n{e}"));
         assert_eq!(ran["ran"], tests.matches("\nfunction tests.").count());
         assert!(ran["ran"].as_u64() > Some(10));
     }
-}
-
-#[test]
-fn applications_are_unaffected_when_the_leader_alternates_with_release_0_11() {
-    macro_rules! released {
-        ($($name:literal),*) => {
-            [$((
-                concat!("released/applications", $name),
-                include_str!(concat!("../../../../../tests/fixtures/0.11.0/toolbox/applications", $name, ".lua"))
-                    .replace("toolbox/applications/", "released/applications/"),
-            )),*]
-        };
-    }
-    let released = released!("", "/addresses", "/entries", "/jobs", "/network", "/release");
-    let mut files = vec![
-        ("main", include_str!("toolbox/applications/upgrade_tests.lua")),
-        ("simulation", include_str!("toolbox/applications/simulation.lua")),
-    ];
-    files.extend(released.iter().map(|(name, text)| (*name, &**text)));
-    let limits = SchedulerResourceLimits {
-        time: Duration::from_secs(120),
-        ..LIMITS
-    };
-    let result = run_with_limits(limits, &files, &json!({})).0;
-    assert_eq!(result.unwrap_or_else(|e| panic!("{e}"))["stages"], 11);
-}
-
-#[test]
-fn the_rust_types_decode_the_schedule_of_applications() {
-    use verwalter_model::application::status::{
-        self, ApplicationJobState, ApplicationReleaseOutcome, ApplicationStatus,
-    };
-    use verwalter_model::application::variables::{
-        ApplicationRoleVariables, NetworkRoleVariables, NETWORK_ROLE,
-    };
-    use verwalter_model::schedule::rollout::RoleRolloutProgress;
-    let main = "return { scheduler = function()
-        local simulation = require 'simulation'
-        local world = simulation.new()
-        world:deploy('shop', 'v1', simulation.shop(nil, { db = { memory = 1 << 32 } }))
-        world.applications.shop.domains['api.test'], world.node_memory = 'missing', 1024
-        return world:run(20)
-    end }";
-    let files = [
-        ("main", main),
-        ("simulation", include_str!("toolbox/applications/simulation.lua")),
-    ];
-    let limits = SchedulerResourceLimits {
-        time: Duration::from_secs(120),
-        ..LIMITS
-    };
-    let schedule = run_with_limits(limits, &files, &json!({})).0.unwrap();
-    let schedule = schedule.as_object().unwrap();
-    let roles = verwalter_model::schedule::roles::roles_for_node(schedule, "b", "");
-    let shop: ApplicationRoleVariables = serde_json::from_value(json!(roles["shop"])).unwrap();
-    let network: NetworkRoleVariables = serde_json::from_value(json!(roles[NETWORK_ROLE])).unwrap();
-    let web = &network.networks["shop"].services["web"];
-    assert_eq!(web.address, shop.hosts["web"]);
-    assert_eq!(web.nodes["b"].instances, shop.entries["web"].addresses);
-    assert_eq!(network.members["b"].number, 2);
-    let status = &ApplicationStatus::all(schedule)["shop"];
-    assert_eq!(
-        (status.jobs["migrate"].state, status.results["v1"].result),
-        (ApplicationJobState::Done, ApplicationReleaseOutcome::Deployed)
-    );
-    assert_eq!((status.problems.len(), status.errors().count()), (2, 1));
-    assert_eq!(
-        RoleRolloutProgress::for_role(schedule, "shop")
-            .unwrap()
-            .unwrap()
-            .to,
-        "v1"
-    );
-    assert!(status::has_application_state(schedule) && status::next_command_time(schedule).is_some());
 }
 
 #[test]

@@ -17,6 +17,7 @@ local function observe_node(plan, name, host, node)
         has_network_errors = (node.role_errors or {})[network.ROLE] ~= nil, has_reported = node.services ~= nil,
         has_crash_loop = (((node.instances or {})[name] or {}).crashing or 0) > 0,
         services = (node.services or {})[name], jobs = (node.jobs or {})[name], data = (node.data_directories or {})[name],
+        requests = (node.requests or {})[name],
     }
 end
 
@@ -52,9 +53,15 @@ end
 
 -- Returns the application's part of the schedule `parent`.
 function input.previous(parent, name)
-    local roles = parent.roles or {}
+    local roles, state = parent.roles or {}, ((parent.application_state or {}).applications or {})[name]
+    -- A leader of 0.11 publishes no `newest` release, and passes `phase` on without updating it.
+    local status = (parent.application_status or {})[name]
+    if state and status and not status.newest then
+        state = func.copy(state)
+        state.phase = nil
+    end
     return {
-        state = ((parent.application_state or {}).applications or {})[name], rollout = (parent.upgrades or {})[name],
+        state = state, rollout = (parent.upgrades or {})[name],
         watch = (parent.watched or {})[name], variables = roles[name], network = ((roles[network.ROLE] or {}).networks or {})[name],
         roles = func.map_pairs(function(_, node) return (node.roles or {})[name] end, parent.nodes or {}),
     }
@@ -67,15 +74,20 @@ function input.build(plan, members, name, previous)
     end, (state.runtime or {})[name] or {})
     local versions = sorted_versions(releases, (state.releases or {})[name] or {})
     local newest, retained = versions[#versions] or "", (((previous.state or {}).retained or {}).records or {}).candidate or ""
+    local requests, uploaded = actions(state, name), { [newest] = releases[newest], [retained] = releases[retained] }
+    for _, request in ipairs(requests) do
+        -- A restore can return to any release.
+        if request.action == "data-operation" then uploaded = releases end
+    end
     return {
         name = name, now = state.now, leader_id = state.current_id, settings = (state.applications or {})[name], previous = previous,
         are_sandboxes_unknown = state.applications_unknown, is_network_claimed = is_claimed(state, previous.network),
-        is_replicated = once.is_known(state), members = members, actions = actions(state, name),
+        is_replicated = once.is_known(state), members = members, actions = requests,
         nodes = func.map_pairs(function(host, node) return observe_node(plan, name, host, node) end, plan.machines),
         images = func.map_pairs(function(image, fractions)
             return image:sub(1, #name + 1) == name .. "." and json.object(func.copy(fractions)) or nil
         end, state.images or {}),
-        versions = versions, uploaded = { [newest] = releases[newest], [retained] = releases[retained] },
+        versions = versions, uploaded = uploaded,
     }
 end
 

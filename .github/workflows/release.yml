@@ -1,0 +1,55 @@
+# Attaches the archives, packages and checksums of both architectures to the release of a tag such as v1.2.3.
+name: Release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+jobs:
+  build:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+    - uses: actions/checkout@v4
+      with:
+        persist-credentials: false
+    - name: Check that the tag names this version
+      run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+    - name: Install the minimum Rust version
+      run: |
+        version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+        rustup toolchain install --profile minimal "$version"
+        rustup default "$version"
+    - run: make dist deb
+    - name: Collect the files
+      run: |
+        mkdir release
+        cp target/dist/orchestration-* target/orchestration_*.deb release/
+        cd release
+        for package in *.deb; do sha256sum "$package" >"$package.sha256"; done
+    - uses: actions/upload-artifact@v4
+      with:
+        name: ${{ matrix.runner }}
+        path: release/
+        if-no-files-found: error
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+    - uses: actions/download-artifact@v4
+      with:
+        merge-multiple: true
+    - run: sha256sum --check ./*.sha256
+    - name: Attach the files to the tag
+      env:
+        GH_TOKEN: ${{ github.token }}
+        GH_REPO: ${{ github.repository }}
+      # Deployment workflows pin the checksums, so an existing file is never replaced.
+      run: |
+        gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md."
+        gh release upload "$GITHUB_REF_NAME" ./orchestration*

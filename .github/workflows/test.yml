@@ -1,0 +1,32 @@
+name: Test
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+jobs:
+  make:
+    strategy:
+      fail-fast: false
+      matrix:
+        # `make test-system` needs packages that only Debian has.
+        target: [test, check]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+    - uses: actions/checkout@v4
+      with:
+        persist-credentials: false
+    # Clippy's lints change with each Rust version.
+    - run: rustup toolchain install --profile minimal --component clippy,rustfmt 1.95 && rustup default 1.95
+    # The tests run vagga from the target directory, which no AppArmor profile covers.
+    - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+    # The test users must be able to reach the checkout.
+    - run: chmod o+x "$HOME"
+    - name: Install the tools that Ubuntu lacks
+      if: matrix.target == 'check'
+      run: |
+        "$CONDA/bin/conda" create --yes --quiet --prefix target/linters/actionlint --override-channels --channel conda-forge actionlint=1.7
+        "$CONDA/bin/conda" create --yes --quiet --prefix target/linters/mdbook --override-channels --channel conda-forge mdbook=0.5.2
+    - run: sudo make ${{ matrix.target }}

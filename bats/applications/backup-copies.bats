@@ -1,0 +1,89 @@
+#!/usr/bin/env bats
+# Backups outlast the nodes that store them.
+# bats file_tags=root,young,long
+load shop
+load data
+
+teardown() {
+    [ -n "${CLUSTER:-}" ] || return 0
+    shop_report
+    cluster_destroy
+}
+
+take_backup() { shop _backup | sed -n 's/^backup \([0-9a-f]*\) is on.*/\1/p' | grep .; }
+copies_of() { shop _backups --json | jq -r ".backups[] | select(.id == \"$1\") | .copies | keys | join(\" \")"; }
+set_storage_mode() { on "$1" chmod "$2" /var/lib/verwalter-backup/repositories; }
+
+# replace_nodes [RESTIC]: the data is on alpha, and the backups are on beta, which gamma replaces.
+replace_nodes() {
+    cluster_create alpha beta gamma
+    for node in $NODES; do [ $# = 0 ] || cp "$1" "$CLUSTER/$node/local/bin/restic"; done
+    add_database_pages
+    export NODES='alpha beta'
+    cluster_set_up
+    application_create shop --data alpha
+    shop _deploy
+    within 60 write_row first
+    first=$(take_backup)
+
+    set_storage_mode beta 0
+    run -1 shop _backup
+    [[ $output =~ backup\ ([0-9a-f]+)\ is\ on\ alpha ]]
+    second=${BASH_REMATCH[1]}
+    set_storage_mode beta 700
+    shop _backup --check
+    [ "$(copies_of "$second")" = 'alpha beta' ]
+
+    set_storage_mode alpha 0
+    run -1 workstation verwalter nodes remove beta --yes
+    contains "$output" 'no other node has an intact copy'
+    contains "$output" "$first"
+    set_storage_mode alpha 700
+
+    cluster_set_up gamma
+    workstation verwalter nodes remove beta --yes
+    machine_kill beta
+    export NODES='alpha gamma'
+    [ "$(copies_of "$first")" = gamma ]
+    write_row later
+    shop _restore --yes "$first"
+    [ "$(served_rows)" = first ]
+}
+
+@test "a failing destination is filled later, and a node leaves only after its backups are copied" {
+    replace_nodes
+}
+
+@test "current restic: a failing destination is filled later, and a node leaves only after its backups are copied" {
+    [ -x "$VAGGA_FIXTURES/restic/bin/restic" ] || skip "a current restic needs micromamba"
+    replace_nodes "$VAGGA_FIXTURES/restic/bin/restic"
+}
+
+@test "a backup survives a power cut of its destination just after pruning" {
+    mount_disk() { on beta mount -o loop,X-mount.mkdir "/var/lib/$1" /var/lib/verwalter-backup; }
+    cluster_create alpha beta
+    mkfs.ext4 -q -b 4096 "$CLUSTER/beta/lib/disk" 300M
+    mount_disk disk
+    add_database_pages
+    cluster_set_up
+    application_create shop --data alpha
+    shop _deploy
+    within 60 write_row kept
+    sed -i 's/^application:$/&\n  backup: {off-site-every: 6h, keep: {recent: 0s, hourly: 0, daily: 0, weekly: 0, before-jobs: 0}}/' \
+        cluster/sandboxes/shop.yaml
+    workstation verwalter apply
+    within 60 prints '^last backup: .* ago' shop _ps
+    release two
+    id=$(take_backup)
+    shop _backup --check
+    not prints 'before ' shop _backups
+    # A copy of the disk image lacks what is only in the page cache of its file system.
+    cp --sparse=always "$CLUSTER"/beta/lib/{disk,disk-after-cut}
+    machine_kill beta
+    server_boot beta
+    mount_disk disk-after-cut
+    within 120 write_row later
+    within 120 is_healthy
+    shop _restore --yes "$id"
+    [ "$(served_rows)" = kept ]
+}

@@ -1,0 +1,131 @@
+#!/usr/bin/env bats
+# `verwalter ci` and its workflow, and the replacement of a lost owner key. The tests run in order.
+# bats file_tags=root,young
+load shop
+load ci
+
+setup_file() {
+    cluster_create alpha
+    runner_create
+    "$SITE_FILES/../fixtures/busybox-root" "$CLUSTER/busybox.tar"
+    PYTHONPATH=$SITE_FILES/../fixtures python3 -B - "$RUNNER_FILES/registry" "$CLUSTER/busybox.tar" <<'PY'
+import platform, sys, oci
+architecture = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
+oci.Layout(sys.argv[1]).image([oci.layer([], base=sys.argv[2])], env=["PATH=/bin"], arch=architecture, tag="1")
+PY
+    runner_serve registry-port python3 /srv/oci.py serve /srv/registry
+    compose_project "127.0.0.1:$(<"$RUNNER_FILES/registry-port")/app:1"
+    # Only the workstation knows this alias.
+    printf '%s\n' 'Host first' "HostName $(machine_address alpha)" >>"$CLUSTER/home/.ssh/config"
+    workstation verwalter setup --yes root@first
+    server_use_whole_disk alpha
+    workstation verwalter new shop --domain shop.example.com
+    workflow_create
+}
+teardown_file() { cluster_destroy; }
+setup() { cd "$PROJECT" || return; }
+teardown() { shop_report; }
+
+# compose_project IMAGE. The random files stand for dependencies that differ with each build, and belong to a subordinate ID.
+compose_project() {
+    git rm -qrf .
+    mkdir -p www
+    echo one >www/version
+    cat >Dockerfile <<EOF
+FROM $1 AS worker
+RUN head -c 3000000 /dev/urandom >/dependencies && chown 1000 /dependencies
+FROM worker AS web
+COPY www /www
+EOF
+    cat >compose.yaml <<EOF
+services:
+  web: {build: {context: ., target: web}, command: httpd -f -p 8000 -h /www, ports: ["8000:8000"], init: true}
+  worker: {build: {context: ., target: worker}, command: sleep 100000, init: true}
+  cache: {image: "$1", command: sleep 100000, init: true}
+EOF
+    commit 'Use Compose'
+}
+
+sent_bytes() { on runner cat /sys/class/net/eth0/statistics/tx_bytes; }
+
+@test "the workflow passes actionlint, and contains no key" {
+    not grep -F -e 'PRIVATE KEY' -e "$(cut -d . -f 2 "$CLUSTER/secret")" "$RUNNER_FILES/deploy.yml"
+    [ -x "$VAGGA_FIXTURES/actionlint/bin/actionlint" ] || skip 'actionlint needs micromamba'
+    "$VAGGA_FIXTURES/actionlint/bin/actionlint" "$RUNNER_FILES/deploy.yml"
+}
+
+@test "the workflow deploys, and its cache limits the next deployment to the changed code" {
+    workflow_run
+    within 60 serves one
+    prints github-shop shop _releases
+    grep -q /blobs/ "$RUNNER_FILES/registry-port.log"
+    not grep -rl 'PRIVATE KEY' "$CLUSTER/runner/home/runner/work/project" --exclude-dir .vagga
+
+    echo two >www/version
+    commit 'Change one line'
+    unchanged=$(instances 'worker|cache') requests=$(<"$RUNNER_FILES/registry-port.log") before=$(sent_bytes)
+    workflow_run
+    sent=$(($(sent_bytes) - before))
+    echo "# the warm deployment sent $sent bytes" >&3
+    serves two
+    [ "$sent" -lt 1000000 ]
+    [ "$(<"$RUNNER_FILES/registry-port.log")" = "$requests" ]
+    has_instances 2 'worker|cache'
+    [ "$(instances 'worker|cache')" = "$unchanged" ]
+}
+
+@test "the workflow refuses another archive, and the command refuses to replace a key" {
+    sed "s/$ARCHIVE_SHA256/$(sha256sum </dev/null | cut -c 1-64)/" "$RUNNER_FILES/deploy.yml" >"$RUNNER_FILES/other.yml"
+    run -1 workflow_run other.yml
+    contains "$output" 'did NOT match'
+    [ ! -e "$CLUSTER/runner/local/bin/vagga" ]
+    run -1 workstation verwalter ci shop --archive-url "$ARCHIVE_URL" --sha256 "$ARCHIVE_SHA256"
+    contains "$output" 'verwalter keys remove github-shop'
+}
+
+@test "setup replaces a lost owner key, and a node that joins later gets the configuration" {
+    before=$(instances '[a-z]+')
+    mv "$CLUSTER/home/.config/verwalter/owner" "$CLUSTER/home/lost"
+    prints 'setup --replace-owner-key' workstation verwalter setup --yes
+    replace=(workstation verwalter setup --replace-owner-key --key "$CLUSTER/home/new")
+    run -1 "${replace[@]}" <<<no
+    contains "$output" "revoke the owner key $(ssh-keygen -lf "$CLUSTER/home/lost" | cut -d ' ' -f 2)"
+    [ ! -e "$CLUSTER/home/new" ]
+
+    "${replace[@]}" --yes
+    grep -x 'deploy-key: "~/new"' "$CLUSTER/home/.vagga.yaml"
+    shop _ps
+    run -1 workstation verwalter app ps --to ssh://alpha --key "$CLUSTER/home/lost" shop
+    prints '^github-shop +active' workstation verwalter keys
+    [ "$(instances '[a-z]+')" = "$before" ]
+    run -1 "${replace[@]}" --yes
+    contains "$output" 'is already the only owner key'
+
+    server_create beta
+    workstation verwalter nodes add --yes root@beta
+    server_use_whole_disk beta
+    within 60 test -e "$CLUSTER/beta/etc/verwalter/keys/github-shop.yaml"
+}
+
+# bats test_tags=long
+@test "a node that was down keeps the old owner key only until the replacement is repeated" {
+    [ -e "$CLUSTER/beta" ] || server_create beta
+    server_create gamma
+    cluster_set_up beta gamma
+    machine_kill gamma
+    replace=(workstation verwalter setup --yes --replace-owner-key --key "$CLUSTER/home/third")
+    run -1 "${replace[@]}"
+    contains "$output" 'root@gamma keeps its owner key'
+    workstation verwalter keys
+    server_boot gamma
+    "${replace[@]}"
+    for node in alpha beta gamma; do workstation verwalter app describe --to "ssh://$node" --key "$CLUSTER/home/third" shop; done
+}
+
+# bats test_tags=long
+@test "the secret of an open cluster has the host keys too" {
+    workstation verwalter setup --yes --transport open
+    rm -f cluster/known_hosts
+    workflow_create --name open --to ssh://alpha
+    workflow_run
+}

@@ -1,0 +1,143 @@
+#!/usr/bin/env bats
+# Good and bad releases of gunicorn and a worker behind the project's own nginx. The project has no health check.
+# bats file_tags=root,young
+load shop
+load nginx
+
+# Packs the host's Python with gunicorn, and nginx.
+write_root_archives() {
+    local python modules=/usr/lib/python3/dist-packages
+    python=$(realpath /usr/bin/python3)
+    programs_archive programs.tar nginx "$python"
+    tar -C / -rhf programs.tar --exclude=test --exclude='config-3*' "usr/lib/${python##*/}" "${modules#/}"/{gunicorn,pkg_resources}
+    ldd "/usr/lib/${python##*/}"/lib-dynload/*.so | grep -oP '/\S+(?= \()' | sort -u | cut -c 2- | tar -C / -chf libraries.tar -T -
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar programs.tar libraries.tar /' 'ENV PATH=/bin:/usr/bin:/usr/sbin' \
+        "RUN ln -sf $python /usr/bin/python" 'COPY nginx.conf /' | tee Dockerfile.proxy >Dockerfile
+    printf '%s\n' 'COPY app /app' 'WORKDIR /app' >>Dockerfile
+    printf '%s\n' programs.tar libraries.tar >>.gitignore
+}
+
+setup_file() {
+    cluster_create alpha
+    cluster_set_up
+    git rm -q vagga.yaml shop.deploy.yaml
+    write_root_archives
+    mkdir app
+    cat >app/site_app.py <<'PY'
+import time
+
+VERSION = "one"
+
+
+def application(environ, start_response):
+    if VERSION == "hanging":
+        time.sleep(600)
+    if VERSION == "failing":
+        raise RuntimeError("broken release")
+    body = environ["wsgi.input"].read() or VERSION.encode() + b"\n"
+    start_response("200 OK", [("Content-Length", str(len(body)))])
+    return [body]
+PY
+    cat >nginx.conf <<'CONF'
+daemon off;
+master_process off;
+user root root;
+pid /tmp/nginx.pid;
+events {}
+http {
+    client_body_temp_path /tmp/nginx;
+    proxy_temp_path /tmp/nginx;
+    fastcgi_temp_path /tmp/nginx;
+    uwsgi_temp_path /tmp/nginx;
+    scgi_temp_path /tmp/nginx;
+    access_log off;
+    server {
+        listen 8080;
+        location / { proxy_pass http://app:8000; }
+    }
+}
+CONF
+    cat >compose.yaml <<'YAML'
+services:
+  proxy:
+    build: {context: ., dockerfile: Dockerfile.proxy}
+    command: nginx -e stderr -c /nginx.conf
+    ports: ["8080:8080"]
+    depends_on: [app]
+  app:
+    build: .
+    command: python -m gunicorn --bind 0.0.0.0:8000 --workers 2 site_app
+    expose: [8000]
+    stop_grace_period: 2s
+  worker:
+    build: .
+    command: sh -c 'trap exit TERM; while sleep 1; do :; done'
+YAML
+    commit "Serve with nginx and gunicorn"
+    workstation verwalter new shop --domain shop.example.com
+    shop _deploy || { show_logs; return 1; }
+    within 60 serves one
+}
+teardown_file() { cluster_destroy; }
+
+# The visitors arrive before the release, so that the node has seen the pages work.
+setup() {
+    shop_reset
+    RUNNING=$(https alpha https://shop.example.com/version)
+    REQUESTS_PER_SECOND=20 load_start shop.example.com alpha
+    within 60 prints '^(healthy|release_failed)$' application_state
+}
+teardown() { shop_report; }
+
+application_state() { shop _ps --json | jq -r .state; }
+
+release_gunicorn() {
+    sed -i "s/^VERSION = .*/VERSION = \"$1\"/" app/site_app.py
+    shop _deploy
+}
+
+# has_served_for SECONDS: the request log has only successes since then, in each second. The load pauses between two tests.
+has_served_for() {
+    jq -es --argjson secs "$1" 'map(select(.ts > now - $secs - 3)) | all(.status == 200) and (map(.ts | floor) | unique | length) >= $secs + 1' \
+        "$CLUSTER/alpha/log/verwalter-requests/shop.log"
+}
+
+# Compares the times at which the first and the last failed request were sent.
+failures_end_within_a_minute() {
+    grep -oP 'sent at \K[0-9]+' "$CLUSTER/load.log" | jq -es --argjson scale "${TEST_TIMEOUT_SCALE:-1}" 'max - min < 60 * $scale'
+}
+
+@test "a good release behind nginx loses no request" {
+    local proxy worker
+    proxy=$(instances proxy) worker=$(instances worker)
+    release_gunicorn two
+    serves two
+    load_stop
+    [ "$(instances proxy)" = "$proxy" ]
+    shares_no_line "$worker" "$(instances worker)"
+}
+
+@test "a release behind nginx that accepts no connection is rolled back with the reason, and loses no request" {
+    sed -i 's/0.0.0.0:8000/127.0.0.1:8000/' compose.yaml
+    run -10 release_gunicorn dead
+    contains "$output" 'listens on 127.0.0.1:8000 only'
+    serves "$RUNNING"
+    load_stop
+}
+
+@test "a release behind nginx that returns only errors is rolled back within a minute, with both rates" {
+    run -10 release_gunicorn failing
+    prints ' [0-9]{2,3}% of the requests fail \([0-9]+ of [0-9]+\), compared with 0% before the release' echo "$output"
+    within 10 serves "$RUNNING"
+    run ! load_stop
+    failures_end_within_a_minute
+}
+
+@test "a release behind nginx whose requests hang is rolled back within a minute" {
+    within 60 has_served_for 12
+    run -10 release_gunicorn hanging
+    contains "$output" '% of the requests fail'
+    within 10 serves "$RUNNING"
+    run ! load_stop
+    failures_end_within_a_minute
+}

@@ -1,0 +1,121 @@
+#!/usr/bin/env bats
+# A team that uses the real release 0.13.0 next to the current one, on a server that was upgraded from it.
+# bats file_tags=root,young
+load shop
+
+setup_file() {
+    export OLD=$VAGGA_FIXTURES/release-0.13.0/bin
+    [ -d "$OLD" ] || return 0
+    PATH=$OLD:$PATH cluster_create alpha
+    # In 0.13, this key has no effect on a private service. Now it adds a field to the release.
+    echo 'start-first: [worker]' >>shop.deploy.yaml
+    cluster_set_up
+    application_create shop --data alpha
+    shop _deploy || { show_logs; return 1; }
+    cp -rL "$OLD" "$CLUSTER/old"
+    workstation "$(command -v verwalter)" app restart shop >"$CLUSTER/before-upgrade" 2>&1 || true
+    cluster_upgrade
+    within 60 leader
+}
+
+teardown_file() { [ -z "${CLUSTER:-}" ] || cluster_destroy; }
+teardown() { [ -z "${CLUSTER:-}" ] || shop_report; }
+
+setup() {
+    [ -d "$OLD" ] || skip 'this clone lacks commit ad869241'
+    shop_reset
+}
+
+old() { workstation timeout 600 env PATH="$CLUSTER/old:/usr/bin:/bin" "$@"; }
+old_shop() { old vagga --on shop "$@"; }
+starts_first() { workstation verwalter app describe shop | jq -e .processes.worker.starts_first; }
+
+@test "a request to a node of 0.13 names the upgrade" {
+    contains "$(<"$CLUSTER/before-upgrade")" 'needs verwalter 0.14.0 or later on alpha; run `verwalter setup`'
+}
+
+@test "0.13 restarts, stops, deploys and rolls back after the current version has deployed" {
+    release two
+    starts_first
+    worker=$(instances worker)
+    old_shop _restart worker
+    shares_no_line "$worker" "$(instances worker)"
+    old_shop _stop cache
+    has_instances 0 cache
+    starts_first
+
+    echo three >www/version
+    old_shop _deploy
+    serves three
+    old_shop _rollback
+    serves two
+    starts_first
+    prints ' rollback' old_shop _releases
+}
+
+@test "no client restores a revoked key without its name, even after a revocation on a full disk" {
+    local key=$CLUSTER/home/leaver stale=$CLUSTER/home/stale carry=/var/lib/verwalter/carry
+    ssh-keygen -q -t ed25519 -N '' -f "$key"
+    is_accepted() { workstation verwalter app ps --to ssh://alpha --key "$key" shop; }
+    old verwalter keys add "$key.pub" shop
+    cp -aL cluster "$stale"
+    background verwalter app exec --to ssh://alpha --key "$key" shop web sh -c 'trap "" TERM HUP; echo connected; exec sleep 4321'
+    within 60 grep -q connected "$CLUSTER/output"
+
+    on alpha sh -ec "mkdir /run/full; mount -t tmpfs -o size=4m tmpfs /run/full; cp -a $carry/. /run/full; mount --bind /run/full $carry"
+    not on alpha dd if=/dev/zero of=/run/full/filler bs=4k
+    run -0 workstation verwalter keys remove leaver
+    contains "$output" 'No space left'
+    [ "${lines[-1]}" = 'revoked leaver on all nodes' ]
+    run -255 background_wait 10
+    contains "$output" 'is revoked'
+    within 10 not on alpha pgrep -xf 'sleep 4321'
+    not is_accepted
+    on alpha sh -ec 'systemctl stop verwalter; rm /run/full/filler; systemctl start verwalter'
+    within 60 leader
+    prints 'revoke key leaver' workstation verwalter events --audit
+
+    for client in old workstation; do
+        run -1 "$client" verwalter apply --force --cluster "$stale"
+        contains "$output" 'keys/leaver.yaml has a revoked key'
+    done
+    not is_accepted
+    workstation verwalter keys add "$key.pub" shop --name renamed
+    is_accepted
+
+    old verwalter keys remove renamed
+    run -1 old verwalter keys add "$key.pub" shop
+    contains "$output" 'of verwalter 0.14.0 or later'
+    rm cluster/keys/leaver.yaml
+    not is_accepted
+}
+
+@test "0.13 is told to upgrade once the application uses a new setting, and the rules do not fall back by accident" {
+    echo 'rules: "0.14"' >>shop.deploy.yaml
+    shop _deploy
+    shop_reset
+    for command in _deploy _restart _rollback; do
+        run ! old_shop "$command"
+        contains "$output" 'shop uses the rules of 0.14; upgrade vagga and verwalter'
+    done
+    prints '^web .*' old_shop _ps
+
+    echo 'rules: "0.11"' >>shop.deploy.yaml
+    run -1 shop _deploy
+    contains "$output" 'would return to those of 0.11'
+    shop _deploy --downgrade-rules
+    # The node now shows the release in the format of 0.11.
+    old_shop _restart worker
+    starts_first
+
+    # 0.11 lists its volumes only in the container files of its images.
+    mkdir -p image/config
+    echo '{"images": {"app": "image"}, "variables": {"processes": {"db": {"image": "app", "has_volume": true}}}}' >release.json
+    deploy_as_0_11() {
+        echo "volumes: {/data: !Persistent {path: /$1}}" >image/config/db.yaml
+        old verwalter deploy --release release.json --application shop --wait 0 --to ssh://alpha --key "$CLUSTER/home/.config/verwalter/owner"
+    }
+    run -1 deploy_as_0_11 other
+    contains "$output" 'would detach the volume db'
+    deploy_as_0_11 db
+}

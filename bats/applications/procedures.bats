@@ -1,0 +1,176 @@
+#!/usr/bin/env bats
+# Runs the commands of the manual's numbered data procedures, with real PostgreSQL and as an ordinary user.
+# bats file_tags=root,young,long
+load shop
+
+SERVER_PROGRAMS=(postgres initdb psql pg_dump pg_restore pg_isready)
+
+# postgres_archive FILE PREFIX PROGRAM…: packs programs of PostgreSQL with their libraries. /opt/postgresql/bin leads to them.
+postgres_archive() {
+    local root prefix target files=("${@:3}")
+    root=$(mktemp -d "$CLUSTER/root.XXXX") prefix=$(realpath "$2")
+    files=("${files[@]/#/$prefix/bin/}")
+    [ "$3" != postgres ] || files+=("$prefix"/lib/{plpgsql,dict_snowball}.so)
+    cp -L --parents -t "$root" "${files[@]}" $(ldd "${files[@]}" | grep -oP '/\S+(?= \()' | xargs realpath -s | sort -u)
+    if [[ $prefix == /usr/lib/* ]]; then
+        target=$prefix
+        [ "$3" != postgres ] || cp -rL --parents -t "$root" "/usr/share${prefix#/usr/lib}"
+    else
+        # conda writes its prefix into the programs. The replacement has the same length, and avoids vagga's /work.
+        target=/$(tr -c '\n' p <<<"${prefix#/}")
+        cp -rL --parents -t "$root" "$prefix"/share/{*.bki,*.sql,*.txt,*.sample,extension,timezonesets,tsearch_data}
+        mv "$root$prefix" "$root$target"
+        LC_ALL=C sed -i "s|$prefix|$target|g" "$root$target"/bin/*
+    fi
+    find "$root" -type d -empty -delete
+    mkdir -p "$root/opt"
+    ln -s "$target" "$root/opt/postgresql"
+    (cd "$root" && tar -c -- *) >"$1"
+    rm -r "$root"
+}
+
+setup_file() {
+    local prefix name
+    export SITE_BACKUPS=1
+    cluster_create alpha
+    git rm -qr .
+    cp -r "$SITE_FILES/procedures/." .
+    cp busybox.tar postgres/
+    prefix=$(printf '%s\n' /usr/lib/postgresql/* | tail -n 1)
+    postgres_archive psql.tar "$prefix" psql
+    postgres_archive postgres/postgres.tar "$prefix" "${SERVER_PROGRAMS[@]}"
+    printf '%s\n' '*.tar' .vagga >.gitignore
+    commit 'Use PostgreSQL'
+    workstation_drop_root
+    cluster_set_up
+    for name in shop staging; do
+        workstation verwalter new "$name" --domain "$name.example.com"
+        app "$name" _secret DB_PASSWORD --random
+    done
+    shop _deploy || { show_logs; return 1; }
+}
+
+teardown_file() { cluster_destroy; }
+
+setup() {
+    cd "$PROJECT" || return
+    NODES=$(sed 's/.* //' "$CLUSTER/hosts" | grep -vx storage | xargs)
+    ITEM=item$BATS_TEST_NUMBER
+    within 60 orders shop "?$ITEM" -X POST
+}
+
+teardown() { shop_report; }
+
+# orders APPLICATION [QUERY CURL_OPTION…]
+orders() { https "$(running_nodes | head -n 1)" "https://$1.example.com/cgi-bin/orders${2:-}" "${@:3}"; }
+has_item() { prints "^$ITEM\$" orders "$1"; }
+major_version() { shop _exec "$1" cat /var/lib/postgresql/data/PG_VERSION; }
+
+# follow PAGE HEADING STEP…: runs the commands of these steps. $BACKUP and $STORAGE replace the page's examples, and --yes the answers.
+follow() {
+    local step commands
+    for step in "${@:3}"; do
+        commands=$(
+            awk -v heading="## $2" -v step="$step." '
+                /^#/ { in_section = $0 == heading }
+                /^[0-9]+\. / { in_step = $1 == step }
+                /^ *```/ { in_block = /```sh/; next }
+                in_section && in_step && in_block { print substr($0, 4) }' "$VAGGA_DOCS/operations/$1.md" |
+                sed -E -e "s/51b7aa03/${BACKUP:-}/; s|s3:[^ ]*|${STORAGE:-}|" -e '/^(vagga restore|verwalter (recover|nodes|setup)) /s/$/ --yes/'
+        )
+        [ -n "$commands" ] || { echo "$1.md has no commands in step $step of \"$2\""; return 1; }
+        workstation timeout 900 sh -exc "$commands" 2>&1 || return
+    done
+}
+
+@test "the manual: undo a migration" {
+    local procedure=(backups 'Undo a migration')
+    workstation sh -c "echo 'delete from orders;' >>schema.sql"
+    shop _deploy
+    not has_item shop
+    within 60 prints 'before migrate' shop _backups
+    run -0 follow "${procedure[@]}" 1
+    BACKUP=$(awk '/before migrate/ { print $1; exit }' <<<"$output")
+    follow "${procedure[@]}" 2
+    has_item shop
+    workstation sed -i 's/^delete/select/' schema.sql
+    follow "${procedure[@]}" 3
+    has_item shop
+}
+
+@test "the manual: copy production data to staging" {
+    shop _backup
+    app staging _deploy
+    not has_item staging
+    follow staging 'Copy production data' 1 2 3
+    within 30 has_item staging
+    has_item shop
+}
+
+@test "the manual: copy production data to the workstation" {
+    shop _backup
+    run follow staging 'Copy production data to your workstation' 1 2 3
+    workstation curl -sS http://127.0.0.1:8000/cgi-bin/orders >"$CLUSTER/answer" || true
+    workstation vagga down
+    [ "$status" -eq 0 ]
+    grep -x "$ITEM" "$CLUSTER/answer"
+}
+
+@test "the manual: upgrade to the next major version of PostgreSQL, and return to the old one" {
+    [ -x "$VAGGA_FIXTURES/postgresql/bin/postgres" ] || skip "a second version of PostgreSQL needs micromamba"
+    local procedure=(backups 'Upgrade PostgreSQL to a new major version') old new
+    workstation cp -r postgres upgraded
+    postgres_archive upgraded/postgres.tar "$VAGGA_FIXTURES/postgresql" "${SERVER_PROGRAMS[@]}"
+    sed -n '/^  db:/,$p' compose.yaml | sed -E 's/^  db:/  db18:/; s/("|^  |build: )postgres/\1upgraded/' >"$CLUSTER/db18.yaml"
+    workstation sed -i -e '/^volumes:/d' -e "/healthcheck.*pg_isready/r $CLUSTER/db18.yaml" compose.yaml
+    follow "${procedure[@]}" 1
+    old=$(major_version db) new=$(major_version db18)
+    [ "$new" -gt "$old" ]
+    follow "${procedure[@]}" 2 3
+    workstation sed -i -e '/^  db:/,/healthcheck/d; /^  postgres:/d' -e 's/@db/&18/; s/ db: {/ db18: {/' compose.yaml
+    follow "${procedure[@]}" 4
+    has_item shop
+    orders shop '?upgraded' -X POST
+    prints '^upgraded$' shop _exec db18 psql -Atc 'table orders'
+
+    workstation git checkout compose.yaml
+    shop _deploy --detach-volume upgraded
+    has_item shop
+    not prints '^upgraded$' orders shop
+}
+
+@test "the manual: recover from a lost data node" {
+    server_create gamma delta
+    workstation verwalter nodes add --yes root@gamma
+    server_use_whole_disk gamma
+    within 60 workstation verwalter move shop gamma
+    shop _backup
+    machine_kill gamma
+    within 60 prints 'unreachable' shop _ps
+    follow backups 'Recover from a lost data node' 2 3
+    server_use_whole_disk delta
+    follow backups 'Recover from a lost data node' 4
+    has_item shop
+    orders shop '?recovered' -X POST
+}
+
+@test "the manual: rebuild a lost cluster" {
+    server_create storage
+    ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/storage-key"
+    cp "$CLUSTER/storage-key.pub" "$CLUSTER/storage/root/.ssh/authorized_keys"
+    STORAGE=sftp:root@$(machine_address storage):backups
+    workstation verwalter apps remove --yes staging
+    workstation verwalter setup --yes --backup-to "$STORAGE" <"$CLUSTER/storage-key"
+    shop _backup
+    has_saved() { grep -l '"fingerprint":"[^"]' "$CLUSTER"/*/lib/verwalter/cluster-backup/record.json; }
+    within 120 has_saved
+    machine_kill $(running_nodes)
+    server_create delta
+    NODES="delta"
+    follow rebuild 'Rebuild a lost cluster' 3 <"$CLUSTER/storage-key"
+    server_use_whole_disk delta
+    follow rebuild 'Rebuild a lost cluster' 5 <"$CLUSTER/storage-key"
+    within 30 has_item shop
+    orders shop '?rebuilt' -X POST
+    prints ' is on .*off-site' shop _backup
+}

@@ -1,0 +1,178 @@
+#!/usr/bin/env bats
+# Two workstations and a CI job deploy one project, one of them with the real release 0.13.0. bats/run builds that release.
+# bats file_tags=root,young
+load team
+
+setup_file() {
+    [ -d "$VAGGA_FIXTURES/release-0.13.0" ] || skip 'this clone lacks commit ad869241'
+    team_create
+}
+
+teardown_file() { [ -z "${CLUSTER:-}" ] || team_destroy; }
+setup() { cd "$PROJECT" && update_checkout laptop && update_checkout desktop; }
+teardown() { shop_report; }
+
+@test "a CI job keeps the running images, and with a warm cache pulls nothing, uploads little and restarts one service" {
+    move_tags
+    others=$(instances 'db|worker') base=$(base_generation)
+    start_ci_job
+    deploy_as ci new
+    [ "$(instances 'db|worker')" = "$others" ]
+
+    # A deploy key may not use this punctuation in a variable.
+    push_change laptop "Fix the page (#12), don't wait"
+    start_ci_job cached
+    web=$(instances web) requests=$(registry_requests) bytes=$(received_bytes)
+    run -0 deploy_as ci new
+    bytes=$(($(received_bytes) - bytes))
+    echo "# a one-line change: $(($(registry_requests) - requests)) registry requests, $bytes bytes received" >&3
+    [ "$(registry_requests)" -eq "$requests" ]
+    [ "$bytes" -lt 1000000 ]
+    shares_no_line "$web" "$(instances web)"
+    [ "$(instances 'db|worker')" = "$others" ]
+    serves "$(<"$(checkout ci)/web/version")"
+    [ "$(base_generation)" = "$base" ]
+    [[ $output != *warning*checkout* ]]
+
+    # The desktop has not fetched that commit.
+    run -0 deploy_as desktop new --dry-run
+    contains "$output" "revert commit $(git -C "$ORIGIN" rev-parse --short=8 main): \"Fix the page"
+    contains "$output" '" by Ada'
+    update_checkout desktop
+    sed -i s/hello/goodbye/ "$(checkout desktop)/compose.yaml"
+    prints '^  update service web: variables GREETING$' deploy_as desktop new --dry-run
+}
+
+@test "--pull updates an image, and a client of 0.13.0 keeps working but cannot downgrade the database" {
+    before=$(database_generation) base=$(base_generation)
+    push_change laptop
+    update_checkout desktop
+    deploy_as desktop new --dry-run
+    move_tags
+    run -122 deploy_as laptop new --pull dbs
+    run -0 deploy_as laptop new --pull db
+    date='sha256:[0-9a-f]{12} \(2020-01-[0-9]{2}\)'
+    prints "update image $IMAGES:db: .*@$date -> .*@$date" echo "$output"
+    [ "$(database_generation)" = "$(newest_generation)" ]
+    [ "$(base_generation)" = "$base" ]
+    # Development keeps its own database.
+    as laptop new vagga _build db
+    [ "$(<"$(checkout laptop)/.vagga/db/srv/db")" = 1 ]
+
+    history=$(database_history)
+    run -1 deploy_as desktop old
+    prints 'would move the data store db from .* to the older' echo "$output"
+    as desktop old vagga --on shop _ps
+    as desktop old vagga --on shop _releases
+    as desktop old vagga --on shop _restart worker
+    as desktop old vagga --on shop _rollback
+    # The rollback has kept the newer database, and so does the next deployment.
+    requests=$(registry_requests)
+    deploy_as laptop new
+    [ "$(registry_requests)" -eq "$requests" ]
+    [ "$(database_history)" = "$history" ]
+    [ "$before" != "$(database_generation)" ]
+}
+
+@test "a digest that the registry has dropped needs a checkout that has the image, or --pull" {
+    move_tags
+    mkdir "$REGISTRY/dropped"
+    grep -lr '"layers"' "$REGISTRY/blobs" | xargs mv -t "$REGISTRY/dropped"
+    move_tags
+    start_ci_job
+    run -121 deploy_as ci new --dry-run
+    prints 'If the registry has dropped it.*--pull' echo "$output"
+    prints 'no changes' deploy_as laptop new --dry-run
+    prints "update image $IMAGES:base" deploy_as ci new --pull --dry-run
+    mv "$REGISTRY"/dropped/* "$REGISTRY/blobs/sha256/"
+}
+
+# bats test_tags=long
+@test "--downgrade-data-stores confirms a tag that has moved back" {
+    cp "$REGISTRY/index.json" "$BATS_TEST_TMPDIR/"
+    older=$(newest_generation)
+    move_tags
+    deploy_as laptop new --pull db
+    cp "$BATS_TEST_TMPDIR/index.json" "$REGISTRY/"
+    run -1 deploy_as laptop new --pull db
+    contains "$output" --downgrade-data-stores
+    deploy_as laptop new --pull db --downgrade-data-stores
+    [ "$(database_generation)" = "$older" ]
+    move_tags
+}
+
+# take_turn MEMBER [--pull]: deploys a change, and checks the images that run afterwards.
+take_turn() {
+    local client=new database base
+    [ "$1" != "$old_member" ] || client=old
+    database=$(database_generation) base=$(base_generation)
+    update_checkout laptop
+    push_change laptop
+    if [ "$1" = ci ]; then start_ci_job; else update_checkout "$1"; fi
+    run deploy_as "$1" "$client" "${@:2}"
+    echo "$output" | grep -E '^(plan|  [a-z]+|verwalter)' || true
+
+    if [ "$status" -eq 0 ]; then
+        serves "$(<"$(checkout "$1")/web/version")"
+    elif [ "$client" = old ]; then
+        contains "$output" 'would move the data store db'
+        [ "$(<"$(checkout "$1")/.vagga/db/srv/db")" -lt "$database" ]
+    else
+        # The old client has deployed a database whose digest is unknown, and its tag has moved on.
+        contains "$output" '--pull db'
+        [ -z "${2:-}" ]
+        [[ " $recorded " != *" db$database "* ]]
+    fi
+    [ "$(database_generation)" -ge "$database" ]
+    [ "$client" = new ] || return 0
+
+    if [ -n "${2:-}" ]; then
+        [ "$(database_generation) $(base_generation)" = "$(newest_generation) $(newest_generation)" ]
+    else
+        [ "$(database_generation)" = "$database" ]
+        if [ "$(base_generation)" != "$base" ]; then
+            [[ " $recorded " != *" base$base "* ]]
+            contains "$output" "records no digest for $IMAGES:base"
+        fi
+    fi
+    [ "$status" -ne 0 ] || recorded+=" db$(database_generation) base$(base_generation)"
+}
+
+first_ci_key_works() { workstation verwalter app ps --to ssh://alpha --key "$CLUSTER/home/ci/ci" shop; }
+
+# bats test_tags=seeded
+@test "in a seeded order of deployments, moved tags and a revocation, no image changes unasked and no key returns" {
+    RANDOM=$SEED
+    members=(desktop ci)
+    old_member=${members[RANDOM % 2]}
+    steps=(tags tags tags laptop laptop pull desktop desktop ci ci revoke)
+    for ((i = ${#steps[@]} - 1; i > 0; i--)); do
+        j=$((RANDOM % (i + 1)))
+        step=${steps[i]} steps[i]=${steps[j]} steps[j]=$step
+    done
+    echo "seed $SEED: $old_member has 0.13.0; ${steps[*]}"
+    recorded="db$(database_generation) base$(base_generation)"
+    cp -r cluster "$CLUSTER/home/outdated"
+    first_ci_key_works
+
+    revoked=
+    for step in "${steps[@]}"; do
+        echo "step: $step"
+        case $step in
+            tags) move_tags ;;
+            pull) take_turn laptop --pull ;;
+            revoke)
+                workstation verwalter keys remove ci
+                grant_key ci second-ci
+                revoked=1
+                for client in old new; do
+                    run ! as laptop "$client" verwalter deploy --configuration "$CLUSTER/home/outdated" --force \
+                        --to ssh://alpha --key "$CLUSTER/home/.config/verwalter/owner"
+                    contains "$output" revoked
+                done
+                ;;
+            *) take_turn "$step" ;;
+        esac
+        [ -z "$revoked" ] || not first_ci_key_works
+    done
+}

@@ -1,0 +1,44 @@
+"""The operator's checkout of the shop."""
+
+import re
+import shutil
+import subprocess
+
+from model import Release
+from servers import HERE, PROJECT, succeed
+
+DELETION = "delete from orders;\n"
+
+
+def create():
+    shutil.copytree(HERE / "project", PROJECT)
+    (PROJECT / "migrations").mkdir()
+    (PROJECT / ".gitignore").write_text("*.tar\ncluster\n.vagga\n")
+    subprocess.run([HERE.parent.parent / "fixtures/busybox-root", PROJECT / "busybox.tar"], check=True)
+    sqlite = shutil.which("sqlite3")
+    libraries = re.findall(r"(/\S+) \(", subprocess.check_output(["ldd", sqlite], text=True))
+    subprocess.run(["tar", "-chf", PROJECT / "sqlite.tar", "-C", "/", *(path[1:] for path in [sqlite, *libraries])], check=True)
+    succeed("git init -q")
+
+
+def commit_release(kind):
+    """Commits the next release, which also repairs the bad migrations of the earlier ones."""
+    earlier = list((PROJECT / "migrations").iterdir())
+    for path in earlier:
+        path.write_text(path.read_text().replace(DELETION, ""))
+    release = Release(len(earlier) + 1, migrates_at_startup=kind.endswith("startup"), deletes_orders=kind.startswith("destructive"))
+    migration = f"alter table orders add column column_{release.number};\n" + DELETION * release.deletes_orders
+    files = {
+        "www/version": f"{release.number}\n",
+        f"migrations/{release.number}.sql": "create table if not exists orders (id integer primary key);\n" + migration,
+        "shop.deploy.yaml": "instances: {web: 1}\n" + ("" if release.migrates_at_startup else "jobs: [web sh migrate.sh job]\n"),
+        "migrate-at-startup": release.migrates_at_startup and "yes\n",
+        "broken.sql": kind == "failing" and DELETION + "select * from missing;\n",
+    }
+    for name, text in files.items():
+        if text:
+            (PROJECT / name).write_text(text)
+        else:
+            (PROJECT / name).unlink(missing_ok=True)
+    succeed(f"sh -c 'git add -A && git commit -qm \"Release {release.number}\"'")
+    return release

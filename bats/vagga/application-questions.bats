@@ -1,0 +1,428 @@
+#!/usr/bin/env bats
+# The questions that `vagga --on APP _deploy` asks on a terminal.
+# bats file_tags=ranges
+load project
+load application
+
+compose_project() {
+    write_project <<< 'compose: {}'
+    printf '%s\n' 'FROM scratch' 'ADD busybox.tar /' 'ENV PATH=/bin' 'CMD ["httpd", "-f"]' "$@" > Dockerfile
+    cat > compose.yaml
+    # On a terminal, deploy would request any domain other than a wildcard.
+    echo '{"domains": {"*.example.com": ""}}' > "$RECORD/deployed.json"
+    export SALTED=1
+}
+
+# answer EXIT_CODE [OPTIONS]: deploys on a terminal. Each line of standard input has an expected text, "=>" and the answer.
+answer() {
+    DIALOG=$(cat) EXPECTED=$1 OPTIONS=${2:-} CI='' play <<'PYTHON'
+start("vagga", "--on", "shop", "_deploy", *os.environ["OPTIONS"].split())
+for line in os.environ["DIALOG"].splitlines():
+    text, reply = (part.strip() for part in line.split("=>"))
+    expect(text, 40)
+    send({"^C": "\x03", "^D": "\x04"}.get(reply, reply + "\n"))
+assert end(40) == int(os.environ["EXPECTED"])
+PYTHON
+}
+
+@test "one deployment asks for every decision, and the deploy file then needs no terminal" {
+    compose_project <<'YAML'
+services:
+  proxy: { build: ., ports: ["80:80", "443:443"], environment: [PROXY_PASSWORD=todo] }
+  updater: { build: ., volumes: ["/var/run/docker.sock:/var/run/docker.sock"] }
+  db: { build: ., expose: [5432], environment: [POSTGRES_PASSWORD=todo] }
+  web:
+    build: .
+    cap_add: [NET_ADMIN]
+    volumes: ["./site:/site", "/srv/music:/music:ro"]
+    secrets: [key]
+    environment: { ADMIN_PASSWORD: todo, SECRET_KEY: todo, SMTP_PASSWORD: todo, URL: "pg://a:todo@db", NAME: "${NAME:?}", ORIGIN: localhost }
+secrets: { key: { file: private/key } }
+YAML
+    echo 'services: {web: {environment: [DEBUG=1]}}' > compose.override.yaml
+    install -D /dev/null site/index.html
+    commit
+    printf '%s\n' '# ours' 'ignore:' '- dns  # why' > shop.deploy.yaml
+    answer 0 <<'END'
+Which Compose files => 9
+enter a name or a number => 1
+proxy publishes port 443 => omit
+Which service receives => web
+updater cannot be deployed => omit
+POSTGRES_PASSWORD would keep =>
+ADMIN_PASSWORD would keep =>
+SECRET_KEY would keep =>
+SMTP_PASSWORD would keep => enter
+Value of SMTP_PASSWORD => hunter2
+Production value of NAME => My shop
+Port on which web => 0
+from 1 to 65535 => 8000
+cap_add => ignore
+mounts ./private/key => secret
+Which contents => random
+mounts /srv/music => omit
+data or code? => data
+ORIGIN=localhost => ORIGN=x
+Did you mean ORIGIN? => -
+ORIGN was not saved => ORIGIN=shop.example.com
+Enter to continue =>
+Migration before => python migrate
+enter a service => web echo migrate
+Migration before =>
+Setup step, => web echo init
+run it before the migrations => before
+Setup step, => --entrypoint echo web admin
+run it before the migrations => after
+Setup step, =>
+END
+    contains "$output" "Save this value of ADMIN_PASSWORD: $(value_of web ADMIN_PASSWORD)"
+    contains "$output" 'contains an unsalted hash'
+    for secret in hunter2 "$(value_of web SECRET_KEY)"; do lacks "$output$(cat shop.deploy.yaml)" "$secret"; done
+    [ "$(grep -c 'password in URL follows' <<< "$output")" = 1 ]
+    git diff --exit-code
+    contains "$(cat shop.deploy.yaml)" $'# ours\n# why\nignore: ["dns", "cap_add"]'
+    deploy
+    [ "$(value_of web SECRET_KEY)" != "$(value_of db POSTGRES_PASSWORD)" ]
+    sees web-echo-migrate "pg://a:$(value_of db POSTGRES_PASSWORD)@db" hunter2 'NAME: "My shop"' 'ORIGIN: "shop.example.com"'
+    lacks "$(seen_by web)" DEBUG
+    contains "$(cat shop.deploy.yaml)" 'setup-after-jobs: ["--entrypoint echo web admin"]'
+    released '[p["web"]["port"], p["web"]["volumes"], "proxy" in p, p["web-echo-init"]["is_setup"]]' '[8000, {"/site": "work-site"}, false, true]'
+}
+
+@test "the review of .env replaces each password in all of its copies" {
+    compose_project 'COPY . /app' <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], env_file: .env }
+  db: { build: ., environment: [POSTGRES_PASSWORD=laptop] }
+YAML
+    commit
+    printf '%s\n' DB_PASSWORD=laptop SECRET_KEY=laptop URL=postgres://a:laptop@db 'DSN=password=${DB_PASSWORD}' HOST=localhost 'ORIGIN=https://${HOST}' > .env
+    answer 0 <<'END'
+.env has no production values =>
+DB_PASSWORD in .env =>
+SECRET_KEY in .env =>
+ORIGIN=https://localhost => HOST=shop.example.com
+HOST=shop.example.com =>
+copies => exclude
+Migration before =>
+Setup step, =>
+END
+    password=$(value_of db POSTGRES_PASSWORD)
+    sees web "DB_PASSWORD: \"$password\"" "a:$password@db" "password=$password" https://shop.example.com
+    [ "$(value_of web SECRET_KEY)" != "$password" ]
+    lacks "$(seen_by web)" laptop
+    lacks "$(cat "$RECORD"/*/files)" '/app/.env '
+}
+
+@test "interrupted questions upload nothing and keep the earlier answers" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], dns: 192.0.2.1, environment: [SECRET_KEY=x]}}'
+    commit
+    CI=true play <<< 'start("vagga", "--on", "shop", "_deploy"); assert end(40) == 126'
+    answer 130 <<< $'SECRET_KEY would keep =>\nrun without it => ^C'
+    answer 126 <<< 'run without it => stop'
+    contains "$output" '1 problem'
+    answer 126 <<< $'run without it => ignore\nMigration before => ^D'
+    [ ! -e "$RECORD/release.json" ]
+    echo '{"version": "v1", "rules": "0.14"}' > "$RECORD/deployed.json"
+    answer 0 < /dev/null
+}
+
+@test "the questions give a service variables and secrets that only production has" {
+    compose_project <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], environment: [DEBUG=1, "TITLE=${TITLE}"] }
+  worker: { build: . }
+YAML
+    echo "SECRET_KEY = os.environ.get('SECRET_KEY', '<random characters>')" > settings.py
+    printf '%s\n' TITLE=Shop REGION=local > .env.example
+    commit
+    echo 'environ: {QUEUE: mail}' > shop.deploy.yaml
+    answer 0 <<'END'
+.env has no production values =>
+TITLE=Shop => REGION=eu
+Services that get REGION => web, worker
+Enter to continue =>
+Services that get QUEUE => worker
+SECRET_KEY would keep its default from settings.py => replace
+Services that get SECRET_KEY => web
+generate a value =>
+DEBUG=1 => DOMAIN=shop.example.com
+Services that get DOMAIN => wbe
+enter one or more of web, worker => web
+Enter to continue => JWT_SECRET=changeme
+Services that get JWT_SECRET => web
+generate a value =>
+Enter to continue =>
+Migration before => web echo migrate
+Migration before =>
+Setup step, =>
+END
+    deploy
+    for process in web web-echo-migrate run-web; do
+        sees "$process" 'DOMAIN: "shop.example.com"' 'REGION: "eu"' "SECRET_KEY: \"$(value_of web SECRET_KEY)"
+    done
+    released '[sorted(p["web"]["secrets"]), p["worker"]["environ"]]' \
+        '[["JWT_SECRET", "SECRET_KEY", "TITLE"], {"QUEUE": "mail", "REGION": "eu"}]'
+    lacks "$(seen_by web)" changeme
+}
+
+@test "extra-variables needs known services and names with a value" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}, worker: {build: ., environment: ["URL=//${DOMAIN}"]}}'
+    commit
+    for pair in '{}|extra-variables: {SERVICE: [REGION]}' '{wbe: [REGION]}|Did you mean "web"?' \
+        '{web: [REGOIN]}|REGOIN has no production value'; do
+        printf '%s\n' 'environ: {DOMAIN: shop, REGION: eu}' "extra-variables: ${pair%|*}" > shop.deploy.yaml
+        run -126 vagga --on shop _deploy
+        contains "$output" "${pair#*|}"
+    done
+    sed -i 's/REGOIN/REGION, DOMAIN/' shop.deploy.yaml
+    deploy
+    sees web 'DOMAIN: "shop"' 'REGION: "eu"'
+    lacks "$(seen_by worker)" REGION
+}
+
+# Starts an HTTPS server on loopback, and makes it the application's domain. Each line of $RECORD/pages has a path,
+# a status, and the body or the target of a redirect.
+start_site() {
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -keyout "$RECORD/key.pem" \
+        -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE -out "$RECORD/cert.pem" 2> /dev/null
+    cat > "$RECORD/server.py" <<'PYTHON'
+import http.server, json, os, pathlib, ssl
+record = pathlib.Path(os.environ["RECORD"])
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        with open(record / "requests", "a") as requests:
+            print(self.path, file=requests)
+        pages = (line.split(" ", 2) for line in (record / "pages").read_text().splitlines())
+        _, status, text = next((page for page in pages if page[0] == self.path), ("", 404, "-"))
+        self.send_response(int(status))
+        for header in {"Location": text, "Content-Type": "text/html", "Content-Length": len(text)}.items():
+            self.send_header(*header)
+        self.end_headers()
+        self.wfile.write(text.encode())
+server = http.server.HTTPServer(("127.0.0.1", 0), Handler)
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+context.load_cert_chain(record / "cert.pem", record / "key.pem")
+server.socket = context.wrap_socket(server.socket, server_side=True)
+domains = {f"127.0.0.1:{server.server_port}": ""}
+(record / "deployed.json").write_text(json.dumps({"version": "v1", "rules": "0.14", "domains": domains}))
+server.serve_forever()
+PYTHON
+    python3 "$RECORD/server.py" &> "$RECORD/server.log" 3>&- &
+    SITE_PID=$!
+    eventually grep -q 127.0.0.1 "$RECORD/deployed.json"
+    export SSL_CERT_FILE=$RECORD/cert.pem no_proxy='*'
+}
+
+teardown() {
+    [ -z "${SITE_PID:-}" ] || kill "$SITE_PID"
+    clean_project
+}
+
+pages() {
+    printf '%s\n' "$@" > "$RECORD/pages"
+    : > "$RECORD/requests"
+}
+
+@test "on a terminal, deploy requests the site and reports failing pages" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
+    commit
+    start_site
+    pages '/ 302 /login' '/login 500 -'
+    deploy
+    answer 0 --dry-run < /dev/null
+    EXIT_CODE=10 answer 10 < /dev/null
+    SSL_CERT_FILE='' answer 0 < /dev/null
+    lacks "$output" 'https://127'
+    [ ! -s "$RECORD/requests" ]
+    answer 11 < /dev/null
+    contains "$output" '/login returns status 500'
+    contains "$output" 'vagga --on shop _logs'
+    pages '/ 400 -'
+    answer 0 < /dev/null
+    contains "$output" 'may not accept this host name'
+    local other
+    other=//localhost:$(grep -oP '127.0.0.1:\K\d+' "$RECORD/deployed.json")
+    local html="<!-- <link rel=stylesheet href=old.css> --><link rel=icon href=i><link rel=stylesheet href=$other/a.css>"
+    html+='<LINK href="main.css?a&amp;b" rel="stylesheet">'
+    pages "/ 200 $html"
+    answer 0 < /dev/null
+    contains "$output" 'static files are missing'
+    [ "$(recorded requests)" = $'/\n/main.css?a&b' ]
+    pages "/ 200 $html" '/main.css?a&b 200 -'
+    answer 0 < /dev/null
+    lacks "$output" 'returns status'
+    pages "/ 302 $other/login" '/login 500 -'
+    answer 0 < /dev/null
+    [ "$(recorded requests)" = / ]
+    # The URLs are requested one after the other.
+    sed -Ei 's|"(127[^"]*)": ""|&, "\1/admin": "web"|' "$RECORD/deployed.json"
+    pages '/ 302 /a' '/a 302 /b' '/b 200 -' '/admin 500 -'
+    answer 11 < /dev/null
+    [ "$(recorded requests)" = $'/\n/a\n/b\n/admin' ]
+}
+
+@test "collectstatic as a job without a volume causes a warning and a question" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"]}}'
+    commit
+    answer 126 <<'END'
+keeps only what it writes to volumes or databases => web echo collectstatic
+Migration before =>
+Setup step, =>
+whose local files are discarded? => stop
+END
+    contains "$output" 'run: {web: "python manage.py collectstatic'
+    deploy
+    contains "$stderr" 'the files of collectstatic are discarded'
+    echo '{services: {web: {build: ., ports: ["8080:80"], volumes: ["static:/static"]}}, volumes: {static: {}}}' > compose.yaml
+    deploy
+    lacks "$stderr" 'are discarded'
+}
+
+@test "omit is recommended only for a mount that covers the image's copy of the project" {
+    compose_project 'WORKDIR /app' 'COPY . .' <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: [".:/src", "./media:/app/media"]}}'
+    install -D /dev/null media/logo.png
+    commit
+    run -126 vagga --on shop _deploy
+    contains "$output" 'could hold either code or data'
+    lacks "$output" recommended
+    sed -i 's|:/src|:/app|' compose.yaml
+    answer 126 <<< $'is recommended: the image already has the code => omit\nmounts ./media => ^D'
+    [ "$(grep -c recommended <<< "$output")" = 1 ]
+}
+
+@test "after omit, the questions skip the untracked files below that mount" {
+    compose_project 'WORKDIR /app' 'COPY . .' <<< 'services: {web: {build: ., ports: ["8080:80"], volumes: [".:/app"]}}'
+    touch play.py
+    commit
+    git add -f busybox.tar
+    echo 'KEY = "laptop"' > local.cfg
+    answer 0 <<< $'is recommended => omit\nMigration before =>\nSetup step, =>'
+    lacks "$output" local.cfg
+    rm shop.deploy.yaml
+    answer 0 <<'END'
+is recommended => code
+does not track them: local.cfg => secret
+Which contents => local
+copies your untracked => exclude
+Migration before =>
+Setup step, =>
+END
+    # A configuration file cannot be a random password.
+    lacks "$output" 'generate a password'
+    # Without the mount, no service would get the secret file.
+    sed -i '/^mounts:/,+1d' shop.deploy.yaml
+    run -126 vagga --on shop _deploy
+    contains "$output" 'could hold either code or data'
+    lacks "$output" recommended
+}
+
+@test "a proxy in the host's network is left out or made public" {
+    compose_project <<'YAML'
+services:
+  caddy: { build: ., network_mode: host }
+  web: { build: ., ports: ["127.0.0.1:8080:80"] }
+YAML
+    commit
+    run -126 vagga --on shop _deploy
+    contains "$output" 'instances: {caddy: 0}'
+    answer 0 <<< $'caddy is a proxy => omit\nWhich service receives => web\nMigration before =>\nSetup step, =>'
+    released '["caddy" in p, p["web"]["is_web"]]' '[false, true]'
+    rm shop.deploy.yaml
+    answer 0 <<'END'
+caddy is a proxy => keep
+Port on which caddy => 8000
+does not support `network_mode` => ignore
+Migration before =>
+Setup step, =>
+END
+    released '[p["caddy"]["is_web"], p["caddy"]["port"]]' '[true, 8000]'
+}
+
+@test "a password with a copy in a mounted file is unencrypted only by choice" {
+    compose_project <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], volumes: ["./app.ini:/app.ini:ro"] }
+  db: { build: ., environment: [POSTGRES_PASSWORD=laptop] }
+YAML
+    echo 'password = laptop' > app.ini
+    commit
+    answer 126 <<< $'use the development value, stored unencrypted => keep\nMigration before => ^D'
+    contains "$output" 'The value of POSTGRES_PASSWORD is stored unencrypted'
+    rm shop.deploy.yaml
+    answer 0 <<< $'change its copy yourself => enter\nValue of POSTGRES => hunter2\nMigration before =>\nSetup step, =>'
+    lacks "$(cat shop.deploy.yaml)" hunter2
+    [ "$(value_of db POSTGRES_PASSWORD)" = hunter2 ]
+}
+
+@test "an imported URL gets the new password of its database" {
+    compose_project <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], env_file: .env }
+  db: { build: ., environment: [MYSQL_PASSWORD=laptop] }
+YAML
+    commit
+    printf '%s\n' DATABASE_URL=mysql://app:laptop@db/shop REMOTE_URL=mysql://app:laptop@example.com > .env
+    vagga --on shop _secret --env-file .env
+    cp shop.deploy.yaml "$RECORD/imported"
+    answer 0 <<< $'generate a value =>\nMigration before =>\nSetup step, =>'
+    sees web "mysql://app:$(value_of db MYSQL_PASSWORD)@db/shop" app:laptop@example.com
+    lacks "$(seen_by db)" laptop
+    cp "$RECORD/imported" shop.deploy.yaml
+    run -126 vagga --on shop _deploy
+    contains "$output" '_secret MYSQL_PASSWORD --random'
+    run -0 vagga --on shop _secret MYSQL_PASSWORD <<< a/b
+    contains "$output" 'the password in DATABASE_URL follows MYSQL_PASSWORD'
+    rm .env
+    deploy
+    sees web mysql://app:a%2Fb@db/shop
+}
+
+@test "deploy warns about a development server in a Compose file or an image, and offers to replace it" {
+    compose_project 'CMD ["sh", "manage.py", "runserver"]' <<'YAML'
+services:
+  web: { build: ., ports: ["8080:80"], command: "sh manage.py runserver 0.0.0.0:80" }
+  admin: { build: . }
+YAML
+    install -D /dev/null blog/wsgi.py
+    commit
+    deploy
+    for service in web admin; do contains "$stderr" "$service: runs a development server"; done
+    contains "$stderr" 'run: {web: "gunicorn --bind 0.0.0.0:80 blog.wsgi"}'
+    answer 0 <<'END'
+Migration before =>
+Setup step, =>
+Production command of admin => cd / && exec httpd -f
+Production command of web => httpd -f
+END
+    sees admin '["-c", "cd / && exec httpd -f"]'
+    sees web 'executable: "/bin/httpd"'
+    deploy
+    lacks "$stderr" 'development server'
+}
+
+@test "the review of a missing .env starts from a template with any common name" {
+    compose_project <<< 'services: {web: {build: ., ports: ["8080:80"], env_file: .env}}'
+    touch .env.test.example example.yaml
+    commit
+    for template in TEMPLATE.env env.template .env-Sample env_dist; do
+        echo TITLE=Shop > "$template"
+        answer 126 <<< "start from $template, => ^D"
+        rm "$template"
+    done
+    answer 126 <<< 'enter the values now => ^D'
+}
+
+@test "deploy asks before it reverts the running commit, except in a shallow clone" {
+    compose_project <<< 'services: {web: {build: ., ports: ["80:80"]}}'
+    commit
+    echo '{"version": "v1", "commit": "0123456789abcdef0123456789abcdef01234567", "commit_subject": "Fix the cart", "commit_author": "Ada"}' > "$RECORD/deployed.json"
+    answer 121 <<< 'Deploy anyway? =>'
+    [ ! -e "$RECORD/release.json" ]
+    answer 0 <<< 'Deploy anyway? => y'
+    deploy
+    contains "$stderr" 'reverts 01234567 ("Fix the cart" by Ada)'
+    git rev-parse HEAD > .git/shallow
+    answer 0 < /dev/null
+    contains "$(recorded release.json)" 'no full git history'
+}

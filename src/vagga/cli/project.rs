@@ -1,0 +1,155 @@
+//! Loads as much of the project as a command needs.
+
+use std::path::{Path, PathBuf};
+
+use sys::path::ConfinedRootDir;
+
+use super::dispatch::{current_dir, env_var};
+use crate::application::deploy_file::{ApplicationDeployFile, SUFFIX};
+use crate::config::compose::ProjectVariableSource;
+use crate::config::load::{load_project_with, load_without_config};
+use crate::config::lookup::{self, ProjectConfigFiles};
+use crate::config::{load_orphaned_project, owner, settings_files, VaggaProject};
+use crate::failure::{exit, VaggaError};
+use crate::options::VaggaGlobalOptions;
+use crate::run::running_groups::RunningServiceGroups;
+
+/// Returns the absolute paths of the Compose files `names`.
+fn compose_paths(dir: &Path, names: &[String]) -> Result<Vec<PathBuf>, VaggaError> {
+    let resolve = |name: &String| {
+        let path = Some(dir.join(name)).filter(|path| path.is_file());
+        let resolved =
+            path.and_then(|path| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)));
+        resolved.ok_or_else(|| {
+            VaggaError::new(format!(
+                "cannot find the Compose file {name:?} in {dir:?}; correct its path"
+            ))
+            .with_exit(exit::CONFIG)
+        })
+    };
+    names.iter().map(resolve).collect()
+}
+
+pub fn variable_source(
+    globals: &VaggaGlobalOptions,
+    dir: &Path,
+) -> Result<ProjectVariableSource, VaggaError> {
+    let passed = globals.use_env.iter().map(|name| (name.clone(), env_var(name)));
+    let values = passed.chain(globals.environ.clone());
+    Ok(ProjectVariableSource {
+        values: values.filter_map(|(name, value)| Some((name, value?))).collect(),
+        is_deployment: globals.application.is_some(),
+        deployed_paths: None,
+        env_files: globals.env_files.iter().map(|file| dir.join(file)).collect(),
+        compose_files: compose_paths(dir, &globals.compose_files)?,
+    })
+}
+
+/// Finds the project without reading its files.
+pub fn locate(globals: &VaggaGlobalOptions) -> Option<ProjectConfigFiles> {
+    let dir = current_dir().ok()?;
+    lookup::locate(
+        &dir,
+        &compose_paths(&dir, &globals.compose_files).unwrap_or_default(),
+    )
+}
+
+/// Returns the directory of the deploy file, if only that file marks the project. It then names the Compose files.
+fn deploy_file_root(globals: &VaggaGlobalOptions) -> Option<PathBuf> {
+    let application = globals
+        .application
+        .as_ref()
+        .filter(|_| globals.compose_files.is_empty())?;
+    let dir = current_dir().ok()?;
+    let root = dir
+        .ancestors()
+        .find(|dir| dir.join(format!("{application}{SUFFIX}")).exists())?;
+    let is_other_compose_project = |files: ProjectConfigFiles| files.is_compose_only() && files.root != root;
+    locate(globals)
+        .is_none_or(is_other_compose_project)
+        .then(|| root.into())
+}
+
+/// Returns the project directory, or the current directory outside a project.
+pub fn root(globals: &VaggaGlobalOptions) -> Result<PathBuf, VaggaError> {
+    deploy_file_root(globals)
+        .or_else(|| Some(locate(globals)?.root))
+        .map_or_else(current_dir, Ok)
+}
+
+/// Returns the directory that selects the cluster, and validates the user's settings. This works in any directory,
+/// and in a broken checkout.
+pub fn cluster_root(globals: &VaggaGlobalOptions) -> Result<PathBuf, VaggaError> {
+    let root = root(globals)?;
+    settings_files::read_user(&root, &env_var)?;
+    Ok(root)
+}
+
+/// Finds and loads the project that contains the current directory.
+pub fn load(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    let mut dir = current_dir()?;
+    let mut variables = variable_source(globals, &dir)?;
+    if let Some((root, application)) = deploy_file_root(globals).zip(globals.application.as_ref()) {
+        let file = ApplicationDeployFile::load(&load_without_config(root.clone(), &env_var)?, application)?;
+        variables.compose_files = compose_paths(&root, &file.config.compose.unwrap_or_default().files)?;
+        dir = root;
+    }
+    load_project_with(&dir, &env_var, variables)
+}
+
+/// Like [`load`], for a command line without global options.
+pub fn load_default() -> Result<VaggaProject, VaggaError> {
+    load(&VaggaGlobalOptions::default())
+}
+
+/// Loads the project and checks its owner, unless `--ignore-owner-check` is given.
+pub fn load_checked(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    let mut project = load(globals)?;
+    project.settings.verbose |= globals.verbose;
+    if !globals.ignore_owner_check {
+        owner::check(&project)?;
+    }
+    Ok(project)
+}
+
+/// Like [`load_checked`], but tolerates an invalid or deleted configuration while a service group is running.
+/// A background group has no terminal, so the user could not stop it otherwise.
+pub fn load_to_control(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    let with_running_group = || {
+        let dir = current_dir().ok()?;
+        let root = locate(globals)
+            .map(|files| files.root)
+            .or_else(|| lookup::find_orphaned_project(&dir))?;
+        let project = load_without_config(root, &env_var).ok()?;
+        // Listing the groups would create the storage.
+        let may_list = ConfinedRootDir::open(&project.root)
+            .and_then(|root| root.lstat(".vagga"))
+            .is_ok()
+            && (globals.ignore_owner_check || owner::check(&project).is_ok());
+        (may_list && RunningServiceGroups::for_project(&project).ok()?.has_group()).then_some(project)
+    };
+    match load_checked(globals) {
+        Err(failure) if failure.exit == exit::CONFIG => {
+            let project = with_running_group().ok_or(failure)?;
+            // A group that was started with `-f` needs no file with a standard name.
+            if locate(globals).is_some() {
+                log::warn!("cannot load the project's configuration; `vagga _check` shows the problem");
+            }
+            Ok(project)
+        }
+        result => result,
+    }
+}
+
+/// Returns the project that `_clean --everything` cleans. If the nearest project directory has images but its
+/// configuration file was deleted, returns that project and not a project in a parent directory.
+pub fn load_to_remove(globals: &VaggaGlobalOptions) -> Result<VaggaProject, VaggaError> {
+    let orphaned = load_orphaned_project(&current_dir()?, &env_var)?;
+    let Some(project) = orphaned.filter(|_| globals.compose_files.is_empty()) else {
+        return load_checked(globals);
+    };
+    if !globals.ignore_owner_check {
+        owner::check(&project)?;
+    }
+    Ok(project)
+}

@@ -1,0 +1,184 @@
+//! Decides whether a name means a project command or a built-in command, and whether that acts on an application.
+
+use std::path::PathBuf;
+
+use common::cli::OptionValueKind;
+use common::config::document::read_inside;
+
+use super::builtin::BuiltinCommand;
+use super::commands::application::{self, WITH_ON};
+use super::commands::{deploy, is_help_request, ALL};
+use super::parser::VaggaCliParseResult;
+use super::project;
+use crate::config::{load, ProjectConfig};
+use crate::failure::{exit, VaggaError};
+use crate::options::VaggaGlobalOptions;
+use crate::spelling;
+
+/// The commands of `vagga.yaml` and its mixins. A Compose file adds only `up` and `up-PROFILE`, so it is not read.
+#[derive(Default)]
+pub struct ProjectCommandNames {
+    config: ProjectConfig,
+    /// The path of each invalid file, and its text if it is readable.
+    invalid_files: Vec<(PathBuf, Option<String>)>,
+}
+
+impl ProjectCommandNames {
+    pub fn read(globals: &VaggaGlobalOptions) -> ProjectCommandNames {
+        let Some(files) = project::locate(globals) else {
+            return ProjectCommandNames::default();
+        };
+        let loaded = load::read_files(&files, false);
+        let invalid_files = loaded
+            .invalid_files
+            .into_iter()
+            .chain(loaded.rejected_mixins)
+            .map(|file| {
+                let bytes = read_inside(&files.boundary_dir, &file.path).ok();
+                (
+                    file.path,
+                    bytes.map(|bytes| String::from_utf8_lossy(&bytes).into()),
+                )
+            });
+        ProjectCommandNames {
+            config: loaded.config,
+            invalid_files: invalid_files.collect(),
+        }
+    }
+
+    fn defines(&self, name: &str) -> bool {
+        self.config.command(name).is_some()
+    }
+
+    /// Returns an invalid file that may define `name`, because it contains that word or includes other files.
+    fn possible_definition(&self, name: &str) -> Option<&PathBuf> {
+        let may_define = |text: &String| {
+            let mut words = text.split(|c: char| !c.is_alphanumeric() && !"_-".contains(c));
+            words.any(|word| [name, "mixins", "Include"].contains(&word))
+        };
+        let mut files = self.invalid_files.iter();
+        files
+            .find(|(_, text)| text.as_ref().is_none_or(may_define))
+            .map(|(path, _)| path)
+    }
+
+    pub fn adapt_hints(&self) {
+        adapt_hints(|name| !self.defines(name) && self.possible_definition(name).is_none());
+    }
+}
+
+/// Lets hints omit the underscore of the built-in commands whose names are free.
+pub fn adapt_hints(is_free: impl Fn(&str) -> bool) {
+    let names = ALL.iter().chain(WITH_ON).map(BuiltinCommand::plain_name);
+    spelling::set_plain_names(names.filter(|name| is_free(name)).collect());
+}
+
+/// Returns the built-in command that `name` means, if any. Moves `--on` from its `args` into `globals`.
+pub fn builtin(
+    name: &str,
+    args: &mut Vec<String>,
+    globals: &mut VaggaGlobalOptions,
+) -> Result<Option<&'static BuiltinCommand>, VaggaError> {
+    let [local, remote] = [ALL, WITH_ON].map(|commands| BuiltinCommand::find_typed(commands, name));
+    let Some(builtin) = local.or(remote) else {
+        return Ok(None);
+    };
+    if is_project_command(name, builtin, globals)? {
+        return Ok(None);
+    }
+    globals.has_plain_name = name != builtin.name;
+    if remote.is_some() {
+        take_on_option(builtin, args, globals)?;
+    }
+    if globals.application.is_some() {
+        return remote
+            .map(Some)
+            .ok_or_else(|| application::unsupported(format!("{name} cannot be used with --on")));
+    }
+    if builtin.name == deploy::COMMAND.name {
+        match application::DEPLOY.parse(args) {
+            VaggaCliParseResult::Success(parsed)
+                if parsed.positionals.is_empty() || parsed.has(application::PULL.key) =>
+            {
+                globals.application = Some(application::only_application(globals)?)
+            }
+            // A Compose user who writes `deploy web` does not mean the bare image that `_deploy web` uploads.
+            _ if globals.has_plain_name => {}
+            _ => return Ok(local),
+        }
+        return Ok(remote);
+    }
+    // Compose's `start` is local. It gets the hint for an unknown command, which names `up`.
+    Ok((name != "start" || is_help_request(args)).then_some(builtin))
+}
+
+fn is_project_command(
+    name: &str,
+    builtin: &BuiltinCommand,
+    globals: &VaggaGlobalOptions,
+) -> Result<bool, VaggaError> {
+    if name == builtin.name {
+        // Deployed commands cannot start with an underscore.
+        return Ok(builtin.is_overridable
+            && globals.application.is_none()
+            && ProjectCommandNames::read(globals).defines(name));
+    }
+    let names = ProjectCommandNames::read(globals);
+    names.adapt_hints();
+    match names.possible_definition(name) {
+        Some(path) if !names.defines(name) => {
+            let failure = project::load(globals)
+                .err()
+                .unwrap_or_else(|| VaggaError::new(format!("unknown command {name:?}")));
+            Err(failure.with_hint(format!(
+                "{path:?} is invalid and may define {name:?}; for the built-in command, write `_{name}`"
+            )))
+        }
+        _ => Ok(names.defines(name)),
+    }
+}
+
+/// Removes `--on APP` from `args`, but not from the command line of the program that `run` or `exec` starts.
+fn take_on_option(
+    builtin: &BuiltinCommand,
+    args: &mut Vec<String>,
+    globals: &mut VaggaGlobalOptions,
+) -> Result<(), VaggaError> {
+    let usage = |message: &str| VaggaError::new(message).with_exit(exit::USAGE);
+    let is_on = |word: &String| word == "--on" || word.starts_with("--on=");
+    let mut words = std::mem::take(args).into_iter();
+    let mut positionals = 0;
+    while let Some(word) = words.next() {
+        if is_on(&word) {
+            let value = word
+                .strip_prefix("--on=")
+                .map(String::from)
+                .or_else(|| words.next());
+            let value = value
+                .ok_or_else(|| usage("--on needs the name of an application; `verwalter apps` lists them"))?;
+            if *globals.application.get_or_insert_with(|| value.clone()) != value {
+                return Err(usage("--on names two applications; pass only one"));
+            }
+            continue;
+        }
+        let has_value = builtin
+            .flags
+            .iter()
+            .any(|flag| flag.value != OptionValueKind::Flag && flag.names.contains(&word.as_str()));
+        positionals += usize::from(!word.starts_with('-') || positionals > 0);
+        let is_last = word == "--" || builtin.stops_at_positional && positionals > 1;
+        args.push(word);
+        if is_last {
+            break;
+        }
+        args.extend(words.by_ref().take(has_value.into()));
+    }
+    if globals.has_plain_name && globals.application.is_none() && words.as_slice().iter().any(is_on) {
+        log::warn!(
+            "running on this host, because --on is an argument of the program; to run in production, \
+             put --on before the service"
+        );
+    }
+    args.extend(words);
+    Ok(())
+}

@@ -1,0 +1,60 @@
+# Deploys @APPLICATION@ on each push. Created by `verwalter ci`.
+name: Deploy @APPLICATION@
+on:
+  push:
+    branches: ["@BRANCH@"]
+  workflow_dispatch:
+permissions:
+  contents: read
+concurrency: deploy-@APPLICATION@
+jobs:
+  deploy:
+    runs-on: @RUNNER@
+    timeout-minutes: 60
+    steps:
+    - uses: actions/checkout@v4
+      with:
+        persist-credentials: false
+        submodules: recursive
+    - name: Install vagga and verwalter
+      env:
+        ARCHIVE_URL: "@URL@"
+        ARCHIVE_SHA256: "@SHA256@"
+      # An installation as root adds the AppArmor profile that lets vagga use user namespaces on Ubuntu.
+      run: |
+        cd "$RUNNER_TEMP"
+        curl --fail --silent --show-error --location --retry 3 --output tools.tar.gz "$ARCHIVE_URL"
+        echo "$ARCHIVE_SHA256  tools.tar.gz" | sha256sum --check
+        tar -xf tools.tar.gz
+        sudo ./orchestration-*/install.sh
+        command -v newuidmap || { sudo apt-get update && sudo apt-get install -y uidmap; }
+    - uses: actions/cache@v4
+      with:
+        path: ~/vagga-images.tar
+        key: vagga/@APPLICATION@/${{ runner.arch }}/${{ github.run_id }}
+        restore-keys: vagga/@APPLICATION@/${{ runner.arch }}/
+    - name: Unpack the cached images
+      # The files belong to subordinate user IDs, which the cache action would not preserve.
+      run: |
+        if [ -e ~/vagga-images.tar ]; then
+          mkdir -p .vagga
+          sudo tar -xf ~/vagga-images.tar --numeric-owner --xattrs --xattrs-include='*'
+          rm ~/vagga-images.tar
+        fi
+    - name: Deploy
+      env:
+        DEPLOY_SECRET: ${{ secrets.@SECRET@ }}
+      run: |
+        IFS=. read -r nodes key host_keys <<<"${DEPLOY_SECRET:?add the repository secret @SECRET@}"
+        unset DEPLOY_SECRET
+        dir=$(mktemp -d)
+        trap 'rm -r "$dir"' EXIT
+        (umask 077; base64 -d <<<"$key" >"$dir/key")
+        base64 -d <<<"$host_keys" >"$dir/known_hosts"
+        VAGGA_SETTINGS="{deploy-to: $(base64 -d <<<"$nodes"), deploy-key: $dir/key, deploy-known-hosts: $dir/known_hosts}"
+        export VAGGA_SETTINGS
+        vagga --on @APPLICATION@ _deploy
+    - name: Pack the images for the cache
+      run: |
+        vagga _clean --unused --at-least 14days || echo "old images stay in the cache"
+        sudo tar -cf ~/vagga-images.tar --format=posix --numeric-owner --xattrs --xattrs-include='*' .vagga/.[!.]*

@@ -1,0 +1,112 @@
+//! Ends a release that makes no progress, in any phase.
+
+use std::time::Duration;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::status::{ApplicationJobState, ApplicationReleaseOutcome};
+
+use super::state::Phase;
+use super::ReleaseMachine;
+
+const MAX_STALLED_MINUTES: u32 = 30;
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// A period without progress. Each step adds at most one minute, so that neither a clock jump nor a long time
+/// without a leader fails a release.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Stall {
+    /// A summary of the progress, whose change ends the period.
+    progress: String,
+    minutes: u32,
+    counted_until: UnixTime,
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn enforce_deadline(&mut self) {
+        let previous = self.records.stall.take();
+        let Some((version, outcome)) = self.pending_release().filter(|_| !self.has_work_in_progress()) else {
+            return;
+        };
+        let progress = format!("{version} {outcome} {}", self.count_finished_work(&version));
+        let mut stall = previous
+            .filter(|stall| stall.progress == progress)
+            .unwrap_or(Stall {
+                progress,
+                minutes: 0,
+                counted_until: self.now,
+            });
+        stall.counted_until = stall.counted_until.min(self.now);
+        if self.has_elapsed(stall.counted_until, MINUTE) {
+            (stall.minutes, stall.counted_until) = (stall.minutes + 1, self.now);
+            self.effects.wake_at(self.now + MINUTE);
+        }
+        if stall.minutes < MAX_STALLED_MINUTES {
+            self.records.stall = Some(stall);
+        } else {
+            self.end_stalled_release(&version, outcome);
+        }
+    }
+
+    /// Returns the release that has no result yet, and its result if it exceeds the deadline.
+    fn pending_release(&self) -> Option<(String, ApplicationReleaseOutcome)> {
+        let (version, outcome) = match (&self.state.phase, &self.state.rollout) {
+            (Phase::Preparing { .. }, _) => (&self.state.candidate, ApplicationReleaseOutcome::JobFailed),
+            (_, Some(rollout)) => (&rollout.to, ApplicationReleaseOutcome::RolledBack),
+            (_, None) => (&self.state.running, ApplicationReleaseOutcome::Unstable),
+        };
+        let is_pending = !version.is_empty() && !self.records.results.contains_key(version);
+        is_pending.then(|| (version.clone(), outcome))
+    }
+
+    /// Jobs, snapshots, restores and stopping instances can rightly take hours, and have their own limits. A rollback would not
+    /// end the outage of a dependency.
+    fn has_work_in_progress(&self) -> bool {
+        let mut runs = self.records.runs.iter();
+        let nodes = self.input.nodes.values().filter(|node| node.is_up);
+        let mut counts = nodes.flat_map(|node| node.services.values());
+        runs.any(|(name, run)| run.is_release_job(name) && run.state == ApplicationJobState::Running)
+            || self.is_taking_snapshot()
+            || self.records.data_reservation.is_some()
+            || counts.any(|counts| counts.stopping > 0 && counts.failing == 0)
+            || self.state.rollout.is_some() && self.records.outage.is_some()
+    }
+
+    /// Counts the updated nodes and the percent of the images that have arrived.
+    fn count_finished_work(&self, version: &str) -> usize {
+        let images = self
+            .records
+            .images(version)
+            .filter_map(|image| self.input.images.get(image));
+        let fractions = images.flat_map(|nodes| nodes.values());
+        let updated = self
+            .state
+            .rollout
+            .as_ref()
+            .map_or(0, |rollout| rollout.updated_nodes.len());
+        updated
+            + fractions
+                .map(|fraction| (fraction * 100.0) as usize)
+                .sum::<usize>()
+    }
+
+    fn end_stalled_release(&mut self, version: &str, outcome: ApplicationReleaseOutcome) {
+        let rollout = self
+            .state
+            .rollout
+            .as_ref()
+            .filter(|rollout| rollout.to == version);
+        let cause = rollout.and_then(|rollout| rollout.wait_reason.clone());
+        let cause = cause.or_else(|| Some(format!("it was waiting for {}", self.waiting_for.as_ref()?)));
+        let cause = cause.unwrap_or_else(|| "see `verwalter status`".into());
+        let reason = format!("it made no progress for {MAX_STALLED_MINUTES} minutes; {cause}");
+        if outcome == ApplicationReleaseOutcome::Unstable {
+            return self.keep_unstable_release(reason);
+        }
+        self.cancel_runs(|name, run| run.is_release_job(name) && run.version == version);
+        // `fail` protects the data stores only if no rollout continues.
+        self.state.rollout.take_if(|rollout| rollout.to == version);
+        self.fail(version, outcome, reason);
+    }
+}

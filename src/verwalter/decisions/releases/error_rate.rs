@@ -1,0 +1,215 @@
+//! Judges a release by the results of the visitors' requests, which the nodes compare with those before it.
+//!
+//! A false rollback is worse than a late one. Failures therefore count only while nothing else explains them.
+
+use std::collections::BTreeSet;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::requests::{ReleaseRequests, RequestCounts, RequestWatch};
+use verwalter_model::application::status::ApplicationJobState;
+
+use super::health::{MIN_FAILURE_DURATION, RECOVERY_PERIOD};
+use super::process::dependencies;
+use super::{period_start, ReleaseMachine};
+
+const MIN_FAILURE_PERCENT: u64 = 20;
+/// The failure rate must be this many times the earlier one.
+const MIN_INCREASE_FACTOR: u64 = 3;
+const MIN_FAILURES: u64 = 10;
+/// A service that hangs completes few requests, so fewer failures suffice if they have waited long in total.
+const MIN_SLOW_FAILURES: u64 = 3;
+const MIN_WAITED_SECS: u64 = 30;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RequestObservation {
+    version: String,
+    pub watch: RequestWatch,
+    /// The services that were impaired before the rollout, and whose effect is therefore part of the baseline.
+    impaired_before: BTreeSet<String>,
+    /// Whether instances of an unfinished release, which may be broken, run during the rollout.
+    replaces_rollout: bool,
+    excuse: Option<Excuse>,
+}
+
+/// A situation in which a good release can fail requests.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Excuse {
+    /// The release is replacing its instances.
+    Transition,
+    /// A node or another service is down, or the maintenance page is shown.
+    Outage,
+    RecoveringSince(UnixTime),
+}
+
+fn has_risen(before: RequestCounts, percent: u64) -> bool {
+    percent >= MIN_FAILURE_PERCENT.max(MIN_INCREASE_FACTOR * before.failure_percent())
+}
+
+fn describe_rates(total: &ReleaseRequests) -> String {
+    format!(
+        "{}% of the requests fail ({} of {}), compared with {}% before the release",
+        total.after.failure_percent(),
+        total.after.failures,
+        total.after.requests,
+        total.before.failure_percent()
+    )
+}
+
+impl ReleaseMachine<'_> {
+    /// A rollout that replaces an unfinished one keeps its baseline, which describes the last working release.
+    pub(super) fn start_request_observation(&mut self, replaces_rollout: bool) {
+        let earlier = self
+            .records
+            .request_observation
+            .take()
+            .filter(|_| replaces_rollout);
+        let (running, candidate) = (&self.state.running, &self.state.candidate);
+        let has_changes = !self.records.changed_services(running, candidate).is_empty();
+        if !self.records.judges_requests || !has_changes {
+            return;
+        }
+        let mut impaired = BTreeSet::from_iter(self.records.services(running).map(|(name, _)| name.clone()));
+        impaired.retain(|name| self.is_impaired(name) || self.has_unreachable_instances(name));
+        let (baseline_at, impaired_before) = match earlier {
+            Some(earlier) => (earlier.watch.baseline_at, earlier.impaired_before),
+            None => (self.now, impaired),
+        };
+        self.records.request_observation = Some(RequestObservation {
+            version: candidate.clone(),
+            watch: RequestWatch {
+                baseline_at,
+                since: self.now,
+            },
+            impaired_before,
+            replaces_rollout,
+            excuse: None,
+        });
+    }
+
+    pub(super) fn excuse_failing_requests(&mut self) {
+        if let Some(observation) = &mut self.records.request_observation {
+            observation.excuse = Some(Excuse::Outage);
+        }
+    }
+
+    /// Drops the observation of a release that can no longer be rolled back.
+    pub(super) fn end_request_observation(&mut self) {
+        let rolling_out = self.state.rollout.as_ref().map(|rollout| &rollout.to);
+        let watched = rolling_out.or(self.state.watch.as_ref().map(|watch| &watch.version));
+        self.records
+            .request_observation
+            .take_if(|observation| Some(&observation.version) != watched);
+    }
+
+    fn is_impaired(&self, service: &str) -> bool {
+        self.cluster_counts(service).failing > 0 || self.is_down(service)
+    }
+
+    pub(super) fn has_unreachable_instances(&self, service: &str) -> bool {
+        let mut roles = self.input.previous.roles.iter();
+        roles.any(|(host, role)| role.entries.contains_key(service) && self.input.node_if_up(host).is_none())
+    }
+
+    fn current_excuse(&self, observation: &RequestObservation, changed: &BTreeSet<String>) -> Option<Excuse> {
+        if self.settings.maintenance.is_some() || self.is_dependency_down() {
+            return Some(Excuse::Outage);
+        }
+        let version = &observation.version;
+        let release = self.records.release(version);
+        // The old code may fail on the migrated database, and a rollback would leave only that code.
+        let mut runs = self.records.runs.iter();
+        let has_migrated = runs.any(|(name, run)| {
+            run.is_release_job(name) && run.version == *version && run.state == ApplicationJobState::Done
+        });
+        let mut is_in_transition =
+            self.state.running != *version && (has_migrated || observation.replaces_rollout);
+        for (name, service) in self.records.services(version) {
+            if self.is_data_store(release, name) && self.is_down(name) {
+                return Some(Excuse::Outage);
+            }
+            if observation.impaired_before.contains(name) {
+                continue;
+            }
+            // The health check of a proxy can fail because of the changed service behind it.
+            let mut needed = dependencies(release, name).into_iter().chain([name.as_str()]);
+            let is_outage = self.is_impaired(name) && !needed.any(|other| changed.contains(other));
+            if is_outage || self.has_unreachable_instances(name) {
+                return Some(Excuse::Outage);
+            }
+            let gets_requests = self.is_public(name, service)
+                || service.spec.drains
+                || release.values().any(|other| other.spec.after.contains(name));
+            is_in_transition |= changed.contains(name) && gets_requests && self.is_down(name);
+        }
+        is_in_transition.then_some(Excuse::Transition)
+    }
+
+    /// Returns the reason for a rollback, if the requests show that `version` is at fault.
+    pub(super) fn judge_requests(&mut self, version: &str, changed: &BTreeSet<String>) -> Option<String> {
+        let mut observation = self
+            .records
+            .request_observation
+            .take_if(|observation| observation.version == version)?;
+        let current = self.current_excuse(&observation, changed);
+        let recovering_since = match observation.excuse {
+            _ if current == Some(Excuse::Outage) => None,
+            Some(Excuse::Outage) => Some(self.now),
+            Some(Excuse::RecoveringSince(since)) => Some(period_start(Some(since), self.now)),
+            Some(Excuse::Transition) | None => None,
+        };
+        let recovering_since = recovering_since.filter(|since| !self.has_elapsed(*since, RECOVERY_PERIOD));
+        let excuse = recovering_since.map(Excuse::RecoveringSince).or(current);
+        if observation.excuse.is_some() && excuse.is_none() {
+            observation.watch.since = self.now;
+        }
+        observation.excuse = excuse;
+        let watch = self.records.request_observation.insert(observation).watch;
+
+        let total = self.total_requests(|report| report.watch == watch);
+        let failures = total.after.failures;
+        let has_enough_failures =
+            failures >= MIN_FAILURES || failures >= MIN_SLOW_FAILURES && total.waited_secs >= MIN_WAITED_SECS;
+        let is_at_fault = excuse.is_none()
+            && total.is_conclusive
+            && has_enough_failures
+            && total.failing_secs >= MIN_FAILURE_DURATION.as_secs()
+            && has_risen(total.before, total.after.failure_percent());
+        is_at_fault.then(|| describe_rates(&total))
+    }
+
+    /// Describes the requests if more of them are failing right now than before the release, for whatever reason.
+    pub(super) fn rising_failures(&self) -> Option<String> {
+        let baseline_at = self.records.request_observation.as_ref()?.watch.baseline_at;
+        let total =
+            self.total_requests(|report| report.watch.baseline_at == baseline_at && report.is_ongoing);
+        if total.after.requests == 0 {
+            // The count has just restarted after failures, or the requests hang and have not ended yet.
+            let may_have_risen = total.is_ongoing && has_risen(total.before, 100);
+            return may_have_risen.then(|| "requests have stopped succeeding".into());
+        }
+        has_risen(total.before, total.after.failure_percent()).then(|| describe_rates(&total))
+    }
+
+    /// Returns whether the requests are likely to cause a rollback soon.
+    pub(super) fn has_conclusive_failures(&self) -> bool {
+        let total = self.total_requests(|report| report.is_ongoing);
+        total.is_conclusive && total.after.failures >= MIN_FAILURES && self.rising_failures().is_some()
+    }
+
+    fn total_requests(&self, is_selected: impl Fn(&ReleaseRequests) -> bool) -> ReleaseRequests {
+        let nodes = self.input.nodes.values().filter(|node| node.is_up);
+        let mut total = ReleaseRequests::default();
+        for report in nodes.filter_map(|node| node.requests.release).filter(is_selected) {
+            total.before.add(report.before);
+            total.after.add(report.after);
+            total.failing_secs = total.failing_secs.max(report.failing_secs);
+            total.waited_secs = total.waited_secs.saturating_add(report.waited_secs);
+            total.is_ongoing |= report.is_ongoing;
+            total.is_conclusive |= report.is_conclusive;
+        }
+        total
+    }
+}

@@ -1,0 +1,139 @@
+//! Requests a snapshot of the volumes before a release changes anything, because its code may migrate the data.
+//!
+//! The release waits for the snapshot, but not for its upload. One snapshot serves the whole release, because only
+//! the data before its first job matches the previous release.
+
+use std::time::Duration;
+
+use common::application::data_store;
+use common::application::process::ReleaseProcessKind;
+use verwalter_model::application::data::{DataOutcome, SnapshotRequest, BACKUP_SUBJECT, WHOLE_RELEASE};
+
+use super::state::Phase;
+use super::{period_start, ReleaseMachine};
+
+/// A release that can continue without its snapshot waits for it at most this long.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+/// The limit for a rollback, which is urgent, and for a data node that does not report its volumes.
+const SHORT_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl ReleaseMachine<'_> {
+    /// Returns whether the candidate is a rollback, a restart or a cancellation.
+    pub(super) fn is_candidate_a_copy(&self) -> bool {
+        self.records.restored_release.as_ref() == Some(&self.state.candidate)
+    }
+
+    /// Returns whether the candidate gives a service other code or variables. Restarts and scaling do not count.
+    fn changes_code(&self) -> bool {
+        let (running, sets) = (
+            self.records.release(&self.state.running),
+            self.records.variable_sets.as_ref(),
+        );
+        self.records.services(&self.state.candidate).any(|(name, new)| {
+            let old = running
+                .get(name)
+                .filter(|old| old.spec.kind == ReleaseProcessKind::Service);
+            old.is_none_or(|old| old.fingerprint(sets) != new.fingerprint(sets))
+        })
+    }
+
+    /// Describes the step of the candidate that must not happen without a snapshot.
+    fn guarded_step(&self) -> Option<String> {
+        if let Some(job) = self.next_job() {
+            return Some(format!("job {job} did not run"));
+        }
+        let running = self.records.release(&self.state.running);
+        let (name, _) = self.records.services(&self.state.candidate).find(|(name, new)| {
+            self.is_data_store(running, name) && data_store::is_image_change(&running[*name].spec, &new.spec)
+        })?;
+        // A rollback keeps or repairs the image, unless it was asked to downgrade it.
+        (!self.is_candidate_a_copy()).then(|| format!("the image of {name} was not changed"))
+    }
+
+    /// Requests the snapshot if the candidate needs one. Returns whether the candidate has to wait.
+    pub(super) fn awaits_snapshot(&mut self) -> bool {
+        let (job, backups) = (self.next_job().cloned(), &self.records.backups);
+        if backups.enabled_since.is_none() || backups.skips_snapshot || job.is_none() && !self.changes_code()
+        {
+            return false;
+        }
+        if backups.request.is_none() {
+            // The job of a superseded release may still be changing the data.
+            let mut runs = self.records.runs.iter();
+            if job.is_some() && runs.any(|(name, run)| run.is_busy() && run.is_release_job(name)) {
+                return true;
+            }
+            self.records.backups.requested_at = None;
+            self.records.backups.request = Some(SnapshotRequest {
+                id: format!("{}@{}", self.state.candidate, self.now.as_millis()),
+                job: job.unwrap_or(WHOLE_RELEASE.into()),
+            });
+        }
+        let since = period_start(self.records.backups.requested_at, self.now);
+        self.records.backups.requested_at = Some(since);
+        let timeout = if self.is_candidate_a_copy() || self.data_report().is_none() {
+            SHORT_SNAPSHOT_TIMEOUT
+        } else {
+            SNAPSHOT_TIMEOUT
+        };
+        let must_wait = self.snapshot_outcome().is_none()
+            && (self.guarded_step().is_some()
+                || self.data_holder().is_some() && !self.has_elapsed(since, timeout));
+        if must_wait {
+            self.waiting_for = Some("the snapshot of the volumes".into());
+        }
+        must_wait
+    }
+
+    fn snapshot_outcome(&self) -> Option<&DataOutcome> {
+        let request = self.records.backups.request.as_ref()?;
+        self.data_report()?
+            .requested_snapshot
+            .as_ref()
+            .filter(|outcome| outcome.id == request.id)
+    }
+
+    pub(super) fn pending_snapshot(&self) -> Option<&SnapshotRequest> {
+        self.records
+            .backups
+            .request
+            .as_ref()
+            .filter(|_| matches!(self.state.phase, Phase::Preparing { .. }))
+    }
+
+    pub(super) fn is_taking_snapshot(&self) -> bool {
+        self.pending_snapshot().is_some() && self.data_report().is_some() && self.snapshot_outcome().is_none()
+    }
+
+    pub(super) fn snapshot_failure(&self) -> Option<String> {
+        let error = self.snapshot_outcome()?.error.as_ref()?;
+        let step = self.guarded_step()?;
+        let bypass = match self.records.skips_jobs {
+            true => "pass --no-backup to a deployment, or set `backup: off` in the sandbox",
+            false => "pass --no-backup",
+        };
+        Some(format!(
+            "{step}, because the backup before it failed: {error}. To deploy without a backup, {bypass}"
+        ))
+    }
+
+    /// Warns while a release continues without its snapshot.
+    pub(super) fn report_skipped_snapshot(&mut self) {
+        if self.records.backups.request.is_none()
+            || !matches!(self.state.phase, Phase::RollingOut | Phase::Stabilizing)
+        {
+            return;
+        }
+        let reason = match self.snapshot_outcome() {
+            Some(outcome) => outcome.error.clone(),
+            None => Some("the data node has not taken the snapshot in time".into()),
+        };
+        match reason {
+            Some(reason) => self.effects.warn(
+                Some(BACKUP_SUBJECT),
+                format!("{} continues without a backup: {reason}", self.state.candidate),
+            ),
+            None => self.records.backups.request = None,
+        }
+    }
+}

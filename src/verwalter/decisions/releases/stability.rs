@@ -1,0 +1,171 @@
+//! The phase `Stabilizing`: a release that has reached all nodes counts as deployed once it has stayed ready.
+
+use std::collections::BTreeSet;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::status::{ApplicationReleaseOutcome, STABILITY_PERIOD};
+
+use super::health::REPAIR_TIMEOUT;
+use super::state::Phase;
+use super::{period_start, ReleaseMachine};
+
+/// The progress of the running release. It continues while a newer release runs its jobs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Stabilization {
+    version: String,
+    /// The services that the release has started or restarted.
+    changed: BTreeSet<String>,
+    pub ready_since: Option<UnixTime>,
+    failing_since: Option<UnixTime>,
+}
+
+impl Stabilization {
+    pub fn new(version: &str, changed: BTreeSet<String>, ready_since: Option<UnixTime>) -> Stabilization {
+        Stabilization {
+            version: version.into(),
+            changed,
+            ready_since,
+            failing_since: None,
+        }
+    }
+}
+
+#[derive(PartialEq)]
+enum ClusterReadiness {
+    /// A service lacks ready instances.
+    Degraded,
+    /// The instances are ready, but a node has not finished its update.
+    Changing,
+    Settled,
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn stabilize(&mut self) {
+        let stabilization = self.records.stabilization.take();
+        let Some(mut progress) = stabilization.filter(|progress| progress.version == self.state.running)
+        else {
+            return;
+        };
+        let failure = self.instance_failure(&progress.changed).or_else(|| {
+            let rates = self.rising_failures()?;
+            self.waiting_for = Some("the visitors' requests to succeed".into());
+            Some(rates)
+        });
+        progress.failing_since = failure
+            .is_some()
+            .then(|| period_start(progress.failing_since, self.now));
+        let readiness = self.cluster_readiness(&progress.changed);
+        progress.ready_since =
+            (readiness != ClusterReadiness::Degraded).then(|| period_start(progress.ready_since, self.now));
+        if let Some((reason, since)) = failure.zip(progress.failing_since) {
+            if self.has_elapsed(since, REPAIR_TIMEOUT) {
+                self.keep_unstable_release(reason);
+            }
+        } else if progress
+            .ready_since
+            .is_some_and(|since| self.has_elapsed(since, STABILITY_PERIOD))
+            && readiness == ClusterReadiness::Settled
+            && self.input.is_replicated
+        {
+            // All scheduled instances are ready, so such a service has no reachable node.
+            match progress.changed.iter().find(|name| self.lacks_instances(name)) {
+                Some(name) => {
+                    self.keep_unstable_release(format!("{name} does not run on any reachable node"))
+                }
+                None => return self.record_stable_release(),
+            }
+        }
+        self.records.stabilization = Some(progress);
+    }
+
+    fn lacks_instances(&self, service: &str) -> bool {
+        self.records.service(&self.state.running, service).is_some() && self.is_down(service)
+    }
+
+    fn instance_failure(&self, changed: &BTreeSet<String>) -> Option<String> {
+        self.input.previous.roles.keys().find_map(|host| {
+            let service = changed.iter().find(|name| self.is_failing_on(host, name))?;
+            Some(self.describe_service_failure(host, service))
+        })
+    }
+
+    fn is_failing_on(&self, host: &str, service: &str) -> bool {
+        let counts = self.input.instance_counts(host, service);
+        counts.is_some_and(|counts| counts.failing > 0)
+    }
+
+    fn cluster_readiness(&self, changed: &BTreeSet<String>) -> ClusterReadiness {
+        // A newer release may have replaced a broken service before its jobs.
+        let mut is_settled = !changed
+            .iter()
+            .any(|name| self.records.early_services.contains_key(name));
+        for (host, role) in &self.input.previous.roles {
+            let Some(node) = self.input.node_if_up(host) else {
+                continue;
+            };
+            // The failure of an unchanged service does not count against the release.
+            let is_relevant = |name: &str| changed.contains(name) || !self.is_failing_on(host, name);
+            let readiness = self.readiness(host, is_relevant);
+            if readiness.is_degraded {
+                return ClusterReadiness::Degraded;
+            }
+            let (mut services, mut runs) = (node.services.iter(), self.records.runs.values());
+            is_settled &= node.is_applied && readiness.ready == readiness.total;
+            // Between two steps of its rolling update, a node has only ready and stopping instances.
+            is_settled &= services.all(|(name, counts)| counts.stopping == 0 || !is_relevant(name));
+            is_settled &= role.daemons.is_empty() || role.version.as_ref() == Some(&self.state.running);
+            is_settled &= !runs.any(|run| run.node == *host && run.is_stopping());
+        }
+        if is_settled {
+            ClusterReadiness::Settled
+        } else {
+            ClusterReadiness::Changing
+        }
+    }
+
+    /// Returns whether the phase describes the running release, and not a newer one or a retry.
+    fn is_running_release_newest(&self) -> bool {
+        self.state.running == self.state.candidate
+            && matches!(self.state.phase, Phase::Stabilizing | Phase::Failed { .. })
+    }
+
+    pub(super) fn is_deployed(&self, version: &str) -> bool {
+        let result = self.records.results.get(version);
+        result.is_some_and(|result| result.result == ApplicationReleaseOutcome::Deployed)
+    }
+
+    fn record_stable_release(&mut self) {
+        let version = self.state.running.clone();
+        self.record_result(&version, ApplicationReleaseOutcome::Deployed, None);
+        // A later failure must not replace a release that has worked with one that never has.
+        let watch = self.state.watch.take();
+        self.state.watch = watch.filter(|watch| self.is_deployed(&watch.previous));
+        self.state
+            .last_failure
+            .take_if(|failure| failure.version == version);
+        if self.is_running_release_newest() {
+            self.state.phase = Phase::Deployed;
+        }
+    }
+
+    /// Ends the wait for the running release without a rollback. Its instances keep restarting, and may recover.
+    pub(super) fn keep_unstable_release(&mut self, reason: String) {
+        let version = self.state.running.clone();
+        if self.records.results.contains_key(&version) {
+            return;
+        }
+        self.effects
+            .changes
+            .push(format!("{version} is not stable: {reason}"));
+        self.record_result(
+            &version,
+            ApplicationReleaseOutcome::Unstable,
+            Some(reason.clone()),
+        );
+        if self.is_running_release_newest() {
+            self.state.phase = Phase::Failed { reason };
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! A snapshot precedes each release, and stale backups are reported.
+
+use super::*;
+
+fn without_snapshots(node: &mut ObservedNode) {
+    if let Some(outcome) = &mut node.data.as_mut().unwrap().requested_snapshot {
+        outcome.id = "earlier".into();
+    }
+}
+
+fn is_backed_up(cluster: &SimulatedCluster) -> bool {
+    cluster.status.data.as_ref().unwrap().is_backed_up
+}
+
+#[test]
+fn a_migration_waits_for_its_snapshot_without_a_deadline() {
+    let mut cluster = running_with_backups();
+    for code in [2, 3] {
+        cluster.distort_report("b", without_snapshots);
+        cluster.upload(shop(code));
+        cluster.wait_minutes(40);
+        assert_eq!(cluster.take_starts(), "");
+        let request = cluster.status.data.clone().unwrap().snapshot_request.unwrap();
+        assert!(request.job == "migrate" && request.id.starts_with(&format!("v{code}@")));
+        cluster.distortion = None;
+        cluster.wait_for_phase(ReleasePhase::Deployed);
+        assert_contains(cluster.take_starts(), "migrate");
+        assert_eq!(cluster.status.data.as_ref().unwrap().snapshot_request, None);
+    }
+}
+
+#[test]
+fn a_failed_snapshot_stops_the_release_unless_the_user_skips_it() {
+    let mut cluster = running_with_backups();
+    cluster.data.snapshot_error = Some("the disk is full".into());
+    assert_eq!(cluster.deploy(shop(2)), JobFailed);
+    assert_contains(
+        cluster.reason("v2"),
+        "the backup before it failed: the disk is full",
+    );
+    assert_eq!(cluster.take_starts(), "");
+    assert_eq!(
+        cluster.deploy(shop(3).marked(json!({"skip_backup": true}))),
+        Deployed
+    );
+    assert_eq!(cluster.deploy(shop(4)), JobFailed);
+    cluster.data.snapshot_error = None;
+    cluster.retry();
+    cluster.wait_for_phase(ReleasePhase::Deployed);
+}
+
+#[test]
+fn a_migration_does_not_run_without_a_snapshot_while_the_data_node_does_not_report() {
+    let mut cluster = running_with_backups();
+    cluster.distort_report("b", |node| node.data = None);
+    cluster.upload(shop(2));
+    cluster.wait_minutes(32);
+    assert_eq!(
+        (cluster.outcome("v2"), cluster.take_starts()),
+        (Some(JobFailed), String::new())
+    );
+}
+
+#[test]
+fn a_snapshot_precedes_every_change_of_the_code() {
+    let jobless = |code| shop(code).without("migrate");
+    for (release, job) in [
+        (jobless(2), Some("release")),
+        (
+            jobless(1).with("web", json!({"environ": {"A": "b"}})),
+            Some("release"),
+        ),
+        (shop(2).marked(json!({"rollback_of": "v0"})), Some("release")),
+        (
+            shop(2).with("a", json!({"kind": "job", "image": "a", "after": ["migrate"]})),
+            Some("migrate"),
+        ),
+        (jobless(2).marked(json!({"skip_backup": true})), None),
+        (shop(1).with("web", json!({"instances": 5})), None),
+        (
+            shop(1)
+                .with("web", json!({"restart": "v2"}))
+                .marked(json!({"restart_of": "v1"})),
+            None,
+        ),
+    ] {
+        let mut cluster = running_with_backups();
+        cluster.distort_report("b", without_snapshots);
+        cluster.upload(release);
+        cluster.wait(5);
+        let request = cluster.status.data.clone().unwrap().snapshot_request;
+        assert_eq!(request.as_ref().map(|request| &*request.job), job);
+        assert_eq!(cluster.take_starts().is_empty(), job.is_some());
+        cluster.distortion = None;
+        cluster.wait_for_phase(ReleasePhase::Deployed);
+        assert_eq!(cluster.data.backups.len(), usize::from(job.is_some()));
+    }
+}
+
+#[test]
+fn without_jobs_a_failed_snapshot_stops_only_a_new_image_of_a_data_store() {
+    let mut cluster = running_with_backups();
+    cluster.data.snapshot_error = Some("the disk is full".into());
+    cluster.upload(shop(2).without("migrate"));
+    cluster.wait_for_phase(ReleasePhase::RollingOut);
+    assert_contains(
+        cluster.problems(),
+        "v2 continues without a backup: the disk is full",
+    );
+    cluster.wait_for_phase(ReleasePhase::Deployed);
+    assert_eq!(cluster.problems(), "");
+    assert_eq!(
+        cluster.deploy(shop(2).without("migrate").image("db", "db.2")),
+        JobFailed
+    );
+    assert_contains(cluster.reason("v3"), "the image of db was not changed");
+    assert_eq!(cluster.images("db"), "b=db.1");
+}
+
+#[test]
+fn a_snapshot_that_hangs_delays_a_rollback_briefly_and_a_lost_data_node_delays_nothing() {
+    let mut cluster = running_with_backups();
+    cluster.distort_report("b", without_snapshots);
+    cluster.upload(shop(2).marked(json!({"rollback_of": "v0"})));
+    assert_eq!(cluster.wait_for_phase(ReleasePhase::RollingOut), 11);
+    cluster.wait_for_phase(ReleasePhase::Deployed);
+    cluster.distortion = None;
+    cluster.node("b").power_off();
+    cluster.upload(shop(3).without("migrate"));
+    assert_eq!(cluster.wait_for_phase(ReleasePhase::RollingOut), 1);
+}
+
+#[test]
+fn backups_start_when_the_first_database_is_ready_and_continue_while_it_restarts() {
+    let mut cluster = SimulatedCluster::new();
+    cluster.enable_backups();
+    cluster.report_counts("b", "db", counts(0, 1, 0, 0));
+    cluster.upload(shop(1).without("migrate"));
+    cluster.wait(10);
+    assert!(!is_backed_up(&cluster));
+    cluster.report_counts("a", "worker", counts(0, 1, 0, 0));
+    cluster.wait(1);
+    assert!(is_backed_up(&cluster));
+    cluster.report_counts("b", "db", counts(0, 1, 0, 0));
+    cluster.wait(1);
+    assert!(is_backed_up(&cluster));
+}
+
+#[test]
+fn backups_need_a_volume_a_prepared_node_and_the_sandbox_s_consent() {
+    let mut cluster = running(shop(1));
+    assert!(!is_backed_up(&cluster));
+    cluster.crash("db");
+    cluster.wait(2);
+    cluster.enable_backups();
+    cluster.wait(1);
+    assert!(is_backed_up(&cluster));
+    cluster.settings().backup = serde_json::from_value(json!({"mode": "off"})).unwrap();
+    cluster.wait(1);
+    assert!(!is_backed_up(&cluster) && cluster.status.data.as_ref().unwrap().backup.is_off());
+    cluster.settings().backup = None;
+    cluster.deploy(shop(1).without("db").without("dump"));
+    assert!(!is_backed_up(&cluster));
+}
+
+#[test]
+fn a_destination_is_stale_after_three_intervals() {
+    let mut cluster = running_with_backups();
+    cluster.wait_minutes(179);
+    assert_eq!(cluster.problems(), "");
+    cluster.wait_minutes(1);
+    assert_contains(
+        cluster.problems(),
+        "no backup has reached any destination for more than 3",
+    );
+
+    let (now, earlier) = (cluster.input.now, cluster.input.now - Duration::from_secs(3600));
+    cluster.node("b").data.copies = [("a".into(), now), ("s3".into(), earlier)].into();
+    cluster.node("b").data.backup_errors = vec!["s3 is down".into()];
+    cluster.wait(1);
+    assert_eq!(cluster.problems(), "Warning volume backups: s3 is down");
+    cluster.node("b").power_off();
+    cluster.skip(2 * 3600);
+    assert_contains(cluster.problems(), "no backup has reached s3 for");
+    let data = cluster.status.data.as_ref().unwrap();
+    assert_eq!(
+        (data.last_backup_at, &data.backup_copies),
+        (Some(now), &["a".into()].into())
+    );
+}

@@ -1,0 +1,238 @@
+//! Switches the data and the code together, in a restore or a recovery.
+//!
+//! The driving process first reserves the application, so that no release begins while it unpacks the backup. If the
+//! owner has asked for the backup's release, that release becomes the running one in the step that activates the
+//! data. The services are stopped at that point, so no other code starts on the data, and no job runs.
+
+use std::time::Duration;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+use verwalter_model::application::data::{DataOperation, RestoreRecord, OPERATION_LEASE};
+use verwalter_model::application::status::ApplicationReleaseOutcome;
+
+use super::data_stores::keep_data_store;
+use super::process::{ScheduledRelease, VariableSets};
+use super::stability::Stabilization;
+use super::state::Phase;
+use super::ReleaseMachine;
+
+const MAX_RESTORE_RECORDS: usize = 20;
+const DAY_SECS: u64 = 86_400;
+const BACKUP_RELEASE_RETENTION: Duration = Duration::from_secs(7 * DAY_SECS);
+/// The manifest of each retained release is part of the scheduler's input.
+const MAX_BACKUP_RELEASES: usize = 100;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DataReservation {
+    pub operation: DataOperation,
+    pub renewed_at: UnixTime,
+    /// The newest release at the start of the operation.
+    #[serde(default)]
+    candidate: String,
+}
+
+/// The release that an operation installs together with its data.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PendingRelease {
+    processes: ScheduledRelease,
+    variable_sets: VariableSets,
+    /// The newest release at the start of the operation.
+    candidate: String,
+}
+
+impl ReleaseMachine<'_> {
+    pub(super) fn reserve(&mut self, operation: &DataOperation) -> Result<(), String> {
+        self.check_data_is_unchanged(operation)?;
+        self.check_release_is_unchanged(operation)?;
+        self.release_of_data(operation)?;
+        self.effects.wake_at(self.now + OPERATION_LEASE);
+        self.records.data_reservation = Some(DataReservation {
+            operation: operation.clone(),
+            renewed_at: self.now,
+            candidate: self.state.candidate.clone(),
+        });
+        Ok(())
+    }
+
+    pub(super) fn expire_reservation(&mut self) {
+        let Some(mut reservation) = self.records.data_reservation.take() else {
+            return;
+        };
+        reservation.renewed_at = reservation.renewed_at.min(self.now);
+        if !self.has_elapsed(reservation.renewed_at, OPERATION_LEASE)
+            && self.input.node_if_up(&reservation.operation.target).is_some()
+        {
+            self.records.data_reservation = Some(reservation);
+        }
+    }
+
+    /// Ends the reservation of an operation that stops the services. Returns the release that it will install.
+    pub(super) fn redeem_reservation(
+        &mut self,
+        operation: &DataOperation,
+    ) -> Result<Option<PendingRelease>, String> {
+        let mut release = self.release_of_data(operation)?;
+        let reservation = self.records.data_reservation.take();
+        match reservation.filter(|reservation| reservation.operation.id == operation.id) {
+            Some(reservation) => release
+                .iter_mut()
+                .for_each(|release| release.candidate.clone_from(&reservation.candidate)),
+            // The reservation can expire while the cluster has no leader.
+            None => self.check_release_is_unchanged(operation)?,
+        }
+        Ok(release)
+    }
+
+    fn check_release_is_unchanged(&self, operation: &DataOperation) -> Result<(), String> {
+        let (seen, current) = (&operation.restore.choice.seen_release, self.state.target());
+        match seen.as_ref().filter(|seen| *seen != current) {
+            Some(seen) => Err(format!(
+                "nothing was changed, because release {current} has replaced {seen} in the meantime; review it, and \
+                 run the command again"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns `None` if the operation keeps the running release.
+    fn release_of_data(&self, operation: &DataOperation) -> Result<Option<PendingRelease>, String> {
+        let wanted = &operation.restore.release;
+        if !operation.restore.choice.with_release {
+            return Ok(None);
+        }
+        let mut variable_sets = VariableSets::new();
+        let mut load = |version: &String| {
+            let uploaded = self.input.uploaded.get(version);
+            let uploaded = uploaded.filter(|_| self.input.versions.contains(version));
+            let uploaded = uploaded.ok_or_else(|| {
+                format!(
+                    "cannot return to release {version}, because its images are gone; deploy its commit with \
+                     --skip-jobs, and then restore only the data"
+                )
+            })?;
+            variable_sets.extend(uploaded.variable_sets.clone());
+            let mut processes = uploaded.processes.clone();
+            for process in processes.values_mut() {
+                process.may_renumber = uploaded.rules.as_ref().is_some_and(|rules| rules != "0.11");
+            }
+            Ok::<_, String>((processes, uploaded))
+        };
+        let (mut processes, uploaded) = load(&wanted.version)?;
+        for (name, version) in &wanted.data_stores {
+            keep_data_store(&mut processes, name, &load(version)?.0, version);
+        }
+        // An older backup does not record whether a rollback had kept a newer image, which may have upgraded the data.
+        if wanted.data_stores.is_empty() && (uploaded.rollback_of.is_some() || uploaded.restart_of.is_some())
+        {
+            self.keep_data_stores(&mut processes, false);
+            variable_sets.extend(self.records.variable_sets.clone().unwrap_or_default());
+        }
+        Ok(Some(PendingRelease {
+            processes,
+            variable_sets,
+            candidate: self.state.candidate.clone(),
+        }))
+    }
+
+    /// Chooses the code for the data that a restore or a recovery activates in this step.
+    pub(super) fn switch_code(&mut self, operation: &DataOperation, release: Option<PendingRelease>) {
+        let record = RestoreRecord {
+            generation: operation.generation,
+            details: operation.restore.clone(),
+            replaced: self.data_release(),
+        };
+        let restores = &mut self.records.restores;
+        restores.push(record);
+        restores.drain(..restores.len().saturating_sub(MAX_RESTORE_RECORDS));
+        self.require_jobs();
+        match release {
+            Some(release) => self.install_release(&operation.restore.release.version, release),
+            None => self.keep_data_stores_on(&operation.target),
+        }
+    }
+
+    fn install_release(&mut self, version: &str, release: PendingRelease) {
+        let (candidate, running) = (self.state.candidate.clone(), self.state.running.clone());
+        // A deployment that has waited for the operation follows it. A restart would bring the replaced code back.
+        let keeps_candidate = matches!(self.state.phase, Phase::Preparing { .. })
+            && candidate != release.candidate
+            && !self.is_candidate_a_copy();
+        let rollout = self.state.rollout.take().map(|rollout| rollout.to);
+        let ended = [
+            (Some(running), ApplicationReleaseOutcome::Superseded),
+            (rollout, ApplicationReleaseOutcome::Cancelled),
+            (
+                (!keeps_candidate).then(|| candidate.clone()),
+                ApplicationReleaseOutcome::Cancelled,
+            ),
+        ];
+        for (ended, outcome) in ended {
+            let is_open = |ended: &String| !ended.is_empty() && !self.records.results.contains_key(ended);
+            if let Some(ended) = ended.filter(is_open) {
+                self.record_result(&ended, outcome, None);
+            }
+        }
+        // A later rollback must not choose the code that this restore has undone.
+        let newer = self.input.versions.iter().skip_while(|other| *other != version);
+        for undone in newer.skip(1) {
+            if self.is_deployed(undone) {
+                let reason = format!("a restore has returned to {version}");
+                self.record_result(undone, ApplicationReleaseOutcome::RolledBack, Some(reason));
+            }
+        }
+
+        let (state, records) = (&mut self.state, &mut self.records);
+        // A node that lacks an image would fall back to any other release that is still recorded.
+        records
+            .releases
+            .retain(|other, _| keeps_candidate && *other == candidate);
+        records.releases.insert(version.into(), release.processes);
+        records
+            .variable_sets
+            .get_or_insert_default()
+            .extend(release.variable_sets);
+        // The release has to prove itself on this data, and there is no release to which it could be rolled back.
+        records.results.remove(version);
+        records
+            .archived_results
+            .retain(|(archived, _)| archived != version);
+        let services = records.changed_services("", version);
+        records.stabilization = Some(Stabilization::new(version, services, None));
+        (state.watch, state.last_failure, records.restored_release) = (None, None, None);
+        records.early_services.clear();
+        records.ready_images.clear();
+        records.stable_data_stores.clear();
+        records.running_failures.clear();
+        records.failures_before.clear();
+        // A deployment of the newest release's code must get a new name, because that release no longer runs.
+        records.needs_jobs = true;
+        state.running = version.into();
+        if !keeps_candidate {
+            (state.candidate, state.phase) = (version.into(), Phase::Stabilizing);
+            records.skips_jobs = true;
+        }
+        self.effects
+            .changes
+            .push(format!("{version} runs again, together with its data"));
+    }
+
+    /// Records the releases whose images the nodes keep for a restore. Each of them has a backup, at least the one
+    /// from before its successor.
+    pub(super) fn record_backup_releases(&mut self) {
+        // Rounding to days keeps the schedule from changing in every step.
+        let end_of_day = UnixTime::from_secs((self.now.as_secs() / DAY_SECS + 1) * DAY_SECS);
+        let (current, releases) = (self.data_release(), &mut self.records.backup_releases);
+        releases.retain(|_, until| *until > self.now);
+        while releases.len() > MAX_BACKUP_RELEASES {
+            let oldest = releases.iter().min_by_key(|(_, until)| **until);
+            let oldest = oldest.map(|(version, _)| version.clone()).unwrap_or_default();
+            releases.remove(&oldest);
+        }
+        if self.records.backups.enabled_since.is_some() {
+            let until = end_of_day + BACKUP_RELEASE_RETENTION;
+            releases.extend(current.versions().map(|version| (version.clone(), until)));
+        }
+    }
+}

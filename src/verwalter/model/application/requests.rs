@@ -1,0 +1,66 @@
+//! The reports in which a node's proxy describes the results of an application's requests to the release machine.
+
+use std::collections::BTreeSet;
+
+use serde_derive::{Deserialize, Serialize};
+use sys::time::UnixTime;
+
+/// Asks the nodes to compare the requests of a release with those before it.
+///
+/// The times only identify an observation. A node acts when a value changes, so its clock may differ.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestWatch {
+    /// The start of the rollout. The requests before it are the baseline.
+    pub baseline_at: UnixTime,
+    /// The start of the count, which restarts after an outage that the release has not caused.
+    pub since: UnixTime,
+}
+
+/// The requests of one application on one node. It is empty while they succeed, so traffic causes no new reports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RequestReport {
+    /// The public services whose requests keep failing, for any reason.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failing_services: BTreeSet<String>,
+    /// Whether the node's proxy, certificates, tunnel or forwarding keep visitors from the application.
+    pub is_path_broken: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<ReleaseRequests>,
+}
+
+/// The requests on one node since they began to fail during a [`RequestWatch`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReleaseRequests {
+    pub watch: RequestWatch,
+    pub before: RequestCounts,
+    pub after: RequestCounts,
+    /// The time between the first and the last failure.
+    pub failing_secs: u64,
+    /// The total time for which the failed requests have waited.
+    pub waited_secs: u64,
+    /// Whether a request has failed in the last seconds, or steady traffic has just stopped getting responses. This
+    /// outlasts a restart of the count.
+    pub is_ongoing: bool,
+    /// Whether neither a single client nor the application's own maintenance mode explains the failures.
+    pub is_conclusive: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RequestCounts {
+    pub requests: u64,
+    pub failures: u64,
+}
+
+impl RequestCounts {
+    pub fn add(&mut self, other: RequestCounts) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.failures = self.failures.saturating_add(other.failures);
+    }
+
+    pub fn failure_percent(self) -> u64 {
+        self.failures.saturating_mul(100) / self.requests.max(1)
+    }
+}

@@ -1,0 +1,81 @@
+//! Holds back the releases of an application while a restore or a recovery unpacks its backup.
+
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+
+use verwalter_model::application::data::{DataRequest, RestoreDetails, OPERATION_LEASE};
+use verwalter_model::application::status::ApplicationStatus;
+
+use super::session::{progress, DataSession};
+use super::switch::DataSwitch;
+
+/// Dropping this value ends the reservation, unless the operation has already taken it over.
+pub struct ReservationGuard(Option<(Sender<()>, JoinHandle<()>)>);
+
+fn is_reserved_by(status: &ApplicationStatus, id: &str) -> bool {
+    let reservation = status.data_reservation.as_ref();
+    reservation.is_some_and(|operation| operation.id == id)
+}
+
+impl DataSwitch<'_> {
+    /// Fails before anything has changed if the leader cannot honor `details`.
+    pub fn reserve(&mut self, details: RestoreDetails) -> Result<ReservationGuard, String> {
+        let with_release = details.choice.with_release;
+        self.operation.restore = details;
+        // A leader before 0.14 publishes no state, and knows no reservations.
+        if self.session.status()?.state.is_none() {
+            return match with_release {
+                true => Err(
+                    "the leader cannot restore a release; upgrade all nodes with `verwalter setup`".into(),
+                ),
+                false => Ok(ReservationGuard(None)),
+            };
+        }
+        // After the timeout, the leader's refusal names the obstacle.
+        self.wait(
+            2 * OPERATION_LEASE,
+            &mut progress(|| "waiting for an earlier operation".into()),
+            |status| status.data.as_ref().is_none_or(|data| data.operation.is_none()),
+        )?;
+        self.session
+            .send_request(&DataRequest::Reserve(self.operation.clone()))?;
+        let id = self.operation.id.clone();
+        if !self.wait(OPERATION_LEASE, &mut || Ok(()), |status| {
+            is_reserved_by(status, &id)
+        })? {
+            return Err(
+                "the leader has not confirmed the start, so nothing was changed; see `verwalter status`"
+                    .into(),
+            );
+        }
+        Ok(ReservationGuard(Some(renew(self.session.clone(), id)?)))
+    }
+}
+
+/// A thread renews the lease, because flushing or changing many files can block for longer than the lease lasts.
+fn renew(session: DataSession, id: String) -> Result<(Sender<()>, JoinHandle<()>), String> {
+    let (stop, stopped) = mpsc::channel();
+    let renewer = thread::Builder::new().spawn(move || loop {
+        let has_ended = stopped.recv_timeout(OPERATION_LEASE / 4) != Err(RecvTimeoutError::Timeout);
+        if session.status().is_ok_and(|status| is_reserved_by(&status, &id)) {
+            // If the requests fail, the lease expires, and the leader checks that no release has arrived since.
+            let _ = session.send_request(&match has_ended {
+                true => DataRequest::Abort(id.clone()),
+                false => DataRequest::Renew(id.clone()),
+            });
+        }
+        if has_ended {
+            return;
+        }
+    });
+    Ok((stop, renewer.map_err(|e| format!("cannot start a thread: {e}"))?))
+}
+
+impl Drop for ReservationGuard {
+    fn drop(&mut self) {
+        if let Some((stop, renewer)) = self.0.take() {
+            drop(stop);
+            let _ = renewer.join();
+        }
+    }
+}

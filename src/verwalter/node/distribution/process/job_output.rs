@@ -1,0 +1,162 @@
+//! Serves the output of a release job on this node, which `deploy` prints while the job runs.
+
+use std::path::Path;
+
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::ClockReading;
+use common::lithos_config::log_markers::{PROCESS_MARKER, START_FAILURE_MARKER, START_MARKER};
+use common::metrics::job::{self, JobState};
+use verwalter_model::application::output_log::{self, ApplicationLogLine, JobOutputPage};
+
+use super::routes::DistributionApiRejection;
+use super::{deploy_api, report_api, ImageDistributionProcess};
+use crate::host::retained_log::{self, LogChunk, LogPosition, LogReadError};
+
+pub fn handle_request(
+    process: &mut ImageDistributionProcess,
+    [application, job, cursor]: [&str; 3],
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    deploy_api::authorize_request(process, application, request, now)?;
+    // The output of services and scheduled commands is available only through SSH.
+    let status = process.inputs.application_status.get(application);
+    if status
+        .and_then(|status| status.jobs.get(job))
+        .is_none_or(|run| run.next_run_at.is_some())
+    {
+        return Err((404, format!("{application} has no release job {job:?}")));
+    }
+    let log = output_log::path(application);
+    let reader = JobOutputReader {
+        log: &log,
+        application,
+        job,
+    };
+    let page = if cursor == JobOutputPage::FIRST_CURSOR {
+        let runs = job::read(report_api::metrics_prefix(process)).unwrap_or_default();
+        let run = runs.get(&format!("{application}/{job}"));
+        reader.latest_run(run.is_some_and(|run| run.state == JobState::Running))
+    } else {
+        let invalid = || {
+            (
+                400,
+                "invalid cursor; pass the `cursor` of the previous response".to_string(),
+            )
+        };
+        reader.after(LogPosition::parse(cursor).ok_or_else(invalid)?)
+    };
+    let page = page.map_err(|e| (503, format!("cannot read {}: {e}", log.display())))?;
+    Ok(HttpResponse::json(&page))
+}
+
+struct JobOutputReader<'a> {
+    log: &'a Path,
+    application: &'a str,
+    job: &'a str,
+}
+
+impl JobOutputReader<'_> {
+    fn latest_run(&self, is_running: bool) -> Result<JobOutputPage, LogReadError> {
+        let chunk = retained_log::read_before(self.log, None)?;
+        let mut lines = self.job_lines(&chunk);
+        let is_start = |line: &ApplicationLogLine| {
+            has_marker(line, START_MARKER) || has_marker(line, START_FAILURE_MARKER)
+        };
+        lines.drain(..lines.iter().rposition(is_start).unwrap_or(0));
+        // lithos reports a run before it logs the start, so a run that has ended may be the previous one.
+        let is_end = |line: &ApplicationLogLine| {
+            has_marker(line, PROCESS_MARKER) || has_marker(line, START_FAILURE_MARKER)
+        };
+        if is_running && lines.iter().any(is_end) {
+            return Ok(JobOutputPage::default());
+        }
+        Ok(page(lines, chunk.end, false))
+    }
+
+    fn after(&self, start: LogPosition) -> Result<JobOutputPage, LogReadError> {
+        match retained_log::read_after(self.log, start) {
+            Ok(chunk) => Ok(page(self.job_lines(&chunk), chunk.end, chunk.has_more)),
+            Err(LogReadError::PositionLost) => {
+                let mut page = self.latest_run(false)?;
+                page.lines.insert(
+                    0,
+                    "(lines may be missing or repeated here, because the log was truncated)".into(),
+                );
+                Ok(page)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn job_lines(&self, chunk: &LogChunk) -> Vec<ApplicationLogLine> {
+        let lines = chunk.lines().into_iter();
+        lines
+            .filter(|(_, text)| text.contains(self.job))
+            .map(|(_, text)| ApplicationLogLine::parse(&text, self.application))
+            .filter(|line| line.belongs_to(self.job))
+            .collect()
+    }
+}
+
+fn has_marker(line: &ApplicationLogLine, marker: &str) -> bool {
+    line.is_marker && line.text.starts_with(marker)
+}
+
+fn page(lines: Vec<ApplicationLogLine>, end: LogPosition, has_more: bool) -> JobOutputPage {
+    let output = lines
+        .into_iter()
+        .filter(|line| !line.is_marker || has_marker(line, START_FAILURE_MARKER));
+    JobOutputPage {
+        lines: output.map(|line| line.text).collect(),
+        cursor: Some(end.to_string()),
+        has_more,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::io::Write;
+
+    use sys::testing::TestTempDir;
+
+    use super::*;
+
+    const START: &str = ": ----- Starting \"shop/migrate.0\": \"/bin/migrate\" -----";
+    const EXIT: &str = ": ----- Process \"shop/migrate.0\" exited with code 0 -----";
+
+    #[test]
+    fn each_line_of_the_current_run_is_returned_once() {
+        let dir = TestTempDir::new();
+        let log = dir.0.join("shop.log");
+        let mut file = File::create(&log).unwrap();
+        let mut append = |lines: &[&str]| {
+            lines
+                .iter()
+                .for_each(|line| writeln!(file, "2031-04-05T06:07:08Z{line}").unwrap())
+        };
+        let reader = JobOutputReader {
+            log: &log,
+            application: "shop",
+            job: "migrate",
+        };
+
+        append(&[START, " shop/migrate.0: old", EXIT]);
+        assert_eq!(reader.latest_run(false).unwrap().lines, ["old"]);
+        assert_eq!(reader.latest_run(true).unwrap(), JobOutputPage::default());
+
+        append(&[START, " shop/migrate.0: one", " shop/web.0: GET /migrate"]);
+        let first = reader.latest_run(true).unwrap();
+        assert_eq!(first.lines, ["one"]);
+        append(&[" shop/migrate.0 stderr: two", EXIT]);
+        let cursor = LogPosition::parse(&first.cursor.unwrap()).unwrap();
+        assert_eq!(reader.after(cursor).unwrap().lines, ["two"]);
+
+        append(&[": ----- Cannot start \"shop/migrate.0\": no image -----"]);
+        assert_eq!(
+            reader.latest_run(false).unwrap().lines,
+            ["Cannot start \"shop/migrate.0\": no image"]
+        );
+    }
+}

@@ -1,0 +1,160 @@
+//! Creates the release for a rollback, restart, stop, start or cancellation, whether a client or the web UI asks.
+//!
+//! The release is a marked copy of a stored one, so it is ordered and replicated like a deployment.
+
+use cluster::http::{HttpRequest, HttpResponse};
+use cluster::ClockReading;
+use common::secrets::Ed25519PrivateKey;
+use sys::random;
+use verwalter_decisions::releases::repeat::{remaining_action, repeat};
+use verwalter_model::distribution::manifest::{ReleaseManifest, SignedReleaseManifest};
+use verwalter_model::distribution::release_request::{ReleaseRequest, ReleaseRequestResponse};
+use verwalter_model::distribution::release_rules::{self, DOWNGRADE_VARIABLE};
+
+use super::routes::{parse_body, DistributionApiRejection};
+use super::{deploy_api, deploy_audit, running_release, ImageDistributionProcess};
+
+pub fn handle_request(
+    process: &mut ImageDistributionProcess,
+    application: &str,
+    source: &str,
+    request: &HttpRequest,
+    now: ClockReading,
+) -> Result<HttpResponse, DistributionApiRejection> {
+    let signer = deploy_api::authorize_request(process, application, request, now)?;
+    let body: ReleaseRequest = parse_body(request)?;
+    let mut response = ReleaseRequestResponse::default();
+    if let Some(stored) = process
+        .store
+        .releases
+        .get(&format!("{application}/{}", body.version))
+    {
+        // The client repeats its request after a lost response.
+        if release_rules::repeated_version(&stored.manifest).is_none() || stored.manifest.key != signer.name {
+            return Err((
+                409,
+                format!("{} already exists; run the command again", stored.name()),
+            ));
+        }
+        response.release = Some(stored.text.clone());
+    } else if let Some((release, summary)) = build(process, application, &body, &signer.name, now)? {
+        if !body.is_preview {
+            let stored = store(process, &release, signer.is_owner());
+            deploy_audit::record(
+                process,
+                &signer,
+                source,
+                &deploy_audit::describe(&release),
+                stored.as_ref().err(),
+            );
+            stored?;
+        }
+        response = ReleaseRequestResponse {
+            needs_owner_signature: needs_owner_signature(process, &release),
+            release: Some(release.text),
+            summary,
+        };
+    }
+    Ok(HttpResponse::json(&response))
+}
+
+/// Returns the release and a line that describes it, or `None` if nothing would change.
+pub fn build(
+    process: &ImageDistributionProcess,
+    application: &str,
+    request: &ReleaseRequest,
+    sender: &str,
+    now: ClockReading,
+) -> Result<Option<(SignedReleaseManifest, String)>, DistributionApiRejection> {
+    let history = deploy_api::release_history(process, application);
+    let Some(action) = remaining_action(&history, request.action.clone()) else {
+        return Ok(None);
+    };
+    let (mut manifest, summary) =
+        repeat(&history, application, &action, &request.version).map_err(|reason| (409, reason))?;
+    if request.downgrades_data_stores {
+        manifest.variables.insert(DOWNGRADE_VARIABLE.into(), true.into());
+    }
+    let after_newest = history
+        .releases
+        .first()
+        .map_or(0, |newest| newest.signed_at_secs.saturating_add(1));
+    let manifest = ReleaseManifest {
+        version: request.version.clone(),
+        signed_at_secs: now.wall.as_secs().max(after_newest),
+        based_on: request.based_on.clone().or(manifest.based_on),
+        detached_volumes: Some(request.detached_volumes.clone()),
+        ..manifest
+    };
+    Ok(Some((sign(manifest, sender)?, summary)))
+}
+
+/// The manifest format requires a signature, so the node uses a temporary key and records the sender's name in place
+/// of a fingerprint. The other nodes accept the release because of the cluster key, and give it only the permissions
+/// of a deploy key.
+pub fn sign(
+    mut manifest: ReleaseManifest,
+    sender: &str,
+) -> Result<SignedReleaseManifest, DistributionApiRejection> {
+    manifest.key = sender.into();
+    let key = random::bytes()
+        .ok()
+        .and_then(|seed| Ed25519PrivateKey::from_seed(&seed));
+    let release = key
+        .and_then(|key| SignedReleaseManifest::new(manifest, &key))
+        .ok_or((
+            500,
+            "cannot generate a key; check that no seccomp filter blocks getrandom(2)".to_string(),
+        ))?;
+    SignedReleaseManifest::parse(&release.text).map_err(|reason| (400, reason))
+}
+
+fn needs_owner_signature(process: &ImageDistributionProcess, release: &SignedReleaseManifest) -> bool {
+    !release.restricted_variables().is_empty()
+        || process.applications.get(&release.manifest.application).is_none()
+}
+
+/// Applies the checks of a deployment to a release from [`sign`], and stores it.
+pub fn store(
+    process: &mut ImageDistributionProcess,
+    release: &SignedReleaseManifest,
+    by_owner: bool,
+) -> Result<(), DistributionApiRejection> {
+    let application = &release.manifest.application;
+    if needs_owner_signature(process, release) {
+        let cause = match release.restricted_variables().first() {
+            Some(name) => format!("only an owner's key may set its variable {name:?}"),
+            None => format!("sandbox {application} has no valid key `application`"),
+        };
+        let next_step =
+            format!("use `vagga --on {application}` of version 0.14.0 or later with an owner's key");
+        return Err((
+            403,
+            format!("cannot repeat this release, because {cause}; {next_step}"),
+        ));
+    }
+    let sandbox = process
+        .store
+        .sandbox(&process.rules, application)
+        .map_err(|reason| (403, reason))?;
+    deploy_api::check_base(process, release)?;
+    deploy_api::check_application(process, release, &sandbox, by_owner).map_err(|reason| (403, reason))?;
+    running_release::check_volumes(process, release, None)?;
+    // The sandbox may have changed since the images arrived. Only a signature matters for a base image.
+    let images = release.images().iter();
+    for image in images.filter(|image| sandbox.has_image_keys() || !release.has_base_image(&image.name)) {
+        if let Some(layout) = process.store.indexes.get(image) {
+            sandbox
+                .check_image(image, &layout, release)
+                .map_err(|reason| (403, reason))?;
+        }
+    }
+    process
+        .store
+        .releases
+        .add(release.clone())
+        .map_err(|reason| (507, reason))?;
+    process.needs_reconcile = true;
+    log::info!("created release {} for {}", release.name(), release.manifest.key);
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Remembers the pages of an application that have worked, and decides whether a request has failed.
+//!
+//! A page is a method, a domain and a path. Only its history distinguishes a hanging service from long polling, and
+//! a broken release from a URL that has always failed.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use sys::time::UnixTime;
+use verwalter_model::application::request_log::LoggedRequest;
+
+const MAX_PAGES: usize = 1000;
+/// A visitor who leaves earlier is impatient.
+const MIN_WAIT_SECS: f64 = 5.0;
+/// The visitor must also have waited this many times as long as the page's slowest recent response took.
+const MIN_WAIT_FACTOR: f64 = 4.0;
+/// Each response reduces the weight of the slowest earlier one by this factor.
+const DURATION_DECAY: f64 = 0.95;
+/// A page counts as broken after this many failures in a row.
+const MAX_FAILURE_STREAK: u32 = 2;
+/// The statuses that Caddy logs if the client has left before the response.
+const NO_RESPONSE_STATUSES: [u16; 2] = [0, 499];
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum RequestOutcome {
+    Succeeded,
+    /// The request got a server error, or waited long without a response.
+    Failed,
+    /// Such as a client error, a WebSocket or an impatient visitor.
+    Other,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PageHistory {
+    pub last_success_at: UnixTime,
+    slowest_secs: f64,
+    failure_streak: u32,
+    /// Whether the page worked at the last call of `mark_baseline`.
+    pub is_in_baseline: bool,
+}
+
+impl PageHistory {
+    pub fn is_working(&self) -> bool {
+        self.failure_streak < MAX_FAILURE_STREAK
+    }
+
+    fn has_waited_in_vain(&self, request: &LoggedRequest<'_>) -> bool {
+        // Caddy 2.6 logs a WebSocket like an abandoned request. Other requests for its path succeed meanwhile.
+        let may_be_websocket = request.is_http_1() && self.last_success_at >= request.started_at();
+        !may_be_websocket && request.duration_secs >= MIN_WAIT_SECS.max(MIN_WAIT_FACTOR * self.slowest_secs)
+    }
+}
+
+/// Returns a hash, because clients choose the length of a path.
+pub fn page_id(request: &LoggedRequest<'_>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (
+        request.method(),
+        request.domain(),
+        request.path(),
+        request.is_http_1(),
+    )
+        .hash(&mut hasher);
+    hasher.finish()
+}
+
+#[derive(Default)]
+pub struct WorkingPages {
+    pages: BTreeMap<u64, PageHistory>,
+}
+
+impl WorkingPages {
+    /// Returns the outcome of the request, and the history of its page before the request.
+    pub fn record(&mut self, request: &LoggedRequest<'_>) -> (RequestOutcome, Option<PageHistory>) {
+        let id = page_id(request);
+        let history = self.pages.get(&id).copied();
+        let is_unanswered = NO_RESPONSE_STATUSES.contains(&request.status);
+        let outcome = match request.status {
+            200..=399 => RequestOutcome::Succeeded,
+            500.. => RequestOutcome::Failed,
+            _ if is_unanswered && history.is_some_and(|page| page.has_waited_in_vain(request)) => {
+                RequestOutcome::Failed
+            }
+            _ => RequestOutcome::Other,
+        };
+        match outcome {
+            RequestOutcome::Succeeded => {
+                let page = self.pages.entry(id).or_default();
+                page.slowest_secs = request.duration_secs.max(page.slowest_secs * DURATION_DECAY);
+                (page.last_success_at, page.failure_streak) = (request.time(), 0);
+                self.forget_old_pages();
+            }
+            RequestOutcome::Failed => {
+                if let Some(page) = self.pages.get_mut(&id) {
+                    page.failure_streak = page.failure_streak.saturating_add(1);
+                }
+            }
+            RequestOutcome::Other => {}
+        }
+        (outcome, history)
+    }
+
+    pub fn mark_baseline(&mut self) {
+        for page in self.pages.values_mut() {
+            page.is_in_baseline = page.is_working();
+        }
+    }
+
+    /// Removes half of the pages at once, so that a crawler does not cause a search for each request.
+    fn forget_old_pages(&mut self) {
+        if self.pages.len() <= MAX_PAGES {
+            return;
+        }
+        let mut by_age = Vec::from_iter(self.pages.iter().map(|(id, page)| (page.last_success_at, *id)));
+        by_age.sort_unstable();
+        for (_, id) in &by_age[..MAX_PAGES / 2] {
+            self.pages.remove(id);
+        }
+    }
+}
