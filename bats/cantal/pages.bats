@@ -341,9 +341,11 @@ with Browser() as browser:
     page.until("/^(cc1|as|gcc)\\b.* exited/.test(document.querySelector('.columns td')?.textContent)")
 PY
     # The agent sees nothing but the compilers: the browser is outside of its namespace of processes.
+    # A compiler that gets 1 % of a CPU lives for several scans. The priority prevents that on a busy host, and so does the session
+    # where the kernel divides the CPU between sessions first.
     cat > inside <<'B'
-cantal-agent -c none -i 500 2> agent.log &
-timeout 50 sh -c 'while :; do gcc -O2 -c x.c; done'
+cantal-agent -c none -i 1000 2> agent.log &
+setsid -w nice -n -10 sh -c 'while :; do gcc -O2 -c x.c; done'
 B
     cat > alone <<'B'
 ip link set lo up
