@@ -59,7 +59,7 @@ set_backup() {
     shop _backup
     install -m 755 /dev/stdin "$CLUSTER/$node/local/bin/restic" <<'SH'
 #!/bin/sh
-case " $* " in *' restore '*) while [ -e /usr/local/bin/hold ]; do sleep 0.2; done ;; esac
+case " $* " in *' --no-lock restore '*) while [ -e /usr/local/bin/hold ]; do sleep 0.2; done ;; esac
 exec /usr/bin/restic "$@"
 SH
     touch "$CLUSTER/$node/local/bin/hold"

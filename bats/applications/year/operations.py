@@ -18,7 +18,7 @@ STORAGE_KEY = CLUSTER / "storage-key"
 IMAGES_ARE_GONE = "images are gone"
 # This restic waits before it unpacks a backup, until the test deletes it.
 WAITING_RESTIC = """#!/bin/sh
-case " $* " in *' restore '*) touch /var/lib/unpacking; while [ -e "$0" ]; do sleep 0.1; done ;; esac
+case " $* " in *' --no-lock restore '*) touch /var/lib/unpacking; while [ -e "$0" ]; do sleep 0.1; done ;; esac
 exec /usr/bin/restic "$@"
 """
 
