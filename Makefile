@@ -198,7 +198,7 @@ install-files:
 	    $(EMULATOR) $$bin/$$tool --completion fish > $$share/fish/vendor_completions.d/$$tool.fish || exit 1; \
 	done
 	install -D -m 755 -t $(HOST_DATA) packaging/configure-host packaging/restart-daemons
-	install -m 644 -t $(HOST_DATA) packaging/master.yaml packaging/lithos.needrestart packaging/vagga.apparmor
+	install -m 644 -t $(HOST_DATA) packaging/master.yaml packaging/lithos.needrestart packaging/vagga.apparmor packaging/lithos.apparmor
 	$(foreach init,$(INIT),$(MAKE) --no-print-directory install-$(init) &&) true
 
 # What `make install` with the same PREFIX has made.

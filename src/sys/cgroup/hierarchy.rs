@@ -32,6 +32,8 @@ pub struct CgroupHierarchy {
     /// `mount_root`. Empty if that cgroup is `mount_root` itself.
     base: PathBuf,
     slice_name: String,
+    /// Whether `lithos_tree` stays in the cgroup of its systemd unit, so that the journal attributes its messages to it.
+    stays_in_unit: bool,
 }
 
 /// Returns the hierarchies that provide the requested controllers, and the controllers that no hierarchy
@@ -145,6 +147,7 @@ impl CgroupHierarchy {
             mount_root: open_mount_point(mount)?,
             base,
             slice_name: options.name.to_string(),
+            stays_in_unit: false,
         })
     }
 
@@ -161,8 +164,12 @@ impl CgroupHierarchy {
             mount_root: open_mount_point(mount)?,
             base: PathBuf::new(),
             slice_name: options.name.to_string(),
+            stays_in_unit: false,
         };
         branch.base = branch.base_v2(mount, sources)?;
+        let cgroup_of = |memberships| layout::cgroup_path_in(memberships, mount).unwrap_or_default();
+        branch.stays_in_unit = cgroup_of(&sources.init_cgroups).ends_with("/init.scope")
+            && cgroup_of(&sources.process_cgroups).ends_with(".service");
         let offered = branch.read(&branch.base, "cgroup.controllers")?;
         let offered: Vec<&str> = offered.split_whitespace().collect();
         remaining.retain(|controller| match v2_controller_name(controller) {
@@ -304,8 +311,8 @@ impl CgroupHierarchy {
     }
 
     /// Creates the lithos slice (the parent cgroup of all containers) and moves this process into it. On
-    /// cgroup v2, the process moves into the slice's child cgroup `supervisor` instead. The process must be
-    /// single-threaded.
+    /// cgroup v2, the process moves into the slice's child cgroup `supervisor` instead, unless it is in a
+    /// systemd service. The process must be single-threaded.
     pub fn enter(&self) -> io::Result<()> {
         if self.version == CgroupVersion::V2 {
             // Remove the `supervisor` cgroup so that it is created anew. A previous `lithos_tree` may have
@@ -319,6 +326,7 @@ impl CgroupHierarchy {
             // Move only the calling thread, through the `tasks` file. Moving a whole process blocks all forks
             // on the host until the move completes.
             CgroupVersion::V1 => self.write(&self.slice_path(), "tasks", "0"),
+            CgroupVersion::V2 if self.stays_in_unit => self.prepare(),
             CgroupVersion::V2 => self.move_to_supervisor_cgroup().and_then(|()| self.prepare()),
         }
     }

@@ -3,7 +3,8 @@
 //!
 //! The slice (`lithos.slice` by default) is a child of the *base* cgroup. Scopes are named
 //! `SANDBOX:PROCESS.N.scope`. On v2 the slice also contains a `supervisor` cgroup for `lithos_tree` and its
-//! helpers, because a cgroup that enables controllers for its children cannot contain processes.
+//! helpers, because a cgroup that enables controllers for its children cannot contain processes. In a systemd service,
+//! `lithos_tree` stays in the service's cgroup instead.
 //!
 //! On v1 the base is the cgroup of PID 1. On v2 it depends on the cgroup in which the process started:
 //!

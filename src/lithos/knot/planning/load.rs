@@ -212,23 +212,12 @@ impl LoadedContainerConfig {
     }
 
     fn read_resolver_files(&self) -> Result<hosts::HostResolverFiles, String> {
-        let read = |path: &PathBuf| {
-            read_with_mode(path).map_err(|e| format!("cannot copy the host's file {}: {e}", path.display()))
-        };
         let mut texts = hosts::HostResolverFiles::default();
         if self.container.hosts_file.copy_from_host || !self.container.hosts_file.aliases.is_empty() {
-            texts.hosts = Some(read(&self.sandbox.hosts_file)?.0);
+            texts.hosts = Some(read_host_file(&self.sandbox.hosts_file)?.0);
         }
         if self.container.resolv_conf.copy_from_host {
-            let mut file = read(&self.sandbox.resolv_conf)?;
-            if self.sandbox.bridged_network.is_some() && hosts::uses_only_systemd_stub(&file.0) {
-                // The host's `resolv.conf` lists only the systemd-resolved stub resolver, which is
-                // unreachable from a bridged network. Use the upstream servers of systemd-resolved instead.
-                // If their list is unreadable, keep the original file.
-                file.0 =
-                    read_with_mode(Path::new(SYSTEMD_UPSTREAM_RESOLV_CONF)).map_or(file.0, |(text, _)| text);
-            }
-            texts.resolv_conf = Some(file);
+            texts.resolv_conf = Some(read_resolv_conf(&self.sandbox)?);
         }
         if hosts::includes_public_hostname(&self.container) {
             texts.public_hostname_entry = Some(public_hostname_entry()?);
@@ -246,6 +235,22 @@ impl LoadedContainerConfig {
 
 /// The file that lists the upstream DNS servers of systemd-resolved. See systemd-resolved.service(8).
 const SYSTEMD_UPSTREAM_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
+
+/// Returns the contents and permission bits of `resolv.conf` for the containers of `sandbox`.
+pub fn read_resolv_conf(sandbox: &SandboxConfig) -> Result<(Vec<u8>, u32), String> {
+    let mut file = read_host_file(&sandbox.resolv_conf)?;
+    if sandbox.bridged_network.is_some() && hosts::uses_only_systemd_stub(&file.0) {
+        // The host's `resolv.conf` lists only the systemd-resolved stub resolver, which is unreachable from a
+        // bridged network. Use the upstream servers of systemd-resolved instead. If their list is unreadable, keep
+        // the original file.
+        file.0 = read_with_mode(Path::new(SYSTEMD_UPSTREAM_RESOLV_CONF)).map_or(file.0, |(text, _)| text);
+    }
+    Ok(file)
+}
+
+fn read_host_file(path: &Path) -> Result<(Vec<u8>, u32), String> {
+    read_with_mode(path).map_err(|e| format!("cannot copy the host's file {}: {e}", path.display()))
+}
 
 /// Returns the contents and permission bits of a host file.
 fn read_with_mode(path: &Path) -> io::Result<(Vec<u8>, u32)> {

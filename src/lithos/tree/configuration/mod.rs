@@ -8,6 +8,7 @@ mod describe;
 pub mod last_good;
 pub mod read;
 pub mod report;
+mod resolvers;
 mod volume_paths;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,14 +94,18 @@ impl BackgroundConfigLoader {
         let started_at = MonotonicTime::now();
         let read = |on_progress: &mut dyn FnMut(&str)| {
             let none = ProcessesFileOverrides::new();
-            read::read_with_progress(
+            let mut config = read::read_with_progress(
                 source.master,
                 source.path,
                 &source.active_entries,
                 &none,
                 &hung_sandboxes,
                 on_progress,
-            )
+            );
+            config
+                .warnings
+                .extend(config.resolvers.apply(&source.master.state_dir()));
+            config
         };
         let process = ForkedWorkerProcess::start(HELPER_PROCESS_NAME, |output| {
             let read = read(&mut |name| drop(worker::write_json_line(output, &name)));

@@ -14,6 +14,7 @@ use sys::time::MonotonicTime;
 
 use super::addresses;
 use super::describe::describe_instance;
+use super::resolvers::ResolverUpdates;
 use super::volume_paths::VolumePathResolver;
 use crate::boot_delay::BootDelayFiles;
 use crate::config::sandbox::{output_log_name, OutputLogFormat, OutputLogSharingMode};
@@ -63,6 +64,8 @@ pub struct LoadedNodeConfig {
     pub rotation_rules: RotationRulesBySandbox,
     /// The earliest end of a sandbox's boot delay. The configuration must be read again at that time.
     pub boot_delay_end: Option<MonotonicTime>,
+    #[serde(skip)]
+    pub(super) resolvers: ResolverUpdates,
 }
 
 impl LoadedNodeConfig {
@@ -76,6 +79,7 @@ impl LoadedNodeConfig {
             sandboxes: 0,
             origins: BTreeMap::new(),
             rotation_rules: RotationRulesBySandbox::new(),
+            resolvers: ResolverUpdates::default(),
             boot_delay_end: None,
         }
     }
@@ -140,6 +144,7 @@ pub fn read_with_progress(
         rotation_rules: BTreeMap::new(),
         logs: SandboxesByLogFile::default(),
         volume_paths: VolumePathResolver::default(),
+        resolvers: ResolverUpdates::default(),
         boot_delay_end: None,
     };
     let dir = master.sandboxes_dir(master_path);
@@ -170,6 +175,7 @@ pub fn read_with_progress(
         origins: reader.origins,
         rotation_rules: reader.rotation_rules,
         boot_delay_end: reader.boot_delay_end,
+        resolvers: reader.resolvers,
     }
 }
 
@@ -208,6 +214,7 @@ struct ConfigFilesReader<'a> {
     rotation_rules: RotationRulesBySandbox,
     logs: SandboxesByLogFile,
     volume_paths: VolumePathResolver,
+    resolvers: ResolverUpdates,
     boot_delay_end: Option<MonotonicTime>,
 }
 
@@ -379,10 +386,18 @@ impl ConfigFilesReader<'_> {
         let key = format!("{sandbox_name}/{process}");
         self.volume_paths.add_entry(&key, sandbox, &container);
         self.origins.insert(key, origin);
+        let surge_instances: Vec<DesiredContainerInstance> = (entry.instances..entry.instances + surge)
+            .map(build_instance)
+            .collect::<Result<_, String>>()?;
+        if container.resolv_conf.copy_from_host {
+            let names = instances
+                .iter()
+                .chain(&surge_instances)
+                .map(|instance| &instance.name);
+            self.resolvers.add(sandbox_name, sandbox, names);
+        }
         Ok(DesiredDaemonConfig {
-            surge_instances: (entry.instances..entry.instances + surge)
-                .map(build_instance)
-                .collect::<Result<_, String>>()?,
+            surge_instances,
             keeps_surge: entry.keep_surge && surge > 0,
             restarts_unhealthy: entry.restart_unhealthy,
             max_unavailable: rolling.then_some(entry.max_unavailable as usize),

@@ -159,7 +159,7 @@ fn stays_in_delegated_unit() {
 
 #[test]
 fn uses_root_when_cgroup_has_other_processes() {
-    let fake = FakeCgroupFs::new(&[], Some("memory"), "0::/sys/lithos.service", "0::/init.scope");
+    let fake = FakeCgroupFs::new(&[], Some("memory"), "0::/sys/lithos.service", "0::/");
     fake.write("unified/sys/lithos.service/cgroup.procs", "77\n78\n");
     fake.detect(&[]).unwrap().enter().unwrap();
     assert_eq!(
@@ -173,11 +173,15 @@ fn uses_root_when_cgroup_has_other_processes() {
 /// be created outside the unit. Otherwise systemd could not start a new `lithos_tree` in the unit's cgroup
 /// while containers run below it.
 #[test]
-fn leaves_systemd_unit_without_subgroup() {
+fn only_the_containers_leave_a_systemd_unit_without_subgroup() {
     let fake = FakeCgroupFs::new(&[], Some("memory"), "0::/sys/lithos.service", "0::/init.scope");
     fake.write("unified/sys/lithos.service/cgroup.procs", "77\n");
     fake.detect(&[]).unwrap().enter().unwrap();
-    assert_eq!(fake.read("unified/lithos.slice/supervisor/cgroup.procs"), "0");
+    assert_eq!(
+        fake.read("unified/lithos.slice/cgroup.subtree_control"),
+        "+memory"
+    );
+    assert_eq!(fake.read("unified/lithos.slice/supervisor/cgroup.procs"), "");
 }
 
 /// Simulates a systemd unit with `Delegate=yes` and `DelegateSubgroup=supervisor`.
