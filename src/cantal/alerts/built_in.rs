@@ -13,6 +13,7 @@ use sys::time::MonotonicTime;
 
 use super::config::AlertSeverity::{self, Critical, Warning};
 use super::notifier::AlertReceiverStatus;
+use super::oom::OomKillTracker;
 use super::{AlertEvaluationResult, MonitoringAlert, EXITED_PROGRAM_RETENTION};
 use crate::history::{MetricHistory, StateMetricSample, TimeSeriesKey};
 use crate::scan::FilesystemSpaceSample;
@@ -94,8 +95,7 @@ pub struct ScanResultsForAlerts<'a> {
 /// State that the built-in alert checks carry from one scan to the next.
 #[derive(Debug, Default)]
 pub struct BuiltInAlertChecks {
-    /// The kernel's OOM kill counter at the previous scan.
-    oom_kills: Option<u64>,
+    oom_kills: OomKillTracker,
     /// True if the system clock has been synchronized (by NTP) at some point. A clock that was never
     /// synchronized raises no alert, because a virtual machine without NTP may get its time from the
     /// hypervisor.
@@ -200,7 +200,7 @@ impl BuiltInAlertChecks {
         }
         let others = [
             check_memory(inputs.history),
-            self.check_oom_kills(inputs.history),
+            self.check_oom_kills(inputs.history, now),
             self.check_clock(inputs),
         ];
         evaluation.triggered.extend(others.into_iter().flatten());
@@ -299,20 +299,15 @@ impl BuiltInAlertChecks {
         evaluation
     }
 
-    fn check_oom_kills(&mut self, history: &MetricHistory) -> Option<MonitoringAlert> {
-        let total = history.latest("vmstat.oom_kill")?;
-        let new_kills = total
-            .checked_sub(self.oom_kills.replace(total)?)
-            .filter(|new_kills| *new_kills > 0)?;
-        let text =
-            "the kernel killed a process because the host or its cgroup ran out of memory (OOM); see dmesg";
+    fn check_oom_kills(&mut self, history: &MetricHistory, now: ClockReading) -> Option<MonitoringAlert> {
+        let (new_kills, text) = self.oom_kills.poll(history, now)?;
         Some(built_in_alert(
             OUT_OF_MEMORY,
             &[("metric", "vmstat.oom_kill")],
             Warning,
             new_kills as f64,
             (0, 10),
-            text.into(),
+            text,
         ))
     }
 

@@ -15,6 +15,7 @@ pub mod built_in;
 pub mod config;
 mod heartbeat;
 mod notifier;
+mod oom;
 mod persistence;
 mod routing;
 mod rules;

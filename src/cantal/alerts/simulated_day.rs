@@ -28,6 +28,8 @@ struct SimulatedNodeMetrics {
     /// Available memory in bytes, out of 16 GiB.
     available_memory: u64,
     oom_kills: u64,
+    /// The OOM kills in the cgroup of `shop/web.1`.
+    web_oom_kills: u64,
     /// The kernel's maximum clock error in microseconds, and the clock offset from the cluster in
     /// milliseconds.
     clock: (u64, i64),
@@ -95,6 +97,7 @@ fn healthy_node(second: u64) -> SimulatedNodeMetrics {
         },
         // These OOM kills happened before the simulated day.
         oom_kills: 3,
+        web_oom_kills: 1,
         // NTP synchronizes every 1024 s and is down for ten minutes. The clock is also briefly 9 s off.
         clock: (
             if during(4, 10 * MINUTE_SECS) {
@@ -136,6 +139,13 @@ fn record(node: &SimulatedNodeMetrics, history: &mut MetricHistory) {
     history.record(
         &[("metric", "vmstat.oom_kill")],
         MetricValue::Counter(node.oom_kills),
+    );
+    history.record(
+        &[
+            ("cgroup", "lithos.shop:web.1"),
+            ("metric", "cgroup.memory.killed"),
+        ],
+        MetricValue::Counter(node.web_oom_kills),
     );
     if let Some(pid) = node.lithos_pid {
         for (name, text, since) in &node.instances {
@@ -311,10 +321,31 @@ fn alerts_on_low_memory_and_oom_kills() {
         node.oom_kills = 4 + since.min(5 * MINUTE_SECS) / MINUTE_SECS
     });
     assert!(
-        killed[0].starts_with("12:30 out-of-memory warning the kernel killed a process"),
+        killed[0].starts_with("12:30 out-of-memory warning the kernel killed a process because"),
         "{killed:?}"
     );
     assert_eq!(killed[1..], ["12:45 out-of-memory ok"]);
+}
+
+#[test]
+fn an_oom_alert_names_the_service_although_it_is_reported_after_the_kill() {
+    let exited = simulate("{}", (12, 13), |node, since| {
+        node.oom_kills = 4;
+        if since >= 4 {
+            node.instances[2] = (
+                "shop/worker.0",
+                "ready, out of memory, 1 restart",
+                12 * HOUR_SECS + 30 * MINUTE_SECS,
+            );
+        }
+    });
+    let survived = simulate("{}", (12, 13), |node, since| {
+        (node.oom_kills, node.web_oom_kills) = (4, 1 + u64::from(since >= 14));
+    });
+    for (alerts, service) in [(exited, "shop/worker"), (survived, "shop/web")] {
+        let start = format!("12:30 out-of-memory warning the kernel killed a process of {service} because");
+        assert!(alerts[0].starts_with(&start), "{alerts:?}");
+    }
 }
 
 #[test]

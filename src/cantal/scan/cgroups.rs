@@ -151,6 +151,10 @@ fn name_from_memberships(all: &[CgroupMembership]) -> Option<String> {
     let found = path(&is_named)
         .or_else(|| path(&|m| m.controllers.is_empty()))
         .or_else(|| path(&|_| !has_unit))?;
+    // The unit has moved to the root slice for its CPU weight, but its metrics keep their released names.
+    if found == "/verwalter.service" {
+        return Some("system.verwalter".into());
+    }
     let parts: Vec<&str> = found.split('/').filter(|part| !part.is_empty()).collect();
     let stem = |part: &'_ str| {
         let suffixes = [".slice", ".scope", ".service"];
@@ -434,6 +438,7 @@ mod tests {
             ("1:name=systemd:/\n0::/kubepods.slice/a.scope", Some("kubepods.a")),
             ("0::/user.slice/user-1000.slice/session-1.scope", None),
             ("0::/user/1000", None),
+            ("0::/verwalter.service", Some("system.verwalter")),
             (
                 "0::/user.slice/user-1000.slice/user@1000.service/user.slice/libpod-7.scope",
                 Some("user.user-1000.user@1000.user.libpod-7"),
