@@ -154,6 +154,7 @@ const IN_PLACE_WRITE_ALLOWLIST: ExemptFiles = &[
     ),
     ("lithos/knot/setup/inherited.rs", "the kernel's own"),
     ("lithos/knot/setup/sysctl.rs", "the kernel's own"),
+    ("sys/inheritance.rs", "the kernel's own"),
     ("vagga/build/alpine/system.rs", "an image that is being built"),
     (
         "vagga/build/debian/acquire.rs",

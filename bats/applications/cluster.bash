@@ -225,7 +225,7 @@ load_start() {
     local name addresses=()
     for name in "${@:2}"; do addresses+=("$(machine_address "$name")"); done
     setsid "$CLUSTER/workstation/run" env GET_PATH="${GET_PATH:-}" POST_PATH="${POST_PATH:-}" \
-        ACKNOWLEDGED="${ACKNOWLEDGED:-}" REQUESTS_PER_SECOND="${REQUESTS_PER_SECOND:-}" \
+        ACKNOWLEDGED="${ACKNOWLEDGED:-}" REQUESTS_PER_SECOND="${REQUESTS_PER_SECOND:-}" MAX_SECONDS="${MAX_SECONDS:-}" \
         python3 "$SITE_FILES/load.py" "$CLUSTER/ca/root.pem" "$1" "${addresses[@]}" </dev/null >"$CLUSTER/load.log" 2>&1 3>&- 4>&- &
     echo $! >"$CLUSTER/load"
     took 30 grep -q '^version ' "$CLUSTER/load.log" >/dev/null || { head "$CLUSTER/load.log"; return 1; }

@@ -24,7 +24,7 @@ end_frozen_caddy() { signal_unit "$1" CONT caddy; }
 begin_blocked_tunnel() { cause="cannot reach .*$1.* through the WireGuard tunnel"; add_firewall "$1" input 'udp dport 51820 drop'; }
 end_blocked_tunnel() { remove_firewall "$1"; }
 
-begin_small_mtu() { cause="loses large packets .* tunnel to .*$1"; add_firewall "$1" input 'udp dport 51820 meta length gt 1400 drop'; }
+begin_small_mtu() { cause="loses large packets in .* tunnel to .*$1"; add_firewall "$1" input 'udp dport 51820 meta length gt 1400 drop'; }
 end_small_mtu() { remove_firewall "$1"; }
 
 begin_one_way_partition() {

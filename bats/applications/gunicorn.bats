@@ -2,26 +2,13 @@
 # Good and bad releases of gunicorn and a worker behind the project's own nginx. The project has no health check.
 # bats file_tags=root,young
 load shop
-load nginx
-
-# Packs the host's Python with gunicorn, and nginx.
-write_root_archives() {
-    local python modules=/usr/lib/python3/dist-packages
-    python=$(realpath /usr/bin/python3)
-    programs_archive programs.tar nginx "$python"
-    tar -C / -rhf programs.tar --exclude=test --exclude='config-3*' "usr/lib/${python##*/}" "${modules#/}"/{gunicorn,pkg_resources}
-    ldd "/usr/lib/${python##*/}"/lib-dynload/*.so | grep -oP '/\S+(?= \()' | sort -u | cut -c 2- | tar -C / -chf libraries.tar -T -
-    printf '%s\n' 'FROM scratch' 'ADD busybox.tar programs.tar libraries.tar /' 'ENV PATH=/bin:/usr/bin:/usr/sbin' \
-        "RUN ln -sf $python /usr/bin/python" 'COPY nginx.conf /' | tee Dockerfile.proxy >Dockerfile
-    printf '%s\n' 'COPY app /app' 'WORKDIR /app' >>Dockerfile
-    printf '%s\n' programs.tar libraries.tar >>.gitignore
-}
+load real-programs
 
 setup_file() {
     cluster_create alpha
     cluster_set_up
     git rm -q vagga.yaml shop.deploy.yaml
-    write_root_archives
+    gunicorn_images
     mkdir app
     cat >app/site_app.py <<'PY'
 import time
@@ -38,25 +25,6 @@ def application(environ, start_response):
     start_response("200 OK", [("Content-Length", str(len(body)))])
     return [body]
 PY
-    cat >nginx.conf <<'CONF'
-daemon off;
-master_process off;
-user root root;
-pid /tmp/nginx.pid;
-events {}
-http {
-    client_body_temp_path /tmp/nginx;
-    proxy_temp_path /tmp/nginx;
-    fastcgi_temp_path /tmp/nginx;
-    uwsgi_temp_path /tmp/nginx;
-    scgi_temp_path /tmp/nginx;
-    access_log off;
-    server {
-        listen 8080;
-        location / { proxy_pass http://app:8000; }
-    }
-}
-CONF
     cat >compose.yaml <<'YAML'
 services:
   proxy:

@@ -2,7 +2,7 @@
 """load.py CA_FILE DOMAIN ADDRESS...
 
 Sends 100 HTTPS requests per second, alternately GET $GET_PATH and POST $POST_PATH, to the addresses in turn. It never retries a
-request, and a POST succeeds only if the response is its own body. It stops at SIGTERM, or after ten minutes.
+request, and a POST succeeds only if the response is its own body. It stops at SIGTERM, or after $MAX_SECONDS (600).
 
 $REQUESTS_PER_SECOND changes the rate. The file $ACKNOWLEDGED receives the first clause of each successful POST.
 
@@ -23,7 +23,7 @@ GET_PATH = os.environ.get("GET_PATH") or "/version"
 POST_PATH = os.environ.get("POST_PATH") or "/cgi-bin/echo"
 ACKNOWLEDGED = os.environ.get("ACKNOWLEDGED")
 REQUESTS_PER_SECOND = int(os.environ.get("REQUESTS_PER_SECOND") or 100)
-MAX_SECONDS = 600
+MAX_SECONDS = int(os.environ.get("MAX_SECONDS") or 600)
 TIMEOUT_SECONDS = 15
 CLIENTS = 12
 

@@ -233,3 +233,23 @@ reboot_at_providers() {
     contains "$output" 'the cluster has the node beta'
     grep ssh://beta "$CLUSTER/home/.vagga.yaml"
 }
+
+# bats test_tags=long
+@test "a smaller MTU connects nodes whose network drops large packets, also after a reboot" {
+    cluster_create alpha beta
+    begin_small_mtu beta
+    run -2 set_up --mtu 100 root@alpha
+    run -1 set_up root@alpha root@beta
+    contains "$output" 'verwalter setup --mtu 1280'
+    set_up --mtu 1280 root@beta
+    for node in $NODES; do server_use_whole_disk "$node"; done
+    application_create shop --data beta
+    shop _deploy
+    machine_kill alpha
+    server_boot alpha
+    within 60 serves one
+    for node in $NODES; do prints 'mtu 1280' on "$node" ip link show wg-apps; done
+    within 60 workstation verwalter status
+    holds_for 20 workstation verwalter status
+    prints 'nothing to change' set_up
+}

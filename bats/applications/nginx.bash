@@ -7,12 +7,9 @@ programs_archive() {
     { printf '%s\n' "${programs[@]}"; ldd "${programs[@]}" | grep -oP '/\S+(?= \()'; } | sort -u | cut -c 2- | tar -C / -chf "$1" -T -
 }
 
-# nginx_project [PROGRAM…]: replaces the services of the tiny project in the current directory. The image also gets the programs.
-nginx_project() {
-    programs_archive programs.tar nginx "$@"
-    echo programs.tar >>.gitignore
-    echo 'instances: {web: 3}' >shop.deploy.yaml
-    cat >nginx.conf <<'CONF'
+# Writes nginx.conf with one server, whose directives are on standard input.
+nginx_configuration() {
+    cat >nginx.conf <<CONF
 daemon off;
 master_process off;
 user root root;
@@ -27,6 +24,18 @@ http {
     access_log off;
     types { text/html html; text/css css; }
     server {
+$(cat)
+    }
+}
+CONF
+}
+
+# nginx_project [PROGRAM…]: replaces the services of the tiny project in the current directory. The image also gets the programs.
+nginx_project() {
+    programs_archive programs.tar nginx "$@"
+    echo programs.tar >>.gitignore
+    echo 'instances: {web: 3}' >shop.deploy.yaml
+    nginx_configuration <<'CONF'
         listen 8000;
         root /work/www;
         location /abort { error_page 404 = @abort; }
@@ -38,8 +47,6 @@ http {
         location /uses { return 200 "$connection_requests\n"; }
         location /app/ { try_files $uri /index.html; }
         location /cgi-bin/ { proxy_pass http://127.0.0.1:8001; }
-    }
-}
 CONF
     cat >vagga.yaml <<'YAML'
 containers:

@@ -141,3 +141,31 @@ PY
     server_create spare
     prints 'besides alpha; .* `verwalter nodes add root@spare`' workstation verwalter setup root@spare </dev/null
 }
+
+@test "running containers get the name servers that the host learns after their start" {
+    containers=$(instances '[a-z]+')
+    on alpha sh -c 'echo nameserver 127.0.0.53 >/etc/resolv.conf && mkdir -p /run/systemd/resolve &&
+        echo "nameserver $0" >/run/systemd/resolve/resolv.conf' "$CLUSTER_NET.1"
+    within 30 prints "^nameserver $CLUSTER_NET.1$" shop _exec web cat /etc/resolv.conf </dev/null
+    [ "$(instances '[a-z]+')" = "$containers" ]
+    on alpha truncate --size 0 /etc/resolv.conf /run/systemd/resolve/resolv.conf
+}
+
+# bats test_tags=long
+@test "HTTPS works within a minute after a domain starts to point at the cluster" {
+    point_domain_at() {
+        local file text
+        for file in "$CLUSTER/workstation/hosts" "$CLUSTER/alpha/etc/hosts"; do
+            text=$(sed 's/ live.example.com//' "$file")
+            printf '%s\n' "$text" "$1 live.example.com" >"$file"
+        done
+    }
+    point_domain_at "$CLUSTER_NET.1"
+    workstation verwalter domains add shop live.example.com
+    # After its second failure, Caddy pauses for two minutes.
+    within 120 grep 'will retry.*live.example.com.*"attempt":2' "$CLUSTER/alpha/log/caddy.log"
+    not https alpha https://live.example.com/version
+    point_domain_at "$(machine_address alpha)"
+    within 60 https alpha https://live.example.com/version
+    [ "$(grep -c 'its DNS record has changed' "$CLUSTER/alpha/log/verwalter.log")" -eq 1 ]
+}

@@ -2,32 +2,7 @@
 # Runs the commands of the manual's numbered data procedures, with real PostgreSQL and as an ordinary user.
 # bats file_tags=root,young,long
 load shop
-
-SERVER_PROGRAMS=(postgres initdb psql pg_dump pg_restore pg_isready)
-
-# postgres_archive FILE PREFIX PROGRAM…: packs programs of PostgreSQL with their libraries. /opt/postgresql/bin leads to them.
-postgres_archive() {
-    local root prefix target files=("${@:3}")
-    root=$(mktemp -d "$CLUSTER/root.XXXX") prefix=$(realpath "$2")
-    files=("${files[@]/#/$prefix/bin/}")
-    [ "$3" != postgres ] || files+=("$prefix"/lib/{plpgsql,dict_snowball}.so)
-    cp -L --parents -t "$root" "${files[@]}" $(ldd "${files[@]}" | grep -oP '/\S+(?= \()' | xargs realpath -s | sort -u)
-    if [[ $prefix == /usr/lib/* ]]; then
-        target=$prefix
-        [ "$3" != postgres ] || cp -rL --parents -t "$root" "/usr/share${prefix#/usr/lib}"
-    else
-        # conda writes its prefix into the programs. The replacement has the same length, and avoids vagga's /work.
-        target=/$(tr -c '\n' p <<<"${prefix#/}")
-        cp -rL --parents -t "$root" "$prefix"/share/{*.bki,*.sql,*.txt,*.sample,extension,timezonesets,tsearch_data}
-        mv "$root$prefix" "$root$target"
-        LC_ALL=C sed -i "s|$prefix|$target|g" "$root$target"/bin/*
-    fi
-    find "$root" -type d -empty -delete
-    mkdir -p "$root/opt"
-    ln -s "$target" "$root/opt/postgresql"
-    (cd "$root" && tar -c -- *) >"$1"
-    rm -r "$root"
-}
+load real-programs
 
 setup_file() {
     local prefix name
@@ -38,7 +13,7 @@ setup_file() {
     cp busybox.tar postgres/
     prefix=$(printf '%s\n' /usr/lib/postgresql/* | tail -n 1)
     postgres_archive psql.tar "$prefix" psql
-    postgres_archive postgres/postgres.tar "$prefix" "${SERVER_PROGRAMS[@]}"
+    postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
     printf '%s\n' '*.tar' .vagga >.gitignore
     commit 'Use PostgreSQL'
     workstation_drop_root
@@ -120,7 +95,7 @@ follow() {
     [ -x "$VAGGA_FIXTURES/postgresql/bin/postgres" ] || skip "a second version of PostgreSQL needs micromamba"
     local procedure=(backups 'Upgrade PostgreSQL to a new major version') old new
     workstation cp -r postgres upgraded
-    postgres_archive upgraded/postgres.tar "$VAGGA_FIXTURES/postgresql" "${SERVER_PROGRAMS[@]}"
+    postgres_archive upgraded/postgres.tar "$VAGGA_FIXTURES/postgresql" "${POSTGRES_PROGRAMS[@]}"
     sed -n '/^  db:/,$p' compose.yaml | sed -E 's/^  db:/  db18:/; s/("|^  |build: )postgres/\1upgraded/' >"$CLUSTER/db18.yaml"
     workstation sed -i -e '/^volumes:/d' -e "/healthcheck.*pg_isready/r $CLUSTER/db18.yaml" compose.yaml
     follow "${procedure[@]}" 1

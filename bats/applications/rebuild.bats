@@ -37,6 +37,14 @@ s3_stop() {
     S3_PID=
 }
 
+# Sets $url and $CREDENTIALS.
+create_sftp_storage() {
+    server_create storage
+    ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/storage-key"
+    cp "$CLUSTER/storage-key.pub" "$CLUSTER/storage/root/.ssh/authorized_keys"
+    url=sftp:root@$(machine_address storage):backups CREDENTIALS=$(<"$CLUSTER/storage-key")
+}
+
 # set_up OPTION…: `verwalter setup` with the storage credentials.
 set_up() { workstation verwalter setup --yes "$@" <<<"$CREDENTIALS"; }
 
@@ -131,10 +139,7 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
 }
 
 @test "SFTP: a new owner key rehearses and rebuilds, and volumes without a backup never start empty" {
-    server_create storage
-    ssh-keygen -q -t ed25519 -N '' -f "$CLUSTER/storage-key"
-    cp "$CLUSTER/storage-key.pub" "$CLUSTER/storage/root/.ssh/authorized_keys"
-    url=sftp:root@$(machine_address storage):backups
+    create_sftp_storage
     CREDENTIALS=$(<"$OWNER")
     run -1 set_up --backup-to "$url"
     contains "$output" 'Permission denied'
@@ -195,4 +200,24 @@ listing() { find "$1" -printf '%p %T@\n' | sort; }
     run -1 set_up
     contains "$output" '--restore-from URL root@epsilon'
     [ ! -e "$CLUSTER/epsilon/local/bin/verwalter" ]
+}
+
+# bats test_tags=long
+@test "SFTP: a backup from before the last release is rebuilt with its own release, and no job runs" {
+    create_sftp_storage
+    set_up --backup-to "$url"
+    first=$(newest_version shop)
+    release two
+    within 90 prints 'before migrate .*off-site' shop _backups
+    within 90 has_saved alpha "$(newest_version shop)"
+    within 90 has_saved alpha "\"version\": \"$first\""
+
+    replace_server alpha delta
+    run -0 set_up --restore-from "$url" root@delta
+    contains "$output" "the earlier release $first, which starts instead"
+    serves one
+    [ "$(shop query migrations)" = one ]
+    server_use_whole_disk delta
+    release two
+    [ "$(shop query migrations | xargs)" = 'one two' ]
 }

@@ -27,7 +27,7 @@ daemons_have_version() {
 
 secret() { https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
 
-@test "an upgrade from 0.13.0 restarts no container, and keeps the data, secrets, releases and backups" {
+@test "an upgrade from 0.13.0 fails no request, restarts no container, and keeps the data, secrets, releases and backups" {
     daemons_have_version 0.13.0
     write_row saved
     shop _backup
@@ -35,11 +35,13 @@ secret() { https alpha 'https://shop.example.com/cgi-bin/variable?SECRET_KEY'; }
     write_row later
     processes=$(instances '[a-z]+') old_secret=$(secret)
 
+    REQUESTS_PER_SECOND=10 load_start shop.example.com $NODES
     cluster_upgrade
     version=$(verwalter --version | cut -d ' ' -f 1)
     [ "$version" != 0.13.0 ]
     within 30 daemons_have_version "$version"
     within 90 is_healthy
+    load_stop
     serves one
     [ "$(instances '[a-z]+')" = "$processes" ]
     for node in $NODES; do within 30 request_log_is_private "$node"; done

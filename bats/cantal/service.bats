@@ -13,9 +13,8 @@ setup() {
     for name in cantal-agent lithos_tree verwalter; do ln -s /bin/true bin/$name; done
     for file in "$VAGGA_SOURCE"/packaging/*.service; do sed "s|@BINDIR@|$PWD/bin|" "$file" > "${file##*/}"; done
     run systemd-analyze verify --man=no ./*.service
-    # Older versions do not know that key, as the unit says.
     [ "$status" -eq 0 ]
-    [ -z "$(grep -v DelegateSubgroup <<< "$output")" ] || { echo "$output"; false; }
+    [ -z "$output" ] || { echo "$output"; false; }
 }
 
 # bats test_tags=root

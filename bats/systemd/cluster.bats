@@ -26,7 +26,7 @@ setup() { shop_reset; }
 teardown() { shop_report; }
 
 host_state() {
-    on "$1" sh -c 'find /etc/lithos /etc/needrestart /etc/apparmor.d/vagga /var/lib/lithos -printf "%p %M %U\n" | sort
+    on "$1" sh -c 'find /etc/lithos /etc/needrestart /etc/apparmor.d/vagga /etc/apparmor.d/lithos /var/lib/lithos -printf "%p %M %U\n" | sort
         cat /etc/lithos/master.yaml /etc/apparmor.d/vagga
         stat -c "%a %U" "$(command -v verwalter)"
         systemctl list-unit-files --no-legend "verwalter*" lithos.service cantal.service | xargs -n 3
@@ -67,8 +67,27 @@ has_stopped_everything() {
     [ "${lines[0]}" = one ]
     prints 'worker one started' shop _logs worker
     for node in $NODES; do has_healthy_units "$node"; done
-    prints '/lithos.service/lithos.slice/shop:db' on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"
+    prints '^0::/lithos.slice/shop:db' on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"
+    # systemd 258 cannot restart a unit that has the containers' cgroups below its own.
+    prints '^0::/system.slice/lithos.service$' on alpha cat "/proc/$(main_pid alpha lithos)/cgroup"
     setup_changes_nothing
+}
+
+@test "backups and image transfers run beside the containers with a low weight, and are the OOM killer's first choice" {
+    run -0 on alpha systemctl show --property ControlGroup,CPUWeight,IOWeight verwalter
+    [ "$(sort <<<"$output" | xargs)" = 'CPUWeight=20 ControlGroup=/verwalter.service IOWeight=20' ]
+    daemon=$(main_pid alpha verwalter)
+    [ "$(on alpha cat "/proc/$daemon/oom_score_adj")" = 0 ]
+    [ "$(on alpha cat "/proc/$(on alpha pgrep -P "$daemon" -f ^verwalter-carrier)/oom_score_adj")" = 1000 ]
+
+    printf '%s\n' '#!/bin/sh' 'cat /proc/self/oom_score_adj /proc/self/cgroup >>/srv/restic' 'exec /usr/bin/restic "$@"' |
+        install /dev/stdin "$CLUSTER/alpha/local/bin/restic"
+    echo changed >www/changed
+    git add www/changed
+    shop _deploy
+    within 30 grep -x 0::/verwalter.service "$CLUSTER/alpha/root/srv/restic"
+    rm "$CLUSTER/alpha/local/bin/restic"
+    [ "$(grep -v : "$CLUSTER/alpha/root/srv/restic" | sort -u)" = 1000 ]
 }
 
 @test "the units are confined, and cantal still sees other users' processes and cgroups" {
@@ -232,5 +251,5 @@ has_stopped_everything() {
     on beta /srv/archive/install.sh --uninstall
     has_stopped_everything beta
     [ -z "$(on beta find /usr/local /etc/needrestart -type f)" ]
-    [ ! -e "$CLUSTER/beta/etc/apparmor.d/vagga" ]
+    for profile in vagga lithos; do [ ! -e "$CLUSTER/beta/etc/apparmor.d/$profile" ]; done
 }

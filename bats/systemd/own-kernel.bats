@@ -23,6 +23,19 @@ teardown() {
     # Only this file is flushed, as by a database. A global sync would hide a missing fsync in our programs.
     shop _exec db sh -c 'echo paid | dd of=/data/orders conv=fsync' </dev/null
     release two
+    prints '^20$' on alpha cat /sys/fs/cgroup/verwalter.service/cpu.weight
+    on alpha systemctl kill --kill-whom main --signal KILL lithos
+    within 60 prints '^1$' on alpha systemctl show --value --property NRestarts lithos
+    within 60 on alpha systemctl is-active lithos
+
+    # This profile of the host has the path of the containers' program, and denies everything.
+    on alpha sh -c 'echo "profile host-program /{,usr/}bin/busybox {}" | apparmor_parser --replace'
+    prints '^lithos ' shop _exec db cat /proc/self/attr/current </dev/null
+    prints '^lithos ' shop _run app cat /proc/self/attr/current </dev/null
+    not on alpha sh -c 'dmesg | grep apparmor=.ALLOWED'
+
+    run ! shop _exec web dd if=/dev/zero of=/dev/null bs=200M count=1 </dev/null
+    within 60 prints 'killed a process of shop/web' on alpha cantal alerts
 
     machine_kill alpha
     server_boot alpha

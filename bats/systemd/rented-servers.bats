@@ -103,3 +103,12 @@ reaches_other_service() {
     run -0 workstation verwalter setup
     [[ $output != *'not supported'* ]]
 }
+
+@test "setup keeps a socket-activated sshd working" {
+    cluster_create alpha
+    on alpha sh -ec 'systemctl disable --now ssh.service; systemctl enable --now ssh.socket'
+    cluster_set_up
+    on alpha systemctl is-active ssh.socket
+    not in_journal alpha ssh 'Cannot bind'
+    prints '^nothing to change' workstation verwalter setup
+}

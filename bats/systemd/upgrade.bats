@@ -1,13 +1,9 @@
 #!/usr/bin/env bats
-# The package of release 0.10.0 is upgraded under real systemd. Building that release takes too long for the tier `system`.
+# Earlier releases are upgraded under real systemd. Building 0.10.0 takes too long for the tier `system`.
 # bats file_tags=root,young,long
 load servers
 
-setup() {
-    [ -d "${PREVIOUS_RELEASE:-}/packaging" ] || skip 'needs PREVIOUS_RELEASE, the directory that bats/fixtures/previous-release prints'
-    require_servers
-    cluster_create alpha
-}
+setup() { require_servers; }
 
 teardown() {
     [ -n "${CLUSTER:-}" ] || return 0
@@ -30,6 +26,8 @@ start_container() {
 serves_site() { [ "$(outside curl -fsS --noproxy '*' "http://$(machine_address alpha):8000/")" = old ]; }
 
 @test "an upgrade from the previous release keeps a container running, and the node then accepts an application" {
+    [ -d "${PREVIOUS_RELEASE:-}/packaging" ] || skip 'needs PREVIOUS_RELEASE, the directory that bats/fixtures/previous-release prints'
+    cluster_create alpha
     build_package "$PREVIOUS_RELEASE" "$PREVIOUS_RELEASE/bin" "$CLUSTER/previous.deb"
     build_package "$VAGGA_SOURCE" "$VAGGA_BIN" "$CLUSTER/current.deb"
     install_package alpha "$CLUSTER/previous.deb"
@@ -59,4 +57,24 @@ serves_site() { [ "$(outside curl -fsS --noproxy '*' "http://$(machine_address a
     server_reboot alpha
     within 90 serves one
     eventually serves_site
+}
+
+@test "after an upgrade from 0.13.0, a crashed lithos adopts its containers, and a reboot moves them out of its unit" {
+    [ -d "$VAGGA_FIXTURES/release-0.13.0" ] || skip 'this clone lacks commit ad869241'
+    PATH=$VAGGA_FIXTURES/release-0.13.0/bin:$PATH shop_create alpha
+    cgroup_of_db() { on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"; }
+    containers=$(instances '[a-z]+')
+    cluster_upgrade
+
+    on alpha systemctl kill --kill-whom main --signal KILL lithos
+    eventually prints '^1$' on alpha systemctl show --value --property NRestarts lithos
+    eventually on alpha systemctl is-active lithos
+    [ "$(instances '[a-z]+')" = "$containers" ]
+    prints '^0::/system.slice/lithos.service/lithos.slice/shop:db' cgroup_of_db
+    prints '/lithos.service/lithos.slice/supervisor$' on alpha cat "/proc/$(main_pid alpha lithos)/cgroup"
+    shop _backup
+
+    server_reboot alpha
+    within 90 serves one
+    within 60 prints '^0::/lithos.slice/shop:db' cgroup_of_db
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use cluster::graphql::{GraphqlSubscriptions, SubscriptionUpdatePolicy};
 use cluster::http::{self, HttpLimits, HttpServer};
 use cluster::{
-    read_access, AuthChallengeIssuer, ClockReading, ClusterKeyring, MachineId, WallAndMonotonicClock,
-    MACHINE_ID, MAC_LEN, PORT_CHECK_PAYLOAD,
+    read_access, AuthChallengeIssuer, ClockReading, ClusterKeyring, MachineId, NodeIdentity,
+    WallAndMonotonicClock, MACHINE_ID, MAC_LEN, PORT_CHECK_PAYLOAD,
 };
 use common::cli::units;
 use common::daemon::journal::DaemonLogger;
@@ -112,9 +112,12 @@ impl MonitoringAgent {
         }
         let mut clock = WallAndMonotonicClock::default();
         let now = clock.read();
-        let host = host_name();
+        let mut all_names = hostnames::host_aliases(&host_name());
+        let host = NodeIdentity::published().map_or_else(host_name, |identity| identity.name);
+        if !all_names.contains(&host) {
+            all_names.push(host.clone());
+        }
         let name = options.names.last().unwrap_or(&host).clone();
-        let mut all_names = hostnames::host_aliases(&host);
         all_names.extend(options.names.iter().cloned());
         let carbon = CarbonExporter::new(options.cluster.as_deref(), &host, &poller, FIRST_CARBON_TOKEN);
         let mut agent = MonitoringAgent {
@@ -193,7 +196,8 @@ impl MonitoringAgent {
         let Some(cluster) = self.options.cluster.clone() else {
             return Ok(());
         };
-        let id = match self.options.machine_id {
+        let published = || Some(NodeIdentity::published()?.machine_id);
+        let id = match self.options.machine_id.or_else(published) {
             Some(id) => id,
             None => match MachineId::read(Path::new(MACHINE_ID)) {
                 Ok(id) => id,

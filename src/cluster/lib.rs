@@ -8,6 +8,7 @@ mod challenge;
 mod clock;
 pub mod graphql;
 pub mod http;
+mod identity;
 mod key;
 mod keyring;
 mod machine_id;
@@ -19,6 +20,7 @@ pub mod webhook;
 
 pub use challenge::AuthChallengeIssuer;
 pub use clock::{ClockReading, WallAndMonotonicClock};
+pub use identity::NodeIdentity;
 pub use key::{ClusterSecretKey, DEFAULT_KEY_PATH as KEY_FILE, MAC_LEN};
 pub use keyring::{generate_next_key, ClusterKeyring};
 pub use machine_id::{MachineId, MACHINE_ID_PATH as MACHINE_ID};

@@ -31,8 +31,8 @@ pub fn reset_scheduling() {
     }
 }
 
-/// Lowers this process's priority to nice value 10 and the lowest best-effort I/O priority.
-/// Failures are ignored.
+/// Lowers this process's priority to nice value 10 and the lowest best-effort I/O priority, and makes it the OOM
+/// killer's first choice. Failures are ignored.
 pub fn lower_priority() {
     const BACKGROUND_NICE: libc::c_int = 10;
     // In the idle class, mq-deadline holds each request for up to ten seconds while the disk is busy.
@@ -47,6 +47,7 @@ pub fn lower_priority() {
             IOPRIO_LOWEST_BEST_EFFORT,
         );
     }
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 }
 
 /// Resets the personality(2), so that executed programs get address space randomization and see the real

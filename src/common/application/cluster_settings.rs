@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use crate::config::reference::dashed;
 use crate::config::YamlDocument;
 
 /// The user's settings files, relative to `$HOME`. A later file overrides an earlier one.
@@ -124,10 +125,6 @@ fn setting<'a>(mapping: &'a Value, key: &str) -> Option<&'a Value> {
     (!value.is_null()).then_some(value)
 }
 
-fn dashed(key: &str) -> String {
-    key.replace('_', "-")
-}
-
 fn scalar(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),
@@ -136,9 +133,10 @@ fn scalar(value: &Value) -> Option<String> {
     }
 }
 
-fn expand_home(text: &str, home: Option<&Path>) -> Option<PathBuf> {
+/// Replaces a leading `~` with the home directory. Returns `None` if that is needed but unknown.
+pub fn expand_home(text: &str, home: Option<&Path>) -> Option<PathBuf> {
     match Path::new(text).strip_prefix("~") {
-        Ok(relative) => Some(home?.join(relative)),
+        Ok(relative) => Some(home?.components().chain(relative.components()).collect()),
         Err(_) => Some(text.into()),
     }
 }

@@ -98,7 +98,12 @@ pub fn public_key_line(key: &Ed25519PublicKey) -> String {
 /// Generates a key and returns the content of its private key file, as `ssh-keygen -t ed25519` would.
 pub fn generate_private_key() -> std::io::Result<Zeroizing<String>> {
     let seed = Zeroizing::new(sys::random::bytes::<32>()?);
-    let key = Ed25519PrivateKey::from_seed(&seed).ok_or(std::io::ErrorKind::InvalidData)?;
+    encode_private_key(&seed)
+}
+
+/// Returns the content of the private key file for the key with `seed`.
+pub fn encode_private_key(seed: &[u8; 32]) -> std::io::Result<Zeroizing<String>> {
+    let key = Ed25519PrivateKey::from_seed(seed).ok_or(std::io::ErrorKind::InvalidData)?;
     let string = |bytes: &[u8]| Zeroizing::new([&(bytes.len() as u32).to_be_bytes(), bytes].concat());
     let public = encode_public_blob(key.public());
     let pair = Zeroizing::new([&seed[..], key.public().ed25519()].concat());

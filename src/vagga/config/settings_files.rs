@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use common::application::cluster_settings::expand_home;
 use common::application::cluster_settings::{ClusterSettings, SETTINGS_VARIABLE, USER_SETTINGS_FILES};
 use common::config::problem::{ConfigDiagnosticList, ConfigErrorStage};
 use common::config::{ValidatedConfigValue, YamlDocument};
@@ -133,7 +134,7 @@ fn merge_user(
     merge(merged, ValidatedConfigValue::Map(general));
     for (_, sites) in sites {
         let is_this_project = |key: &ValidatedConfigValue| {
-            let dir = key.as_str().and_then(|dir| expand_home(dir, home).ok());
+            let dir = key.as_str().and_then(|dir| resolve_path(dir, home).ok());
             dir.is_some_and(|dir| Path::new(&dir) == root)
         };
         let site = sites
@@ -180,14 +181,14 @@ fn decode(mut merged: MergedRawSettings, home: Option<&Path>) -> Result<VaggaSet
         "deploy_known_hosts",
     ] {
         let text = merged.get(key).and_then(ValidatedConfigValue::as_str);
-        if let Some(path) = text.map(|text| expand_home(text, home)) {
+        if let Some(path) = text.map(|text| resolve_path(text, home)) {
             merged.insert(key.into(), ValidatedConfigValue::Text(path?));
         }
     }
     if let Some(ValidatedConfigValue::Map(volumes)) = merged.get_mut("external_volumes") {
         for (_, path) in volumes {
             if let Some(text) = path.as_str() {
-                *path = ValidatedConfigValue::Text(expand_home(text, home)?);
+                *path = ValidatedConfigValue::Text(resolve_path(text, home)?);
             }
         }
     }
@@ -204,14 +205,9 @@ fn decode(mut merged: MergedRawSettings, home: Option<&Path>) -> Result<VaggaSet
     })
 }
 
-/// Replaces a leading `~` with the home directory.
-fn expand_home(text: &str, home: Option<&Path>) -> Result<String, VaggaError> {
-    let rest = match text.strip_prefix('~') {
-        Some(rest) if rest.is_empty() || rest.starts_with('/') => rest,
-        _ => return Ok(text.to_string()),
-    };
-    match home.and_then(Path::to_str) {
-        Some(home) => Ok(format!("{}{rest}", home.trim_end_matches('/'))),
+fn resolve_path(text: &str, home: Option<&Path>) -> Result<String, VaggaError> {
+    match expand_home(text, home).as_deref().and_then(Path::to_str) {
+        Some(path) => Ok(path.into()),
         None => Err(VaggaError::new(format!(
             "cannot resolve {text:?} in the settings: HOME is not set; set it, or use an absolute path \
              instead of `~`"

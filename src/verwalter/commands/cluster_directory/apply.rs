@@ -15,6 +15,7 @@ use verwalter_model::distribution::listing;
 use verwalter_model::distribution::manifest::CONFIGURATION;
 use verwalter_model::distribution::messages::DeployPreflightResponse;
 use verwalter_model::distribution::revisions::ConfigListings;
+use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::distribution::sandbox_rules::{
     startup_fingerprints, validate_directory, ApplicationSettingsByName, SANDBOXES_DIR,
 };
@@ -159,7 +160,7 @@ impl PendingClusterFile {
 
     /// Returns the name of the deploy key, if this is a key file.
     pub fn key_name(&self) -> Option<String> {
-        let name = key_files::key_name(self.path.file_name()?.to_str()?)?;
+        let name = key_name(&self.path)?;
         self.path
             .parent()?
             .ends_with(key_files::KEYS_DIR)

@@ -7,6 +7,7 @@ use common::config::keys::HasConfigSchema;
 use common::secrets::openssh;
 use verwalter_model::distribution::accept::DeployKeyConfig;
 use verwalter_model::distribution::manifest::is_application_name;
+use verwalter_model::distribution::revocation::key_name;
 
 use super::apply::PendingClusterFile;
 use super::yaml_edit::yaml_string;
@@ -15,13 +16,6 @@ pub const KEYS_DIR: &str = "keys";
 
 pub fn path(directory: &Path, name: &str) -> PathBuf {
     directory.join(KEYS_DIR).join(format!("{name}.yaml"))
-}
-
-/// Returns the name of the key in a file, or `None` if nodes ignore the file.
-pub fn key_name(file_name: &str) -> Option<&str> {
-    file_name
-        .strip_suffix(".yaml")
-        .filter(|name| !name.starts_with('.'))
 }
 
 pub fn read_all(directory: &Path) -> Result<BTreeMap<String, DeployKeyConfig>, String> {
@@ -33,7 +27,7 @@ pub fn read_all(directory: &Path) -> Result<BTreeMap<String, DeployKeyConfig>, S
         .flatten()
         .flatten()
     {
-        if let Some(name) = key_name(&file.file_name().to_string_lossy()) {
+        if let Some(name) = key_name(&file.path()) {
             let key = common::config::load(&file.path(), &DeployKeyConfig::KIND);
             keys.insert(name.into(), key.map_err(|problems| problems.first_line())?);
         }

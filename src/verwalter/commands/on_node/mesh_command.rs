@@ -28,7 +28,7 @@ use verwalter_node::host::wireguard_key;
 use verwalter_node::mesh::daemon_options::CANTAL_PORT;
 use verwalter_node::mesh::links::{self, LinkState};
 use verwalter_node::mesh::{
-    daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR,
+    clones, daemon_options, restore_network, LocalMesh, MeshMember, SignedMemberList, DEFAULT_STORAGE_DIR,
 };
 use verwalter_node::network::topology::SavedNetworkState;
 use verwalter_node::schedule_store::disk;
@@ -113,6 +113,9 @@ fn run(parsed: &ParsedArgs<MeshOption>) -> CommandResult {
         ["close-ports"] => daemon_options::write(&mesh()?, true, storage)?,
         ["open-ports"] => daemon_options::write(&mesh()?, false, storage)?,
         ["fetch"] => fetch_newer_list(&mesh()?, storage)?,
+        ["announce-clone"] if clones::announce(&mesh()?, storage)? => {}
+        ["announce-clone"] => return Err(CommandFailure::new("the original of this clone does not respond")),
+        ["accept-clone"] => clones::accept(&mesh()?, storage)?,
         ["reconnect"] => reconnect(&mesh()?, storage)?,
         _ => return Err(CommandFailure::usage("expected the action `links`")),
     }

@@ -29,10 +29,11 @@ const APT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const SSHD_DROP_IN: &str = "/etc/ssh/sshd_config.d/verwalter.conf";
 const SUDO_RULE: &str = "/etc/sudoers.d/verwalter";
 const CADDY_DROP_IN: &str = "/etc/systemd/system/caddy.service.d/verwalter.conf";
-/// Caddy's own unit leaves it stopped after a crash or an OOM kill.
-const CADDY_RESTART_SETTINGS: &str =
-    "[Unit]\nStartLimitIntervalSec=0\n\n[Service]\nRestart=always\nRestartSec=1\n";
+/// Caddy's own unit leaves it stopped after a crash or an OOM kill. On a clone, it would renew the certificates.
+const CADDY_UNIT_SETTINGS: &str =
+    "[Unit]\nStartLimitIntervalSec=0\nConditionPathExists=!/var/lib/verwalter/clone\n\n[Service]\nRestart=always\nRestartSec=1\n";
 const NEEDRESTART_RULE: &str = "/etc/needrestart/conf.d/lithos.conf";
+const APPARMOR_PROFILE: &str = "/etc/apparmor.d/lithos";
 const HEADER: &str = "# Written by `verwalter prepare`, which overwrites changes to this file.\n";
 const UNITS: [(&str, &str); 4] = [
     ("cantal", include_str!("../../../../packaging/cantal.service")),
@@ -211,6 +212,7 @@ impl NodePreparation {
         let has_user = has_app_user()?;
         self.install_packages(has_backups)?;
         self.install_units()?;
+        self.install_apparmor_profile()?;
         if !has_user {
             // sshd rejects the default password field `!` as a locked account. `*` also matches no password.
             let options = "--system --no-create-home --home-dir / --shell /bin/sh --password * app";
@@ -316,7 +318,7 @@ impl NodePreparation {
         }
         self.change_unit_file(
             Path::new(CADDY_DROP_IN),
-            &format!("{HEADER}{CADDY_RESTART_SETTINGS}"),
+            &format!("{HEADER}{CADDY_UNIT_SETTINGS}"),
         )?;
         let rule = Path::new(NEEDRESTART_RULE);
         if rule.parent().is_some_and(Path::is_dir) && !rule.exists() {
@@ -326,9 +328,28 @@ impl NodePreparation {
         Ok(())
     }
 
+    fn install_apparmor_profile(&mut self) -> Result<(), String> {
+        let (path, text) = (
+            Path::new(APPARMOR_PROFILE),
+            include_str!("../../../../packaging/lithos.apparmor"),
+        );
+        let is_foreign =
+            read_optional(path)?.is_some_and(|existing| existing.lines().next() != text.lines().next());
+        if is_foreign || run("aa-enabled", ["--quiet"]).is_err() {
+            return Ok(());
+        }
+        self.change_file(path, text, || {
+            write_file(path, text, 0o644)?;
+            // One rejected file would make apparmor.service fail at boot.
+            run("apparmor_parser", ["--replace", APPARMOR_PROFILE])
+                .inspect_err(|_| drop(fs::remove_file(path)))
+        })
+    }
+
     fn configure_sudo(&mut self) -> Result<(), String> {
+        // With `fqdn`, sudo resolves the host name, which a renamed server may lack in /etc/hosts.
         let text = format!(
-            "{HEADER}Defaults:app env_keep += \"SSH_ORIGINAL_COMMAND SSH_CONNECTION TERM\"\n\
+            "{HEADER}Defaults:app !fqdn\nDefaults:app env_keep += \"SSH_ORIGINAL_COMMAND SSH_CONNECTION TERM\"\n\
              app ALL=(root) NOPASSWD: {}/verwalter app enter *\n",
             self.bin
         );
@@ -481,8 +502,13 @@ fn activate_sshd_rule(user: &str, setting: &str, consequence: &str) -> Result<Ve
             ));
         }
     }
+    // A reloaded sshd cannot bind the port that systemd holds for it. Open sessions survive a restart.
+    let action = match systemctl("is-active --quiet ssh.socket") {
+        Ok(_) => "try-restart",
+        Err(_) => "try-reload-or-restart",
+    };
     // The unit is called ssh on Debian and sshd on most other distributions.
-    systemctl("try-reload-or-restart ssh")
-        .or_else(|reason| systemctl("try-reload-or-restart sshd").map_err(|_| reason))?;
+    systemctl(&format!("{action} ssh"))
+        .or_else(|reason| systemctl(&format!("{action} sshd")).map_err(|_| reason))?;
     Ok(warnings)
 }

@@ -40,6 +40,14 @@ impl SetupServer {
         self.signed_member_list()?.verify().ok()
     }
 
+    /// Returns the server's entry in its own member list, if it runs in a mesh.
+    pub fn own_entry(&self) -> Option<MeshMember> {
+        let list = self
+            .member_list()
+            .filter(|list| list.stage != MeshStage::Open && self.is_member())?;
+        list.member_by_key(self.value("wireguard-key")?).cloned()
+    }
+
     pub fn install_member_list(&mut self, signed: &SignedMemberList) -> Result<(), String> {
         let text = serde_json::json!(signed).to_string();
         let installed = self.verwalter("mesh install", &text);
@@ -167,6 +175,7 @@ pub fn create(
         network,
         endpoint_networks,
         listen_also: Vec::new(),
+        mtu: None,
         needs_key_rotation: false,
         members: Vec::new(),
         removed: BTreeSet::new(),
@@ -184,11 +193,10 @@ pub fn record(
         Some(key) => key.into(),
         None => server.mesh_state()?.wireguard_key,
     };
-    // A node whose host name has changed keeps its entry.
+    // A node that was renamed while it had no mesh keeps its address.
     let old = old.or_else(|| {
-        list.members
-            .iter()
-            .find(|member| member.wireguard_key == wireguard_key && server.is_member())
+        list.member_by_key(&wireguard_key)
+            .filter(|_| server.is_member())
             .cloned()
     });
     let configured_endpoint = configured

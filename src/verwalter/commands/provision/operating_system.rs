@@ -1,6 +1,7 @@
 //! The Linux distributions on which `verwalter setup` can install the packages that a node needs.
 
-pub const SUPPORTED_SYSTEMS: &str = "Debian 12 or 13, or Ubuntu 24.04 or 26.04";
+/// Ubuntu is accepted too, but it is untested.
+pub const SUPPORTED_SYSTEMS: &str = "Debian 12 or 13";
 
 /// `system` consists of `ID` and `VERSION_ID` from os-release(5). Later releases are expected to work.
 pub fn is_supported(system: &str) -> bool {

@@ -31,6 +31,21 @@ pub fn rotate(nodes: &[&SshConnection]) -> Result<(), String> {
     Ok(())
 }
 
+/// Gives the cluster's `key` to a node that has missed a rotation.
+pub fn replace(node: &SshConnection, key: &str) -> Result<(), String> {
+    let line = Zeroizing::new(format!("{}\n", key.trim()));
+    run_step(node, "install", &line)?;
+    run_step(node, "switch", "")?;
+    run_step(node, "revoke", "").map(drop)
+}
+
+fn run_step(node: &SshConnection, step: &str, input: &str) -> Result<String, String> {
+    node.run_with_input(
+        &with_arguments(include_str!("scripts/rotate-key.sh"), &[KEY_FILE, step]),
+        input,
+    )
+}
+
 fn switch_to_new_key(nodes: &[&SshConnection]) -> Result<(), String> {
     let digests = run_on_all(nodes, "digest", "")?;
     if digests.windows(2).any(|pair| pair[0] != pair[1]) {
@@ -46,9 +61,8 @@ fn switch_to_new_key(nodes: &[&SshConnection]) -> Result<(), String> {
 }
 
 fn run_on_all(nodes: &[&SshConnection], step: &str, input: &str) -> Result<Vec<String>, String> {
-    let script = with_arguments(include_str!("scripts/rotate-key.sh"), &[KEY_FILE, step]);
     let run = |node: &&SshConnection| {
-        node.run_with_input(&script, input).map_err(|reason| {
+        run_step(node, step, input).map_err(|reason| {
             format!(
                 "{}: {reason}\nThe old cluster key is still valid; run `verwalter rotate-key` to replace it",
                 node.destination

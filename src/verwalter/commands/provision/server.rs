@@ -69,6 +69,11 @@ impl SetupServer {
         let script = format!("programs='{programs}'\n{}", include_str!("scripts/probe.sh"));
         self.state = self.ssh.run(&script)?;
         self.name = self.value("name").unwrap_or_default().into();
+        // A member keeps the name and the machine ID with which it has joined.
+        if let Some(member) = self.own_entry() {
+            self.set_value("machine-id", &member.machine_id.to_string());
+            self.name = member.name;
+        }
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 //! Every step is derived from the state of the servers, so an interrupted run continues when it is repeated.
 
 mod backups;
+mod disk_images;
 mod mesh;
 mod owner_key;
 mod rebuild;
@@ -48,6 +49,7 @@ pub enum ClusterSetupOption {
     Transport,
     Endpoint,
     ListenAlso,
+    Mtu,
     Backups,
     BackupTo,
     BackupRegion,
@@ -68,6 +70,7 @@ pub const TOOL: CliProgramSpec<ClusterSetupOption> = CliProgramSpec {
         CliOption::new(ClusterSetupOption::Transport, &["--transport"], "`encrypted` (the default for a new cluster) or `open`. An existing cluster is converted while it runs").takes("MODE"),
         CliOption::new(ClusterSetupOption::Endpoint, &["--endpoint"], "The IP address and optional UDP port at which other nodes reach a node behind NAT, or `auto`; may be repeated").takes("NODE=ADDRESS"),
         CliOption::new(ClusterSetupOption::ListenAlso, &["--listen-also"], "A trusted IPv4 subnet that may use the HTTP ports of an encrypted cluster in clear text, or `none`; may be repeated").takes("CIDR"),
+        CliOption::new(ClusterSetupOption::Mtu, &["--mtu"], "The MTU of the tunnel in an encrypted cluster (default 1380). Choose at most the network's MTU minus 80").takes("BYTES"),
         CliOption::new(ClusterSetupOption::Backups, &["--backups"], "`on` (the default) or `off`. The nodes remember this choice").takes("MODE"),
         CliOption::new(ClusterSetupOption::BackupTo, &["--backup-to"], "Also store backups at `s3:HOST/BUCKET` or `sftp:USER@HOST:DIR`, or stop with `none`. The credentials are read from standard input").takes("URL"),
         CliOption::new(ClusterSetupOption::BackupRegion, &["--backup-region"], "With --backup-to or --restore-from, the region of S3 storage that needs one").takes("REGION"),
@@ -109,6 +112,8 @@ struct ClusterSetup {
     backups: BackupChange,
     /// `None` if the cluster has never been encrypted.
     members: Option<MemberList>,
+    /// The digest of the current cluster key. `None` for a new cluster.
+    cluster_key: Option<String>,
     programs: NodePrograms,
     /// The servers that have not failed, with the cluster's members first.
     servers: Vec<SetupServer>,
@@ -158,6 +163,7 @@ fn run(parsed: &ParsedArgs<ClusterSetupOption>) -> CommandResult {
         backups,
         options,
         members: None,
+        cluster_key: None,
         networks: IpSubnet::parse_options(&parsed.values(ClusterSetupOption::Network))?,
         inventory: recorded.clone(),
         programs: NodePrograms::default(),
@@ -333,12 +339,10 @@ impl ClusterSetup {
                 Err(reason) => self.fail(destination, &reason),
             }
         }
-        self.servers.sort_by_key(|server| !server.is_member());
+        self.choose_current_members()?;
         self.read_members(typed)?;
-        let first = self.servers.first().filter(|server| server.is_member());
-        let cluster_key = first
-            .and_then(|server| server.value("cluster-key"))
-            .map(String::from);
+        // The member list may have excluded a removed node, whose key must not count.
+        self.choose_current_members()?;
         let has_missing_node = self
             .inventory
             .nodes
@@ -347,15 +351,15 @@ impl ClusterSetup {
         self.for_each_server(|setup, server| {
             server.check()?;
             setup.programs.check(server, &setup.servers)?;
-            let key = server.value("cluster-key");
-            if key.is_some() && cluster_key.is_some() && key != cluster_key.as_deref() && !setup.is_rotating_key(server) {
-                return Err(format!("it belongs to another cluster, because its {KEY_FILE} differs; reinstall the server, or leave it out"));
-            }
-            setup.servers.iter().try_for_each(|other| check_distinct(server, other))
+            setup.check_cluster_key(server)?;
+            setup
+                .servers
+                .iter()
+                .try_for_each(|other| check_distinct(server, other))
         })?;
         // Creating a second cluster next to an existing one could not be undone.
         if !self.servers[0].is_member()
-            && (cluster_key.is_some() || has_missing_node || self.members.is_some())
+            && (self.cluster_key.is_some() || has_missing_node || self.members.is_some())
         {
             return Err("no node of the existing cluster is usable, so nothing was changed; fix the errors above and repeat this command, or rebuild a lost cluster with --restore-from".into());
         }
@@ -392,6 +396,7 @@ impl ClusterSetup {
                 )),
                 (false, Some(first)) => changes.push(format!("join the cluster of {}", first.name)),
                 (true, _) => {
+                    changes.extend(setup.planned_repairs(server));
                     changes.extend(server.values("stopped").map(|unit| format!("start {unit}")));
                     changes.extend((!has_secrets_key(server)).then(|| "install the secrets key".into()));
                 }
@@ -416,6 +421,7 @@ impl ClusterSetup {
         self.for_each_server(|setup, server| {
             if pending.contains(&server.name) {
                 print_line(&format!("{}: installing", server.name));
+                setup.repair(server)?;
                 server.install(&setup.programs)?;
                 match (server.is_member(), setup.servers.first()) {
                     (true, _) => setup

@@ -194,7 +194,8 @@ impl EntrySelector {
             )
             }
             LoginFailure::Unreachable => format!(
-                "check that the node is up and that ssh reaches {}",
+                "check that the node is up and that ssh reaches {}. After several logins with a wrong key, sshd \
+                 and fail2ban refuse your address for some minutes",
                 destination.host
             ),
         };

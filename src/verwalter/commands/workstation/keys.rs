@@ -11,6 +11,7 @@ use sys::time::UnixTime;
 use verwalter_model::distribution::listing;
 use verwalter_model::distribution::messages::require_version;
 use verwalter_model::distribution::revisions::{part_digests, ConfigChange, ConfigListings};
+use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::failure::{run_command, CommandFailure, CommandResult};
 
 use super::apply::apply_files;
@@ -95,7 +96,7 @@ fn list(parsed: &WorkstationArgs) -> CommandResult {
     let revisions = fetched.configuration.unwrap_or_default().revisions;
     let conflicts = revisions.conflicts(&checkout, base);
     let row = |path: &String| {
-        let name = key_files::key_name(path.strip_prefix("keys/")?)?;
+        let name = key_name(path.strip_prefix("keys/")?.as_ref())?;
         let Some(key) = keys.get(name) else {
             return Some(json!({"name": name, "state": "only on the nodes"}));
         };

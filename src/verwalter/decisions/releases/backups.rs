@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::cli::units;
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::{SnapshotRequest, BACKUP_SUBJECT, OFF_SITE};
+use verwalter_model::application::data::{DataRelease, SnapshotRequest, BACKUP_SUBJECT, OFF_SITE};
 
 use super::state::Phase;
 use super::{period_start, ReleaseMachine};
@@ -20,6 +20,8 @@ pub struct BackupRecords {
     pub enabled_since: Option<UnixTime>,
     /// The last report of the data node, which outlasts that node.
     copies: BTreeMap<String, UnixTime>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub off_site_release: Option<DataRelease>,
     /// Whether the candidate was deployed with `--no-backup`.
     pub skips_snapshot: bool,
     pub request: Option<SnapshotRequest>,
@@ -69,6 +71,7 @@ impl ReleaseMachine<'_> {
             .insert(period_start(records.enabled_since, self.now));
         if let Some(report) = report.filter(|report| !report.copies.is_empty()) {
             records.copies.clone_from(&report.copies);
+            records.off_site_release.clone_from(&report.off_site_release);
         }
         let mut copies = records.copies.clone();
         let limit = config.interval() * STALE_AFTER_INTERVALS;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use verwalter_model::application::data::{
-    ActiveData, DataAssignment, DataReport, DataStatus, RetirementReason,
+    old_disk_error, ActiveData, DataAssignment, DataReport, DataStatus, RetirementReason,
 };
 
 use super::input::ObservedNode;
@@ -35,6 +35,7 @@ impl DataNodeRecord {
     pub fn after_removal(self) -> DataNodeRecord {
         let active = ActiveData {
             generation: self.active.generation,
+            checkpoint: self.active.checkpoint,
             ..ActiveData::default()
         };
         DataNodeRecord { active, ..self }
@@ -153,6 +154,41 @@ impl<'a> ReleaseMachine<'a> {
             .filter(|report| report.generation == generation)
     }
 
+    /// Returns whether the data node has an earlier state of the volumes than it has already reported.
+    fn has_old_disk(&self) -> bool {
+        let report = self.data_holder().and_then(|node| node.data.as_ref());
+        report
+            .zip(self.records.data.as_ref())
+            .is_some_and(|(report, data)| {
+                data.active.checkpoint.is_some()
+                    && !report.volumes.is_empty()
+                    && (report.generation, report.checkpoint)
+                        < (data.active.generation, data.active.checkpoint)
+            })
+    }
+
+    /// A node of an open cluster runs under its current host name, but its machine ID stays.
+    fn follow_renamed_data_node(&mut self) {
+        let input = self.input;
+        let Some(data) = self.records.data.as_mut() else {
+            return;
+        };
+        let mut nodes = input
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.is_up && node.id == data.id);
+        let Some((host, _)) = nodes.next().filter(|_| input.node_if_up(&data.host).is_none()) else {
+            return;
+        };
+        self.effects
+            .changes
+            .push(format!("the data node {} is now named {host}", data.host));
+        if self.settings.data.as_ref() == Some(&data.host) {
+            data.overridden = Some(data.host.clone());
+        }
+        data.host.clone_from(host);
+    }
+
     /// Lists the volumes whose absence on `host` makes a plain confirmation look like a mistake: they still exist
     /// on the data node. In a cluster without backups, a completely empty directory counts as intended, as in 0.11.
     fn volumes_missing_on(&self, host: &str) -> Option<String> {
@@ -205,11 +241,12 @@ impl<'a> ReleaseMachine<'a> {
         let is_lost =
             self.is_data_fenced() && self.data_holder().is_none() && self.settings.replica_nodes.is_empty();
         let previous = self.records.data.clone().unwrap_or_default();
-        if previous.id != node.id || !is_complete {
+        let is_other_data = previous.id != node.id || self.has_old_disk();
+        if is_other_data || !is_complete {
             self.require_jobs();
         }
         let active = ActiveData {
-            generation: previous.active.generation + u64::from(previous.is_fenced && previous.id != node.id),
+            generation: previous.active.generation + u64::from(previous.is_fenced && is_other_data),
             ..ActiveData::default()
         };
         self.set_data_node(
@@ -268,7 +305,12 @@ impl<'a> ReleaseMachine<'a> {
 
     /// Records which volumes exist, and reports missing and superseded data.
     pub(super) fn observe_data(&mut self) {
+        self.follow_renamed_data_node();
         self.report_requested_data_node();
+        if let Some(data) = self.records.data.as_ref().filter(|_| self.has_old_disk()) {
+            self.effects
+                .error(None, old_disk_error(&self.input.name, &data.host));
+        }
         let (input, report, used) = (self.input, self.data_report(), self.used_volumes());
         let has_backups = self
             .data_holder()
@@ -278,6 +320,12 @@ impl<'a> ReleaseMachine<'a> {
             return;
         };
         data.is_fenced |= has_backups;
+        // A replicated database catches up by itself.
+        data.active.checkpoint = data
+            .active
+            .checkpoint
+            .max(report.and_then(|report| report.checkpoint))
+            .filter(|_| data.is_fenced && self.settings.replica_nodes.is_empty());
         let (name, volumes) = (&input.name, &mut data.active.volumes);
         if let Some(report) = report {
             volumes.retain(|_| data.is_fenced);
@@ -365,6 +413,7 @@ impl<'a> ReleaseMachine<'a> {
             node: data.host,
             machine_id: data.id,
             generation: data.active.generation,
+            checkpoint: data.active.checkpoint,
             volumes: data.active.volumes,
             is_lost: self.data_holder().is_none(),
             release: self.state.running.clone(),
@@ -380,6 +429,7 @@ impl<'a> ReleaseMachine<'a> {
             operation,
             data_stores: self.data_release().data_stores,
             backup_releases: self.records.backup_releases.keys().cloned().collect(),
+            off_site_release: backups.off_site_release.clone(),
             restores: self.records.restores.clone(),
         })
     }

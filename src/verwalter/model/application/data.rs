@@ -1,6 +1,8 @@
 //! The messages between the scheduler and the nodes about an application's volumes.
 //!
 //! The *generation* counts the replacements of the data directory: each restore, move and recovery increments it.
+//! Within a generation, each snapshot advances the directory's *checkpoint*, and the leader records the newest one. A
+//! directory with an earlier checkpoint comes from an old disk image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,6 +27,8 @@ pub struct DataStatus {
     pub node: String,
     pub machine_id: String,
     pub generation: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<UnixTime>,
     /// The volumes in use that are known to have existed.
     pub volumes: BTreeSet<String>,
     /// Whether the installation that has the data is unreachable or gone.
@@ -44,6 +48,9 @@ pub struct DataStatus {
     pub data_stores: BTreeMap<String, String>,
     /// The releases to which the backups of the last week may belong.
     pub backup_releases: BTreeSet<String>,
+    /// The data node's [`DataReport::off_site_release`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub off_site_release: Option<DataRelease>,
     /// The latest restores and recoveries, oldest first.
     pub restores: Vec<RestoreRecord>,
 }
@@ -62,8 +69,17 @@ impl DataStatus {
     }
 }
 
+/// Describes a data directory from an old disk image, and both ways to continue.
+pub fn old_disk_error(application: &str, node: &str) -> String {
+    format!(
+        "{node} has older data than the cluster has seen, probably from an old disk image, so the services with \
+         volumes wait. Restore the newest backup with `vagga restore --on {application}`, or accept this disk with \
+         `verwalter action {application} data host={node}`"
+    )
+}
+
 /// The code that has written a backup or a data directory.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DataRelease {
     /// Empty if the release is unknown.
@@ -196,6 +212,8 @@ pub enum DataAssignment {
 #[serde(default)]
 pub struct ActiveData {
     pub generation: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<UnixTime>,
     /// The directory from which an operation has created this generation.
     pub source: Option<String>,
     /// Whether the generation has replaced an earlier one on the same node.
@@ -218,6 +236,8 @@ pub enum RetirementReason {
 #[serde(default)]
 pub struct DataReport {
     pub generation: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<UnixTime>,
     pub volumes: BTreeSet<String>,
     /// The paths of the directories that were set aside as [`RetirementReason::Superseded`].
     pub superseded: Vec<String>,
@@ -233,4 +253,7 @@ pub struct DataReport {
     pub backup_errors: Vec<String>,
     /// The time of the newest backup that each destination has.
     pub copies: BTreeMap<String, UnixTime>,
+    /// The release of the newest off-site backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub off_site_release: Option<DataRelease>,
 }

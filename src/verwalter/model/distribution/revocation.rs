@@ -1,6 +1,7 @@
 //! The record of revoked deploy keys that nodes exchange, and the request that revokes a key without a deployment.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde_derive::{Deserialize, Serialize};
 
@@ -30,4 +31,10 @@ pub struct RevocationResponse {
     /// The reachable nodes that still accept one of the keys.
     pub accepting_nodes: BTreeSet<String>,
     pub unreachable_nodes: BTreeSet<String>,
+}
+
+/// Returns the name of the key in the file at `path`, or `None` if nodes ignore that file.
+pub fn key_name(path: &Path) -> Option<&str> {
+    let name = path.file_name()?.to_str()?.strip_suffix(".yaml")?;
+    (!name.starts_with('.')).then_some(name)
 }

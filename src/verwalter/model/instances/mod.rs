@@ -104,7 +104,7 @@ pub enum ClusterProblemKind {
     Unreachable,
     /// The node has errors. Its `/v1/status` response lists them.
     Errors,
-    /// Another host has the node's machine ID. Only other nodes can detect this.
+    /// Another host has the node's machine ID or a copy of its disk.
     #[serde(rename = "copy")]
     DuplicateId,
     /// The node's Caddy serves no domain.

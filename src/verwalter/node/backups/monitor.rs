@@ -135,11 +135,12 @@ impl DataMonitor {
                         && may_start
                         && status.operation.is_none()
                         && report.generation == status.generation
+                        && report.checkpoint >= status.checkpoint
                     {
                         tasks.push((
                             state.attempted_at,
                             name.clone(),
-                            backup_task(status, is_requested),
+                            backup_task(status, is_requested, is_applied),
                             WorkerQueue::Snapshots,
                         ));
                     }
@@ -227,12 +228,15 @@ impl DataMonitor {
     }
 }
 
-fn backup_task(status: &DataStatus, is_requested: bool) -> WorkerTask {
+fn backup_task(status: &DataStatus, is_requested: bool, is_applied: bool) -> WorkerTask {
     let snapshot_request = status.snapshot_request.clone().filter(|_| is_requested);
-    WorkerTask::BackUp(Box::new(DataStatus {
-        snapshot_request,
-        ..status.clone()
-    }))
+    WorkerTask::BackUp {
+        status: Box::new(DataStatus {
+            snapshot_request,
+            ..status.clone()
+        }),
+        is_confirmed: is_applied,
+    }
 }
 
 fn destination_tasks(
@@ -267,6 +271,8 @@ fn read_report(directory: &DataDirectory, has_backups: bool) -> DataReport {
     let superseded = directory.versions(SUPERSEDED).into_iter();
     DataReport {
         generation: data_directory::generation(&directory.path),
+        // A restore may replace the directory meanwhile. The new generation must not get the old checkpoint.
+        checkpoint: directory.checkpoint(),
         volumes: data_directory::volumes(&directory.path),
         superseded: superseded
             .map(|name| directory.work_dir.join(name).display().to_string())

@@ -373,6 +373,9 @@ impl<'a> CopyPlan<'a> {
             report
                 .copies
                 .extend(newest.map(|backup| (name.to_string(), backup.time)));
+            if name == OFF_SITE {
+                report.off_site_release = newest.map(VolumeBackup::data_release);
+            }
         }
     }
 

@@ -35,6 +35,8 @@ pub struct BackupRun {
     pub state: BackupState,
     pub(super) lock: BackupLock,
     pub(super) reserve: DiskSpaceReserve,
+    /// Needs a `status` that a leader has confirmed. An isolated node with an old disk must not make that disk look new.
+    pub advances_checkpoint: bool,
 }
 
 /// The output of `lithos snapshot`.
@@ -68,6 +70,7 @@ impl BackupRun {
             state,
             lock,
             reserve,
+            advances_checkpoint: false,
         })
     }
 
@@ -205,6 +208,7 @@ impl BackupRun {
 
     fn create_snapshot(&mut self, reason: &str, check: ProgressCheck) -> Result<VolumeBackup, String> {
         let (directory, status) = (&self.directory, &self.status);
+        directory.require_checkpoint(status.checkpoint, &status.node)?;
         directory.verify(&directory.path, status.generation, &status.volumes)?;
         let disk = space(&directory.work_dir).map_err(|e| io_error("read", &directory.work_dir)(e.into()))?;
         let mut lithos = snapshot_command(directory, &self.lock)?;
@@ -243,6 +247,11 @@ impl BackupRun {
             is_mirror: summary.method != "btrfs",
         };
         measured.save(directory)?;
+        if self.advances_checkpoint {
+            if let Err(reason) = directory.advance_checkpoint(summary.taken_at) {
+                common::report!("warning: {reason}");
+            }
+        }
         Ok(VolumeBackup {
             id: random_id()?,
             time: summary.taken_at,

@@ -23,7 +23,11 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkerTask {
-    BackUp(Box<DataStatus>),
+    BackUp {
+        status: Box<DataStatus>,
+        /// Whether a leader has confirmed the schedule that has `status`.
+        is_confirmed: bool,
+    },
     Serve {
         destination: String,
         status: Box<DataStatus>,
@@ -36,7 +40,7 @@ pub enum WorkerTask {
 impl WorkerTask {
     pub fn request_id(&self) -> Option<&str> {
         match self {
-            WorkerTask::BackUp(status) => Some(&status.snapshot_request.as_ref()?.id),
+            WorkerTask::BackUp { status, .. } => Some(&status.snapshot_request.as_ref()?.id),
             WorkerTask::Serve { .. } | WorkerTask::Clean { .. } => None,
         }
     }
@@ -58,7 +62,7 @@ fn run(application: &str, task: &str, reserve: DiskSpaceReserve) -> Result<(), S
     let mut lock = BackupLock::of_snapshot(application)?;
     let is_requested = task.request_id().is_some();
     match task {
-        WorkerTask::BackUp(status) => {
+        WorkerTask::BackUp { status, is_confirmed } => {
             // Routine work waits only for uploads, because the data may have moved by the time that another holder
             // is done. It also leaves the first upload of a snapshot alone, which might otherwise never finish.
             let may_wait = is_requested
@@ -68,7 +72,9 @@ fn run(application: &str, task: &str, reserve: DiskSpaceReserve) -> Result<(), S
             } else if !lock.try_lock(true)? {
                 return Ok(());
             }
-            BackupRun::open(directory, *status, reserve, lock)?.run_unattended()
+            let mut run = BackupRun::open(directory, *status, reserve, lock)?;
+            run.advances_checkpoint = is_confirmed;
+            run.run_unattended()
         }
         WorkerTask::Serve { destination, status } => {
             sys::inheritance::lower_priority();

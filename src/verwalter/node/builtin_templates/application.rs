@@ -64,20 +64,18 @@ pub(super) fn apply(steps: &mut BuiltinRenderSteps<'_, '_>) -> Result<(), RoleRe
         prepare_directories(application, &paths, directory.as_ref(), &variables)?;
     }
     steps.write(&paths.hosts_file, &hosts, 0o644).map_err(failed)?;
-    let generation_check = check_generation(directory.as_ref(), &variables);
-    let processes = if generation_check.is_ok() {
-        &processes
-    } else {
-        "{}\n"
-    };
+    let node = input
+        .variables
+        .get("node")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
+    let data_check = check_data(directory.as_ref(), &variables, node);
+    let processes = if data_check.is_ok() { &processes } else { "{}\n" };
     let processes = steps.write_input("processes.yaml", processes).map_err(failed)?;
     let mut arguments = vec!["switch"];
     arguments.extend(variables.waits_at_boot.then_some(BOOT_DELAY_OPTION));
     arguments.extend([application, &processes]);
-    steps
-        .run(&lithos, &arguments)
-        .and(generation_check)
-        .map_err(failed)?;
+    steps.run(&lithos, &arguments).and(data_check).map_err(failed)?;
     // This comes last, because lithos would create empty volumes for the previous processes file.
     if let (Some(directory), Some(DataAssignment::Retired(reason))) = (directory, variables.data) {
         directory.retire(reason).map_err(failed)?;
@@ -124,9 +122,10 @@ fn prepare_directories(
 }
 
 /// Fails if services would run with outdated data, as after the server was reset to an old disk image.
-fn check_generation(
+fn check_data(
     directory: Option<&DataDirectory>,
     variables: &ApplicationRoleVariables,
+    node: &str,
 ) -> Result<(), String> {
     let is_running =
         |entry: &ScheduledProcessEntry| entry.kind != ScheduledProcessKind::Command && entry.instances > 0;
@@ -134,6 +133,7 @@ fn check_generation(
         (Some(directory), Some(DataAssignment::Active(data)))
             if variables.entries.values().any(is_running) =>
         {
+            directory.require_checkpoint(data.checkpoint, node)?;
             directory.verify(&directory.path, data.generation, &BTreeSet::new())
         }
         _ => Ok(()),

@@ -12,7 +12,7 @@ use super::network::run_ip;
 use crate::host::programs::{IP, NFT};
 use crate::host::wireguard_key;
 use crate::mesh::links::SavedEndpoints;
-use crate::mesh::wireguard::{self, TunnelPeer, TunnelPeers, INTERFACE, MTU};
+use crate::mesh::wireguard::{self, TunnelPeer, TunnelPeers, INTERFACE};
 use crate::mesh::{has_address, LocalMesh, MeshMember};
 use crate::network::interfaces;
 use crate::network::interfaces::FALLBACK_METRIC;
@@ -64,7 +64,8 @@ pub(super) fn apply(
         )?;
     }
     let commands = format!(
-        "link set dev {INTERFACE} mtu {MTU} up\nroute replace {network} dev {INTERFACE} src {address}\n"
+        "link set dev {INTERFACE} mtu {} up\nroute replace {network} dev {INTERFACE} src {address}\n",
+        mesh.list.tunnel_mtu()
     );
     run_ip(steps, &ip, &commands)
 }

@@ -1,17 +1,21 @@
 //! The template `builtin/network`, which sets up the private network and the HTTPS proxy of this node.
 
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use cluster::WallAndMonotonicClock;
+use common::daemon::executable;
 use sys::fs::{lock_waiting, FileLock};
 use verwalter_model::instances::InstancesByRole;
 
 use super::mesh;
 use crate::host::instances::LithosInstanceStatusReader;
 use crate::host::programs::{CADDY, IP, NFT, WG};
-use crate::mesh::{LocalMesh, MeshStage, SignedMemberList};
+use crate::mesh::wireguard::DEFAULT_MTU;
+use crate::mesh::{clones, LocalMesh, MeshStage, SignedMemberList};
 use crate::network::host_checks::FORWARDING_SYSCTL;
 use crate::network::ruleset::{self, HostFirewallFacts};
 use crate::network::topology::{NetworkTopology, SavedNetworkState};
@@ -77,13 +81,27 @@ fn configure(
         None => false,
     };
     if let Some(local_mesh) = &local_mesh {
+        if !steps.is_dry_run() {
+            clones::require_original(local_mesh, &input.storage_dir).map_err(refused)?;
+            local_mesh.identity().publish().map_err(failed)?;
+        }
         mesh::apply(steps, local_mesh, topology).map_err(failed)?;
     }
     let has_mesh = local_mesh.is_some();
+    let tunnel_mtu = local_mesh
+        .as_ref()
+        .map_or(DEFAULT_MTU, |mesh| mesh.list.tunnel_mtu());
     // A damaged file is replaced below.
     let saved = SavedNetworkState::load(&input.storage_dir).ok().flatten();
     if saved.is_none() && topology.is_empty() {
         return Ok(());
+    }
+    let resolvers = host_checks::resolvers();
+    if saved
+        .as_ref()
+        .is_some_and(|saved| saved.has_other_resolvers(&resolvers))
+    {
+        update_container_resolvers(steps);
     }
     let previous = saved.map(|saved| saved.topology).unwrap_or_default();
     let (ip, nft) = (IP.find().map_err(refused)?, NFT.find().map_err(refused)?);
@@ -101,7 +119,15 @@ fn configure(
         &interfaces::cleanup_commands(&previous, topology, has_mesh),
     )
     .map_err(failed)?;
-    load_table(steps, &nft, topology, local_mesh, previous == *topology).map_err(failed)?;
+    load_table(
+        steps,
+        &nft,
+        topology,
+        local_mesh,
+        resolvers,
+        previous == *topology,
+    )
+    .map_err(failed)?;
     let own_key = |topology: &NetworkTopology| topology.member(topology.node())?.wireguard_key.clone();
     let has_changed = peers != interfaces::tunnel_peers(&previous) || own_key(topology) != own_key(&previous);
     // wireguard-go reopens its socket whenever it is configured, which loses packets.
@@ -111,7 +137,7 @@ fn configure(
     {
         interfaces::configure_tunnel(steps, &peers).map_err(failed)?;
     }
-    run_ip(steps, &ip, &interfaces::setup_commands(topology)).map_err(failed)?;
+    run_ip(steps, &ip, &interfaces::setup_commands(topology, tunnel_mtu)).map_err(failed)?;
     for (_, _, network) in topology.networks() {
         let bridge = &network.bridge;
         for (path, value) in [
@@ -129,6 +155,14 @@ fn configure(
         }
     }
     Ok(())
+}
+
+/// A reload of lithos gives the running containers the host's current DNS servers.
+fn update_container_resolvers(steps: &mut BuiltinRenderSteps<'_, '_>) {
+    if let Ok(lithos) = executable::sibling("lithos_tree") {
+        // At boot, lithos is not running yet. A reload that reports a rejected sandbox has still updated the others.
+        let _ = steps.run(&lithos, &["--reload"]);
+    }
 }
 
 pub(super) fn run_ip(
@@ -149,6 +183,7 @@ fn load_table(
     nft: &Path,
     topology: &NetworkTopology,
     mesh: Option<LocalMesh>,
+    resolvers: BTreeSet<Ipv4Addr>,
     is_saved: bool,
 ) -> Result<(), String> {
     let input = steps.session.input;
@@ -156,7 +191,6 @@ fn load_table(
     if is_forwarding_off {
         steps.write_unlogged(FORWARDING_MARKER.as_ref(), "", 0o644)?;
     }
-    let resolvers = host_checks::resolvers();
     let mut warnings = Vec::new();
     if !topology.is_empty() && !steps.is_dry_run() {
         warnings.extend(host_checks::forwarding_warning(nft));
@@ -174,7 +208,8 @@ fn load_table(
         mesh,
         owns_forwarding: is_forwarding_off || Path::new(FORWARDING_MARKER).exists(),
         link_local_resolvers: resolvers
-            .into_iter()
+            .iter()
+            .copied()
             .filter(|address| address.is_link_local())
             .collect(),
     };
@@ -193,6 +228,7 @@ fn load_table(
     let saved = SavedNetworkState {
         topology: topology.clone(),
         warnings,
+        resolvers: Some(resolvers),
     };
     let text = serde_json::to_string(&saved).map_err(|e| e.to_string())?;
     // The new file also signals the new table to the daemon. A full disk must not prevent a boot or a repair.

@@ -9,6 +9,7 @@ use common::image::layout::block_digest;
 use rustc_serialize::hex::ToHex;
 use serde_derive::{Deserialize, Serialize};
 use serde_json::{json, Map, Value};
+use verwalter_model::application::data::DataRelease;
 use verwalter_model::application::status::ApplicationStatus;
 use verwalter_model::application::variable_sets;
 use verwalter_model::distribution::accept::DeployAcceptanceConfig;
@@ -54,23 +55,38 @@ pub struct ClusterBackupContents {
 pub struct SavedRelease {
     pub manifest: ReleaseManifest,
     pub image_dir: PathBuf,
+    /// The earlier release to which the newest off-site backup of the volumes belongs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub of_backup: Option<ReleaseManifest>,
+}
+
+impl SavedRelease {
+    pub fn manifests(&self) -> impl Iterator<Item = &ReleaseManifest> {
+        std::iter::once(&self.manifest).chain(&self.of_backup)
+    }
 }
 
 #[derive(Serialize)]
 struct RunningVersions {
     release: String,
     kept_services: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    of_backup: Option<DataRelease>,
 }
 
 fn running_versions(schedule: &Map<String, Value>) -> BTreeMap<String, RunningVersions> {
     let versions = |(name, status): (String, ApplicationStatus)| {
         let release = RoleRolloutProgress::for_role(schedule, &name).ok()??.from;
         let kept_services = status.kept_services;
+        let of_backup = status.data.and_then(|data| data.off_site_release);
+        // Generated version names sort by time.
+        let of_backup = of_backup.filter(|earlier| !earlier.version.is_empty() && earlier.version < release);
         (!release.is_empty()).then_some((
             name,
             RunningVersions {
                 release,
                 kept_services,
+                of_backup,
             },
         ))
     };
@@ -115,14 +131,32 @@ impl ClusterBackupContents {
                 let text = text.ok_or_else(|| format!("this node has not received {name} {version}"))?;
                 SignedReleaseManifest::parse(&text).map(|release| release.manifest)
             };
-            let mut manifest = read(&versions.release)?;
-            for (service, version) in &versions.kept_services {
-                keep_service(&mut manifest, service, &read(version)?)?;
-            }
+            let combine = |release: &String, services: &BTreeMap<String, String>| {
+                let mut manifest = read(release)?;
+                for (service, version) in services.iter().filter(|(_, version)| *version != release) {
+                    keep_service(&mut manifest, service, &read(version)?)?;
+                }
+                Ok::<_, String>(manifest)
+            };
+            let manifest = combine(&versions.release, &versions.kept_services)?;
             // restic would save a symlink instead of the directory.
             let image_dir = SandboxImageSettings::read(&name)?.image_dir;
             let image_dir = image_dir.canonicalize().unwrap_or(image_dir);
-            releases.insert(name, SavedRelease { manifest, image_dir });
+            // A node that is short of space removes the images of earlier releases.
+            let has_image =
+                |name: &String| image_dir.join(name).exists() && index_dir(storage).join(name).exists();
+            let of_backup = versions
+                .of_backup
+                .and_then(|earlier| combine(&earlier.version, &earlier.data_stores).ok())
+                .filter(|earlier| earlier.images.iter().all(|image| has_image(&image.name)));
+            releases.insert(
+                name,
+                SavedRelease {
+                    manifest,
+                    image_dir,
+                    of_backup,
+                },
+            );
         }
         let directories = accept.configuration.into_iter();
         Ok(ClusterBackupContents {
@@ -140,7 +174,7 @@ impl ClusterBackupContents {
     pub(super) fn paths(&self) -> Result<BTreeSet<PathBuf>, String> {
         let mut paths = BTreeSet::from(REQUIRED_FILES.map(PathBuf::from));
         for release in self.releases.values() {
-            for image in &release.manifest.images {
+            for image in release.manifests().flat_map(|manifest| &manifest.images) {
                 paths.extend([&release.image_dir, &self.index_dir].map(|dir| dir.join(&image.name)));
             }
         }

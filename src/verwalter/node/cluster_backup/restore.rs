@@ -127,7 +127,8 @@ pub fn install_images(application: &str, storage: &Path) -> Result<(), String> {
         .ok_or_else(|| format!("the backup has no release of {application}"))?;
     let image_dir = SandboxImageSettings::read(application)?.image_dir;
     create_private_dir(&image_dir)?;
-    for name in release.manifest.images.iter().map(|image| &image.name) {
+    let images = release.manifests().flat_map(|manifest| &manifest.images);
+    for name in images.map(|image| &image.name) {
         let (source, target) = (downloaded(release.image_dir.join(name)), image_dir.join(name));
         if !target.exists() {
             // A node treats every image under its final name as complete.

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use cluster::http::page::parse_path_prefix;
 use cluster::subnet::parse_mesh_option;
-use cluster::{read_access, ClusterKeyring, MachineId, MACHINE_ID};
+use cluster::{read_access, ClusterKeyring, MachineId, NodeIdentity, MACHINE_ID};
 use common::cli::{CliOption, CliProgramSpec, ManPageContent, ParsedArgs};
 use sys::hostnames;
 use verwalter_decisions::election::MAX_NAME_BYTES;
 use verwalter_model::facts::MAX_ZONE_BYTES;
 
 use crate::host::instances::DEFAULT_METRICS_PREFIX;
+use crate::mesh::LocalMesh;
 
 /// Identifies a command-line flag of the `verwalter` daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +76,7 @@ pub const TOOL: CliProgramSpec<VerwalterDaemonFlag> = CliProgramSpec {
         CliOption::new(VerwalterDaemonFlag::Mesh, &["--mesh"], "This node's address in an encrypted cluster. The daemon listens only there and on 127.0.0.1, and ignores --host").takes("ip"),
         CliOption::new(VerwalterDaemonFlag::Port, &["--port"], "Port for HTTP (TCP) and elections (UDP); must be the same on all nodes (default 8379)")
             .takes("port"),
-        CliOption::new(VerwalterDaemonFlag::Hostname, &["--hostname"], "Name of this node in schedules (default: the host name)").takes("name"),
+        CliOption::new(VerwalterDaemonFlag::Hostname, &["--hostname"], "Name of this node in schedules (default: its name in the member list, or else the host name)").takes("name"),
         CliOption::new(VerwalterDaemonFlag::Name, &["--name"], "DNS name under which browsers reach this node (default: the value of --hostname); if repeated, \
             the last one is used in links").takes("name"),
         CliOption::new(VerwalterDaemonFlag::ProxyPath, &["--proxy-path"], "URL path prefix of the web UI, if a reverse proxy does not strip it")
@@ -233,7 +234,15 @@ impl VerwalterDaemonOptions {
             )));
         }
         let zone = validate_zone(last(VerwalterDaemonFlag::Zone).unwrap_or_default()).map_err(usage)?;
-        let hostname = last(VerwalterDaemonFlag::Hostname).unwrap_or_else(system_hostname);
+        let storage = path(VerwalterDaemonFlag::Storage, "/var/lib/verwalter");
+        // The daemon reports a damaged list once it runs.
+        let identity = match LocalMesh::load(&storage) {
+            Ok(mesh) => mesh.map(|mesh| mesh.identity()),
+            Err(_) => NodeIdentity::published(),
+        };
+        let hostname = last(VerwalterDaemonFlag::Hostname)
+            .or(identity.as_ref().map(|identity| identity.name.clone()))
+            .unwrap_or_else(system_hostname);
         let mut all_names = hostnames::host_aliases(&system_hostname());
         let configured_names = parsed
             .values(VerwalterDaemonFlag::Name)
@@ -246,15 +255,16 @@ impl VerwalterDaemonOptions {
             ClusterKeyring::load(last(VerwalterDaemonFlag::ClusterKey).as_deref()).map_err(|e| (3, e))?;
         let requires_login = parsed.has(VerwalterDaemonFlag::RequireLogin);
         read_access::check_option(requires_login, &keys).map_err(|e| (3, e))?;
-        let id = match last(VerwalterDaemonFlag::MachineId) {
-            Some(text) => text
+        let id = match (last(VerwalterDaemonFlag::MachineId), identity) {
+            (Some(text), _) => text
                 .parse()
                 .map_err(|e| usage(format!("--override-machine-id: {e}")))?,
-            None => MachineId::read(MACHINE_ID.as_ref()).map_err(|e| (3, e))?,
+            (None, Some(identity)) => identity.machine_id,
+            (None, None) => MachineId::read(MACHINE_ID.as_ref()).map_err(|e| (3, e))?,
         };
         Ok(VerwalterDaemonOptions {
             config: config(parsed),
-            storage: path(VerwalterDaemonFlag::Storage, "/var/lib/verwalter"),
+            storage,
             logs: path(VerwalterDaemonFlag::Logs, "/var/log/verwalter"),
             address: SocketAddr::new(mesh.map_or(host, IpAddr::V4), port),
             is_in_mesh: mesh.is_some(),

@@ -10,6 +10,7 @@
 //! | `api` | the HTTP and GraphQL APIs, and access control |
 //! | `web_ui` | the pages and scripts of the built-in web UI |
 //! | `outgoing_requests` | outgoing HTTP requests and their responses |
+//! | `standby` | replaces all of these on a clone of a node |
 //! | `flags`, `stderr_log` | the command line and logging |
 
 mod api;
@@ -20,6 +21,7 @@ mod health;
 mod membership;
 mod outgoing_requests;
 mod scheduling;
+mod standby;
 mod stderr_log;
 mod web_ui;
 
@@ -130,7 +132,13 @@ pub fn main() -> i32 {
         if let Some(file) = parsed.values(VerwalterDaemonFlag::TryScheduler).last() {
             return check_exit_code(standalone::main(&flags::config(&parsed), file.as_ref()));
         }
-        let started = VerwalterDaemonOptions::new(&parsed).and_then(VerwalterDaemon::start);
+        let started = VerwalterDaemonOptions::new(&parsed).and_then(|options| {
+            if let Some(reason) = mesh::clones::refusal(&options.storage) {
+                standby::run(&options, &reason)
+                    .map_err(|e| (EXIT_STARTUP_FAILED, format!("{reason} ({e})")))?;
+            }
+            VerwalterDaemon::start(options)
+        });
         match started {
             Ok(mut daemon) => Ok(daemon.run()?),
             Err((code, e)) if code == TOOL.usage_exit => Err(CommandFailure::usage(e)),

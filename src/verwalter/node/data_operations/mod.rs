@@ -24,17 +24,22 @@ mod switch;
 mod transfer;
 mod unpack;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::cli::output::print_line;
 
 use self::session::DataSession;
 pub use self::switch::EXIT_NOT_READY;
+use verwalter_model::application::data::DataStatus;
 use verwalter_model::failure::{CommandFailure, CommandResult};
 use verwalter_model::ssh::requests::DataCommand;
 
 use crate::backups::lock::BackupLock;
 use crate::backups::run::BackupRun;
+
+/// A node reports its data directories about every two seconds.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(5);
+const CHECKPOINT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// `unreachable` lists the nodes whose backups are not worth waiting for.
 pub fn serve(session: &DataSession, command: &DataCommand, unreachable: &[String]) -> CommandResult {
@@ -64,6 +69,7 @@ fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
             .with_next_step("deploy a release that has one"));
     }
     let mut run = BackupRun::open(session.directory.clone(), status, session.reserve, lock)?;
+    run.advances_checkpoint = session.has_leader;
     common::report!("taking a snapshot on {}", session.node);
     let result = run.run_manually(with_check, &mut session::progress(|| "still working".into()));
     if let Some((backup, copies)) = run.state.stored_backup() {
@@ -74,5 +80,20 @@ fn back_up(session: &DataSession, with_check: bool) -> CommandResult {
             copies.join(", ")
         ));
     }
+    if session.has_leader {
+        wait_for_checkpoint(session);
+    }
     Ok(result?)
+}
+
+/// The owner may restore a disk image right after a backup, which the cluster notices only once it has the checkpoint.
+fn wait_for_checkpoint(session: &DataSession) {
+    let (own, deadline) = (
+        session.directory.checkpoint(),
+        Instant::now() + CHECKPOINT_TIMEOUT,
+    );
+    let is_pending = |data: DataStatus| data.is_backed_up && data.checkpoint < own;
+    while session.own_data().is_ok_and(is_pending) && Instant::now() < deadline {
+        std::thread::sleep(CHECKPOINT_POLL_INTERVAL);
+    }
 }

@@ -30,6 +30,8 @@ pub struct DataSession {
     pub reserve: DiskSpaceReserve,
     /// The name of this node.
     pub node: String,
+    /// Whether the cluster had a leader at the start of the session.
+    pub has_leader: bool,
     machine_id: Value,
     storage: PathBuf,
     cluster_key: PathBuf,
@@ -47,6 +49,7 @@ impl DataSession {
             directory: DataDirectory::of(application)?,
             reserve,
             node: status["hostname"].as_str().unwrap_or_default().into(),
+            has_leader: !status["leader"].is_null(),
             machine_id: status["id"].clone(),
             storage: storage.into(),
             cluster_key: cluster_key.into(),

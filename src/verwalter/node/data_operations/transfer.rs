@@ -63,6 +63,7 @@ pub fn move_to(session: &DataSession, target: &str) -> CommandResult {
             session.node
         )
     })?;
+    directory.require_checkpoint(current.checkpoint, &session.node)?;
     directory.verify(&directory.path, current.generation, &current.volumes)?;
     require_no_mounts(directory)?;
     ignore_symlinks(&directory.path)?;

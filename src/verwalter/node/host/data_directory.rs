@@ -17,12 +17,16 @@ use common::lithos_config::master::{required_volumes_file, LithosDirectories};
 use sys::fs::{btrfs, remove_tree, replace};
 use sys::path::ConfinedRootDir;
 use sys::time::UnixTime;
-use verwalter_model::application::data::{ActiveData, RetirementReason};
+use verwalter_model::application::data::{old_disk_error, ActiveData, RetirementReason};
 
 const GENERATION_FILE: &str = ".generation";
+/// Has a Unix time in milliseconds. It is inside the data directory, so that it stays with the data in every copy.
+const CHECKPOINT_FILE: &str = ".checkpoint";
+/// `replace` uses such a name while it writes one of these files.
+const TEMPORARY_PREFIX: &str = ".tmp.";
 /// The suffix of such a file is a generation. The file lists the volumes that the restore has not replaced.
 const KEPT_PREFIX: &str = "kept-";
-const MAX_GENERATION_BYTES: u64 = 32;
+const MAX_NUMBER_BYTES: u64 = 32;
 const MAX_VOLUMES: usize = 1000;
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
@@ -249,7 +253,10 @@ impl DataDirectory {
                 .and_then(io::Result::<Vec<_>>::from_iter)
                 .map_err(io_error("read", &self.path))?,
         };
-        if entries.iter().all(|entry| entry.file_name() == GENERATION_FILE) {
+        if entries
+            .iter()
+            .all(|entry| !is_volume(&entry.file_name().to_string_lossy()))
+        {
             return remove_tree(&self.path).map_err(io_error("remove", &self.path));
         }
         self.create_work_dir()?;
@@ -267,6 +274,33 @@ impl DataDirectory {
             .and_then(|()| File::open(&self.work_dir)?.sync_all())
             .and_then(|()| File::open(self.path.with_file_name(""))?.sync_all())
             .map_err(io_error("rename", from))
+    }
+
+    pub fn checkpoint(&self) -> Option<UnixTime> {
+        read_number(&self.path, CHECKPOINT_FILE).map(UnixTime::from_millis)
+    }
+
+    /// The checkpoint also advances if the clock has jumped back.
+    pub fn advance_checkpoint(&self, now: UnixTime) -> Result<(), String> {
+        let next = self
+            .checkpoint()
+            .map_or(0, |time| time.as_millis().saturating_add(1));
+        let path = self.path.join(CHECKPOINT_FILE);
+        replace(
+            &path,
+            format!("{}\n", next.max(now.as_millis())).as_bytes(),
+            0o644,
+        )
+        .map_err(io_error("write", &path))
+    }
+
+    /// Fails if the data is older than the checkpoint that the leader has `recorded`. `node` is the name of this node.
+    pub fn require_checkpoint(&self, recorded: Option<UnixTime>, node: &str) -> Result<(), String> {
+        // An empty directory, as of a disk that is not mounted, has its own error.
+        if self.checkpoint() < recorded && !volumes(&self.path).is_empty() {
+            return Err(old_disk_error(&self.application, node));
+        }
+        Ok(())
     }
 
     /// Fails unless `dir`, the data directory or its snapshot, has the expected generation and volumes.
@@ -287,10 +321,14 @@ impl DataDirectory {
 }
 
 pub fn generation(dir: &Path) -> u64 {
+    read_number(dir, GENERATION_FILE).unwrap_or_default()
+}
+
+fn read_number(dir: &Path, name: &str) -> Option<u64> {
     // A container may be able to replace the file, for example with a symlink.
-    let file = ConfinedRootDir::open(dir).and_then(|root| root.open_read(GENERATION_FILE));
-    let text = file.and_then(|file| io::read_to_string(io::Read::take(file, MAX_GENERATION_BYTES)));
-    text.unwrap_or_default().trim().parse().unwrap_or_default()
+    let file = ConfinedRootDir::open(dir).and_then(|root| root.open_read(name));
+    let text = file.and_then(|file| io::read_to_string(io::Read::take(file, MAX_NUMBER_BYTES)));
+    text.ok()?.trim().parse().ok()
 }
 
 /// An unchanged file is not written, so that a node with a full disk can apply its role.
@@ -303,10 +341,11 @@ fn set_generation(dir: &Path, number: u64) -> Result<(), String> {
 }
 
 pub fn volumes(dir: &Path) -> BTreeSet<String> {
-    list(dir)
-        .into_iter()
-        .filter(|name| name != GENERATION_FILE)
-        .collect()
+    list(dir).into_iter().filter(|name| is_volume(name)).collect()
+}
+
+fn is_volume(name: &str) -> bool {
+    ![GENERATION_FILE, CHECKPOINT_FILE].contains(&name) && !name.starts_with(TEMPORARY_PREFIX)
 }
 
 fn list(dir: &Path) -> BTreeSet<String> {
@@ -336,6 +375,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_earlier_copy_of_the_directory_lacks_the_checkpoint_even_after_a_clock_jump() {
+        let root = TestTempDir::new();
+        let directory = DataDirectory::at("shop", &root.0.join("shop"));
+        fs::create_dir_all(directory.path.join("db")).unwrap();
+        directory.advance_checkpoint(UnixTime::from_secs(200)).unwrap();
+        let file = directory.path.join(CHECKPOINT_FILE);
+        let image = fs::read(&file).unwrap();
+        directory.advance_checkpoint(UnixTime::from_secs(100)).unwrap();
+        let recorded = directory.checkpoint();
+        assert_eq!(directory.require_checkpoint(recorded, "beta"), Ok(()));
+        assert_eq!(volumes(&directory.path), ["db".into()].into());
+
+        fs::write(&file, image).unwrap();
+        assert!(directory.require_checkpoint(recorded, "beta").is_err());
+        assert_eq!(directory.require_checkpoint(None, "beta"), Ok(()));
+    }
+
+    #[test]
     fn an_interrupted_activation_completes_and_keeps_the_old_data() {
         for was_interrupted in [false, true] {
             let root = TestTempDir::new();
@@ -350,6 +407,7 @@ mod tests {
                 source: Some("staged-1-a".into()),
                 is_restored: true,
                 volumes: ["new".into()].into(),
+                checkpoint: None,
             };
             for _ in 0..2 {
                 directory.activate(&data).unwrap();

@@ -23,9 +23,16 @@ pub fn public_key(storage: &Path) -> Result<String, String> {
             path.display()
         )
     })?;
-    Ok(base64::encode(
-        MontgomeryPoint::mul_base_clamped(private).as_bytes(),
-    ))
+    Ok(derive_public_key(private))
+}
+
+/// Returns `None` if the private key is missing or unreadable.
+pub fn existing_public_key(storage: &Path) -> Option<String> {
+    read(&path(storage)).ok().map(derive_public_key)
+}
+
+fn derive_public_key(private: [u8; 32]) -> String {
+    base64::encode(MontgomeryPoint::mul_base_clamped(private).as_bytes())
 }
 
 /// Returns the existing private key in base64.
@@ -52,17 +59,20 @@ pub fn is_valid(key: &str) -> bool {
     })
 }
 
+fn read(path: &Path) -> io::Result<[u8; 32]> {
+    base64::decode(fs::read_to_string(path)?.trim())
+        .and_then(|bytes| bytes.as_slice().try_into().ok())
+        .ok_or_else(|| io::Error::other("expected 32 bytes in base64"))
+}
+
 fn read_or_create(path: &Path) -> io::Result<[u8; 32]> {
-    match fs::read_to_string(path) {
-        Ok(text) => base64::decode(text.trim())
-            .and_then(|bytes| bytes.as_slice().try_into().ok())
-            .ok_or_else(|| io::Error::other("expected 32 bytes in base64")),
+    match read(path) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let key = random::bytes()?;
             replace(path, (base64::encode(&key) + "\n").as_bytes(), 0o600)?;
             Ok(key)
         }
-        Err(e) => Err(e),
+        result => result,
     }
 }
 

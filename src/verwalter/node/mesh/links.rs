@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
+use nix::sys::socket::{getsockopt, sockopt};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{lock_waiting, replace};
 use sys::time::MonotonicTime;
@@ -82,10 +83,12 @@ fn unresponsive<'a, Probe>(
     pending
 }
 
+/// Sends a packet that fills the MTU of the route to `to`.
 pub(crate) fn send_large_packet(to: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
     socket.connect(to)?;
-    socket.send(&[0; wireguard::MTU - IP_AND_UDP_HEADER_BYTES])?;
+    let mtu = usize::try_from(getsockopt(&socket, sockopt::IpMtu)?).unwrap_or_default();
+    socket.send(&vec![0; mtu.saturating_sub(IP_AND_UDP_HEADER_BYTES)])?;
     Ok(socket)
 }
 
@@ -191,8 +194,8 @@ impl MeshLink {
                 wireguard::PORT
             )),
             LinkState::LosesLargePackets => Some(format!(
-                "the WireGuard tunnel from {from} to {node} loses large packets; allow IP fragments between them, \
-                 and all traffic on the interface {}",
+                "the WireGuard tunnel from {from} to {node} loses large packets; lower its MTU, as in \
+                 `verwalter setup --mtu 1280`, or allow IP fragments between them and all traffic on the interface {}",
                 wireguard::INTERFACE
             )),
         }

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use cluster::subnet::IpSubnet;
-use cluster::{MachineId, MACHINE_ID};
+use cluster::{MachineId, NodeIdentity, MACHINE_ID};
 use common::secrets::{base64, openssh, Ed25519PrivateKey};
 use serde_derive::{Deserialize, Serialize};
 use sys::fs::{lock_waiting, replace};
@@ -39,12 +39,17 @@ pub struct MemberList {
     pub endpoint_networks: Vec<IpSubnet>,
     /// The clients that may use the daemons' HTTP ports from outside the mesh.
     pub listen_also: Vec<IpSubnet>,
+    /// The value of `setup --mtu`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u16>,
     /// Whether a migration or a removal has yet to replace the cluster key.
     pub needs_key_rotation: bool,
     pub members: Vec<MeshMember>,
     pub removed: BTreeSet<RemovedMember>,
 }
 
+/// The identity of a node. The name and the machine ID are those with which it has joined, and the WireGuard key on
+/// its disk selects the entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MeshMember {
     pub name: String,
@@ -81,12 +86,22 @@ impl MemberList {
         self.stage == MeshStage::Encrypted
     }
 
+    pub fn tunnel_mtu(&self) -> u16 {
+        self.mtu.unwrap_or(super::wireguard::DEFAULT_MTU)
+    }
+
     pub fn member(&self, name: &str) -> Option<&MeshMember> {
         self.members.iter().find(|member| member.name == name)
     }
 
     pub fn member_by_id(&self, id: MachineId) -> Option<&MeshMember> {
         self.members.iter().find(|member| member.machine_id == id)
+    }
+
+    pub fn member_by_key(&self, wireguard_key: &str) -> Option<&MeshMember> {
+        self.members
+            .iter()
+            .find(|member| member.wireguard_key == wireguard_key)
     }
 
     pub fn is_revoked(&self, wireguard_key: &str) -> bool {
@@ -241,8 +256,19 @@ impl LocalMesh {
         let Some(list) = MemberList::load(storage)? else {
             return Ok(None);
         };
-        let own = list.member_by_id(MachineId::read(MACHINE_ID.as_ref())?).cloned();
-        Ok(own.map(|own| LocalMesh { list, own }))
+        let own = match wireguard_key::existing_public_key(storage).and_then(|key| list.member_by_key(&key)) {
+            Some(member) => Some(member),
+            // `verwalter setup` has yet to record the key that replaces a lost one.
+            None => list.member_by_id(MachineId::read(MACHINE_ID.as_ref())?),
+        };
+        Ok(own.cloned().map(|own| LocalMesh { list, own }))
+    }
+
+    pub fn identity(&self) -> NodeIdentity {
+        NodeIdentity {
+            name: self.own.name.clone(),
+            machine_id: self.own.machine_id,
+        }
     }
 
     pub fn peers(&self) -> impl Iterator<Item = &MeshMember> {
@@ -277,6 +303,7 @@ mod tests {
             network: "10.200.0.0/24".parse().unwrap(),
             endpoint_networks: Vec::new(),
             listen_also: Vec::new(),
+            mtu: None,
             needs_key_rotation: false,
             members: [("alpha", 1), ("beta", 2)].map(member).into(),
             removed: BTreeSet::new(),
@@ -314,6 +341,18 @@ mod tests {
         other.cluster_id = "two".into();
         assert!(save(&other).unwrap_err().contains("another cluster"));
         assert_eq!(MemberList::load(&dir.0), Ok(Some(current)));
+    }
+
+    #[test]
+    fn the_key_on_the_disk_selects_the_entry_whatever_the_machine_id_is() {
+        let (dir, mut list) = (TestTempDir::new(), list(1));
+        list.members[1].wireguard_key = wireguard_key::public_key(&dir.0).unwrap();
+        sign(&list).unwrap().save(&dir.0).unwrap();
+        let identity = LocalMesh::load(&dir.0).unwrap().unwrap().identity();
+        assert_eq!(
+            (&*identity.name, identity.machine_id),
+            ("beta", list.members[1].machine_id)
+        );
     }
 
     #[test]

@@ -8,8 +8,10 @@
 //! | `member_list` | the members, and the signed file that holds them |
 //! | `wireguard` | reads and changes the peers of the interface |
 //! | `links` | tests the tunnels, and finds and saves working endpoints |
+//! | `clones` | keeps a copy of a node's disk out of the mesh |
 //! | `daemon_options` | moves the daemons' listeners into the mesh and back |
 
+pub mod clones;
 pub mod daemon_options;
 pub mod links;
 mod member_list;

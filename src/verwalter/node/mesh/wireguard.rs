@@ -12,7 +12,7 @@ use crate::host::programs::WG;
 pub const INTERFACE: &str = "wg-apps";
 pub const PORT: u16 = 51820;
 /// Leaves space for WireGuard's headers in cloud networks with an MTU of 1450.
-pub const MTU: usize = 1380;
+pub const DEFAULT_MTU: u16 = 1380;
 /// Keeps the entries of NAT gateways alive, and makes a node that has booted contact its peers at once.
 const KEEPALIVE_SECONDS: &str = "25";
 

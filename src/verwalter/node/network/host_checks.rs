@@ -1,5 +1,6 @@
 //! Reads the host settings that affect the containers' network.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,7 +9,7 @@ use std::process::{Command, Stdio};
 const RESOLVER_FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// Returns the host's DNS servers that a container can reach.
-pub fn resolvers() -> Vec<Ipv4Addr> {
+pub fn resolvers() -> BTreeSet<Ipv4Addr> {
     let text = RESOLVER_FILES
         .map(|path| std::fs::read_to_string(path).unwrap_or_default())
         .join("\n");

@@ -9,7 +9,7 @@ use super::topology::NetworkTopology;
 use crate::host::programs::WIREGUARD_GO;
 use crate::host::wireguard_key;
 use crate::mesh::wireguard::INTERFACE as WIREGUARD_INTERFACE;
-use crate::mesh::wireguard::{self, MTU as WIREGUARD_MTU, PORT as WIREGUARD_PORT};
+use crate::mesh::wireguard::{self, PORT as WIREGUARD_PORT};
 use crate::render::builtin_steps::BuiltinRenderSteps;
 
 /// The routes with this metric take over when the tunnel is gone. The default route would send clear text.
@@ -99,14 +99,14 @@ pub fn cleanup_commands(previous: &NetworkTopology, topology: &NetworkTopology, 
 }
 
 /// Returns the `ip -batch` commands that create or complete the bridges and routes.
-pub fn setup_commands(topology: &NetworkTopology) -> String {
+pub fn setup_commands(topology: &NetworkTopology, tunnel_mtu: u16) -> String {
     let mut commands = String::new();
     // The node answers ARP requests for the addresses that it routes away from the bridge. A lone node has no
     // tunnel, so it needs another interface for that route. nftables refuses packets that would really take it.
     let mut remote_interface = "lo";
     if !topology.peers().is_empty() {
         remote_interface = WIREGUARD_INTERFACE;
-        commands += &format!("link set dev {WIREGUARD_INTERFACE} mtu {WIREGUARD_MTU} up\n");
+        commands += &format!("link set dev {WIREGUARD_INTERFACE} mtu {tunnel_mtu} up\n");
     }
     for (_, subnet, network) in topology.networks() {
         let bridge = &network.bridge;

@@ -16,6 +16,7 @@ use sys::fs::{lock, FileLock};
 use sys::handover;
 use sys::time::MonotonicTime;
 
+use super::host_checks;
 use super::interfaces::has_all_interfaces;
 use super::load_balancer::{self, BackendRules};
 use super::port_forwarding::UdpFlowResetter;
@@ -26,7 +27,7 @@ use crate::host::programs::NFT;
 
 /// lithos before 0.12 sends no event when a state changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval for checking that no other program has removed an interface.
+/// Interval for checking that no other program has removed an interface or changed the DNS servers.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(15);
 /// Interval for repeating the update, in case another program has changed its rules. Starting `nft` is expensive, and
 /// the forwarding check finds a missing table sooner.
@@ -170,6 +171,9 @@ impl ServiceBackendUpdater {
             // A renderer that has just saved the state may not have created the interfaces yet.
             if self.applied.is_some() && !has_all_interfaces(&saved.topology) {
                 return Err("a bridge or the WireGuard interface has disappeared".into());
+            }
+            if saved.has_other_resolvers(&host_checks::resolvers()) {
+                return Err("the DNS servers of the host have changed".into());
             }
         }
         if now.monotonic >= self.next_reapply_at {

@@ -225,11 +225,17 @@ pub struct SavedNetworkState {
     /// The host settings that break the containers' network.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// The host's DNS servers, for which the rules were written. A release before 0.14 has not recorded them.
+    pub resolvers: Option<BTreeSet<Ipv4Addr>>,
 }
 
 impl SavedNetworkState {
     pub fn path(storage_dir: &Path) -> PathBuf {
         storage_dir.join("network.json")
+    }
+
+    pub fn has_other_resolvers(&self, current: &BTreeSet<Ipv4Addr>) -> bool {
+        self.resolvers.as_ref().is_some_and(|saved| saved != current)
     }
 
     pub fn lock_path(storage_dir: &Path) -> PathBuf {

@@ -117,6 +117,17 @@ impl HttpsChecks {
         unverified.map(|(domain, _)| domain.clone()).collect()
     }
 
+    /// Unlike [`HttpsChecks::unverified_domains`], this omits the domains that have not been checked yet.
+    pub fn domains_without_certificate(&self, now: UnixTime) -> BTreeSet<String> {
+        let mut domains = self.unverified_domains(now);
+        domains.retain(|domain| {
+            self.domains
+                .get(domain)
+                .is_some_and(|state| state.checked_at.is_some())
+        });
+        domains
+    }
+
     pub fn failures(&self, now: UnixTime) -> Vec<CheckFailure> {
         if let Some(reason) = &self.proxy_error {
             return vec![CheckFailure {

@@ -11,7 +11,7 @@ use verwalter_model::instances::ClusterProblemKind;
 
 use super::CheckFailure;
 use crate::mesh::links::{is_refused, send_large_packet, PROBE_PORT};
-use crate::mesh::wireguard::{INTERFACE, MTU};
+use crate::mesh::wireguard::INTERFACE;
 
 /// Unlike a connection attempt, the datagram is sent only once in a round.
 const MAX_MISSED_ROUNDS: u32 = 3;
@@ -59,8 +59,8 @@ impl LargePacketProbes {
             kind: ClusterProblemKind::Network,
             subject: "tunnel".into(),
             text: format!(
-                "loses large packets ({MTU} bytes) in the WireGuard tunnel to {}; check the MTU between these nodes, \
-                 and allow IP fragments and all traffic on the interface {INTERFACE}",
+                "loses large packets in the WireGuard tunnel to {}; lower its MTU, as in `verwalter setup --mtu 1280`, \
+                 or allow IP fragments and all traffic on the interface {INTERFACE}",
                 nodes.join(" and ")
             ),
         })

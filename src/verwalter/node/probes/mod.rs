@@ -6,6 +6,7 @@
 
 mod caddy_options;
 mod certificate;
+mod dns_changes;
 mod error_period;
 mod forwarding;
 mod https;
@@ -35,6 +36,7 @@ use verwalter_model::application::status::{
 use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
 use verwalter_model::schedule::ClusterSchedule;
 
+use self::dns_changes::DnsChangeDetector;
 use self::forwarding::ForwardingCheck;
 use self::https::HttpsChecks;
 use self::large_packets::LargePacketProbes;
@@ -74,6 +76,8 @@ pub struct RequestPathMonitor {
     unreachable_nodes: BTreeSet<String>,
     forwarding: ForwardingCheck,
     https: HttpsChecks,
+    dns_changes: DnsChangeDetector,
+    moved_domain: Option<String>,
     responses: ResponseMonitor,
     response_counts: Option<BTreeMap<String, ResponseCounts>>,
     /// The hash of the schedule from which `responses` has its watches.
@@ -110,6 +114,8 @@ impl RequestPathMonitor {
             let is_checkable = caddy_options::listens_on_default_address();
             self.https
                 .set_domains(&if is_checkable { domains } else { BTreeSet::new() });
+            let refused = self.https.domains_without_certificate(now.wall);
+            self.moved_domain = self.dns_changes.run_round(refused, now.monotonic);
         }
         self.https.advance(now);
         let problems = self.lasting_problems(topology, now);
@@ -222,6 +228,11 @@ impl RequestPathMonitor {
     /// Returns whether another program has removed the firewall rules or disabled forwarding since the last call.
     pub fn take_repair_request(&mut self) -> bool {
         std::mem::take(&mut self.needs_repair)
+    }
+
+    /// Returns a domain without a certificate whose DNS record has changed since the last call.
+    pub fn take_moved_domain(&mut self) -> Option<String> {
+        self.moved_domain.take()
     }
 
     /// Returns whether connections between containers have passed all firewalls of this node.

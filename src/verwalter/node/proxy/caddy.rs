@@ -75,7 +75,8 @@ fn replace_caddyfile(
     existing: &str,
 ) -> Result<(), String> {
     let text = caddyfile(topology);
-    if text == existing && !steps.session.input.previous_unfinished {
+    let is_forced = !steps.is_dry_run() && caddy_reload::take_forced_reload_request();
+    if text == existing && !is_forced && !steps.session.input.previous_unfinished {
         return Ok(());
     }
     let draft = steps.write_input("Caddyfile", &text)?;
@@ -84,13 +85,13 @@ fn replace_caddyfile(
         .any(|(_, _, network)| network.sites.values().any(|site| site.caddy.is_some()))
     {
         // A failed reload would delay visitors at each retry of this role.
-        caddy_reload::run_caddy(steps, "adapt", &draft).map_err(|e| {
+        caddy_reload::run_caddy(steps, "adapt", &draft, None).map_err(|e| {
             format!("Caddy keeps its configuration: {e}; correct `caddy` under `sites` in the sandbox, or install a newer Caddy if the directive needs one")
         })?;
     }
     steps.write_unlogged(CADDYFILE.as_ref(), &text, 0o644)?;
     if connect_to(ADMIN_SOCKET.as_ref(), SockType::Stream).is_ok() {
-        caddy_reload::reload(steps, CADDYFILE).inspect_err(|_| {
+        caddy_reload::reload(steps, CADDYFILE, is_forced).inspect_err(|_| {
             // Caddy still runs the previous file, and must be able to start from it again.
             let _ = steps.write_unlogged(CADDYFILE.as_ref(), existing, 0o644);
         })

@@ -13,11 +13,14 @@ use std::thread;
 use std::time::Duration;
 
 use super::caddy_site::{block, file_exists, indent};
+use crate::host::files::write_file;
 use crate::host::programs::{CADDY, NFT};
 use crate::render::builtin_steps::BuiltinRenderSteps;
 
 /// Caddy disables keep-alive while this file exists. Caddy checks it for each request, which needs no reload.
 const MARKER: &str = "/run/verwalter-caddy-reload";
+/// The next render reloads Caddy if this file exists, even with an unchanged Caddyfile.
+const FORCED_RELOAD_REQUEST: &str = "/run/verwalter-caddy-forced-reload";
 /// Time for which keep-alive is disabled before the reload.
 const KEEP_ALIVE_DRAIN_TIME: Duration = Duration::from_secs(1);
 /// Time for the TCP handshakes in progress to complete. With the reload, it should stay below one second.
@@ -39,7 +42,21 @@ pub(super) fn site_directives() -> String {
     indent(&(block("@reloading", &conditions) + "header @reloading Connection close\n"))
 }
 
-pub(super) fn reload(steps: &mut BuiltinRenderSteps<'_, '_>, caddyfile: &str) -> Result<(), String> {
+/// A reload makes Caddy request its missing certificates at once.
+pub fn request_forced_reload() -> Result<(), String> {
+    write_file(FORCED_RELOAD_REQUEST.as_ref(), "", 0o644)
+}
+
+pub(super) fn take_forced_reload_request() -> bool {
+    std::fs::remove_file(FORCED_RELOAD_REQUEST).is_ok()
+}
+
+/// Without `is_forced`, Caddy ignores an unchanged configuration.
+pub(super) fn reload(
+    steps: &mut BuiltinRenderSteps<'_, '_>,
+    caddyfile: &str,
+    is_forced: bool,
+) -> Result<(), String> {
     let nft = NFT.find()?;
     let delay = steps.write_input("delay.nft", &format!("{DELETE_TABLE}{DELAY_CONNECTIONS}"))?;
     let resume = steps.write_input("resume.nft", DELETE_TABLE)?;
@@ -50,7 +67,7 @@ pub(super) fn reload(steps: &mut BuiltinRenderSteps<'_, '_>, caddyfile: &str) ->
     wait(KEEP_ALIVE_DRAIN_TIME);
     let reloaded = steps.run(&nft, &["-f", &delay]).and_then(|()| {
         wait(HANDSHAKE_TIME);
-        run_caddy(steps, "reload", caddyfile)
+        run_caddy(steps, "reload", caddyfile, is_forced.then_some("--force"))
     });
     if !is_dry_run {
         // A leftover marker only disables keep-alive until the next reload.
@@ -65,11 +82,11 @@ pub(super) fn run_caddy(
     steps: &mut BuiltinRenderSteps<'_, '_>,
     command: &str,
     caddyfile: &str,
+    option: Option<&str>,
 ) -> Result<(), String> {
-    let result = steps.run(
-        &CADDY.find()?,
-        &[command, "--config", caddyfile, "--adapter", "caddyfile"],
-    );
+    let mut arguments = vec![command, "--config", caddyfile, "--adapter", "caddyfile"];
+    arguments.extend(option);
+    let result = steps.run(&CADDY.find()?, &arguments);
     result.map_err(|error| match error.trim_end().rsplit_once('\n') {
         Some((_, reason)) => format!("caddy {command} failed: {reason}"),
         None => error,

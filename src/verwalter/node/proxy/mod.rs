@@ -4,6 +4,6 @@ pub mod caddy;
 mod caddy_files;
 mod caddy_log;
 mod caddy_proxy;
-mod caddy_reload;
+pub mod caddy_reload;
 mod caddy_site;
 pub mod console_site;

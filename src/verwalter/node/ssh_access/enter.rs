@@ -35,6 +35,7 @@ use crate::data_operations::receiver::{self, NODE_LOGIN};
 use crate::data_operations::session::DataSession;
 use crate::host::daemon_dirs::VerwalterDaemonDirs;
 use crate::host::log_reader::ApplicationLogReader;
+use crate::mesh::clones::{self, CLONE_LOGIN};
 use crate::ssh_access::pipe::pipe;
 
 /// Interval at which a log is read and the connection is checked.
@@ -55,14 +56,13 @@ pub fn read_rules(dirs: &VerwalterDaemonDirs) -> Result<DeployAcceptanceRules, S
 
 /// Prints the valid keys in the format of `authorized_keys`.
 pub fn print_authorized_keys() -> CommandResult {
-    let (rules, program) = (
-        read_rules(&VerwalterDaemonDirs::of_this_node()?)?,
-        executable::current_path()?,
-    );
-    let mut text = authorized_keys(&rules, &program, UnixTime::now());
-    for node in BackupSettings::load().unwrap_or_default().nodes.values() {
-        let (program, key) = (program.display(), &node.public_key);
-        text += &format!("restrict,command=\"exec sudo -n {program} app enter {NODE_LOGIN}\" {key}\n");
+    let (dirs, program) = (VerwalterDaemonDirs::of_this_node()?, executable::current_path()?);
+    let mut text = authorized_keys(&read_rules(&dirs)?, &program, UnixTime::now());
+    let nodes = BackupSettings::load().unwrap_or_default().nodes.into_values();
+    let clone = clones::public_login_key(&dirs.storage).map(|key| (CLONE_LOGIN, key));
+    for (login, key) in nodes.map(|node| (NODE_LOGIN, node.public_key)).chain(clone) {
+        let program = program.display();
+        text += &format!("restrict,command=\"exec sudo -n {program} app enter {login}\" {key}\n");
     }
     print_text(&text)
 }
@@ -154,6 +154,15 @@ pub fn serve(fingerprint: &str) -> CommandResult {
             &command,
             read_rules(&VerwalterDaemonDirs::of_this_node()?)?.disk_reserve,
         );
+    }
+    if fingerprint == CLONE_LOGIN {
+        let connection = std::env::var("SSH_CONNECTION").unwrap_or_default();
+        let client = connection
+            .split(' ')
+            .next()
+            .and_then(|address| address.parse().ok());
+        let token = clones::serve_login(&command, client, &VerwalterDaemonDirs::of_this_node()?.storage)?;
+        return print_text(&format!("{token}\n"));
     }
     if command.starts_with(RELAY_PREFIX) {
         return relay::serve(fingerprint, &command);

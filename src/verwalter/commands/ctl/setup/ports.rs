@@ -145,7 +145,10 @@ fn private_ports() -> impl Iterator<Item = NodePort> {
 /// Returns this host with the address from which it reaches `peer`.
 fn local_host(peer: IpAddr) -> Option<PortCheckHost> {
     Some(PortCheckHost {
-        name: nix::unistd::gethostname().ok()?.to_string_lossy().into(),
+        name: match cluster::NodeIdentity::published() {
+            Some(identity) => identity.name,
+            None => nix::unistd::gethostname().ok()?.to_string_lossy().into(),
+        },
         address: source_address(SocketAddr::new(peer, DEFAULT_PORT))?,
     })
 }

@@ -1,4 +1,4 @@
-//! Restores the volumes of one application, and then starts its saved release on them, without jobs.
+//! Restores the volumes of one application, and then starts the release that fits them, without jobs.
 
 use std::process::Command;
 use std::time::Duration;
@@ -25,8 +25,7 @@ const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The exit code of `verwalter recover` if no destination has a backup.
 const EXIT_NO_BACKUP: i32 = 3;
 
-/// Returns whether data from the release `written_by` predates the jobs that `saved` has run. Only the images of
-/// `saved` are off-site, so such data has to be migrated as it was in the lost cluster.
+/// Returns whether data from the release `written_by` predates the jobs that `saved` has run.
 fn lacks_migrations(written_by: &str, saved: &ReleaseManifest) -> bool {
     let has_run_jobs = [ROLLBACK_VARIABLE, SKIP_JOBS_VARIABLE]
         .iter()
@@ -42,13 +41,14 @@ impl ClusterRebuild<'_> {
         name: &str,
         settings: &ApplicationSettings,
     ) -> Result<(), String> {
-        let Some(saved) = self.contents.releases.get(name).map(|release| &release.manifest) else {
+        let Some(release) = self.contents.releases.get(name) else {
             print_line(&format!(
                 "{name}: the backup has no release; if it had volumes, run `verwalter recover {name}` before you deploy it"
             ));
             return Ok(());
         };
-        let (connection, key) = (
+        let (saved, connection, key) = (
+            &release.manifest,
             self.cluster.connection()?,
             self.cluster.inventory.load_owner_key()?,
         );
@@ -80,12 +80,21 @@ impl ClusterRebuild<'_> {
             }
         }
         let preflight = fetch_preflight(connection, &key, name)?;
+        let history: ApplicationReleaseHistory =
+            fetch_json(connection, &key, &format!("/v1/history/{name}"))?;
+        let restore = history.status.data.and_then(|mut data| data.restores.pop());
+        let written_by = restore.unwrap_or_default().details.release.version;
+        let is_outdated = lacks_migrations(&written_by, saved);
+        let of_backup = release
+            .of_backup
+            .as_ref()
+            .filter(|earlier| is_outdated && earlier.version == written_by);
         // Sending a release that the nodes already have only follows its rollout.
         let mut manifest = ReleaseManifest {
             key: openssh::fingerprint(key.public()),
             signed_at_secs: signing_time_secs(&preflight),
             based_on: None,
-            ..preflight.newest.as_ref().unwrap_or(saved).clone()
+            ..preflight.newest.as_ref().or(of_backup).unwrap_or(saved).clone()
         };
         if preflight.has_newest_failed {
             if is_finished(self.source) {
@@ -97,13 +106,17 @@ impl ClusterRebuild<'_> {
         }
         if preflight.newest.is_none() || preflight.has_newest_failed {
             manifest.variables = repeatable_variables(&manifest);
-            let history: ApplicationReleaseHistory =
-                fetch_json(connection, &key, &format!("/v1/history/{name}"))?;
-            let restore = history.status.data.and_then(|mut data| data.restores.pop());
-            let written_by = restore.unwrap_or_default().details.release.version;
-            if lacks_migrations(&written_by, saved) {
+            if of_backup.is_some() {
                 print_line(&format!(
-                    "{name}: the backup belongs to the earlier release {written_by}, so the jobs of {} run again; if \
+                    "{name}: the backup belongs to the earlier release {written_by}, which starts instead of {}; \
+                     deploy the newer code again",
+                    saved.version
+                ));
+            }
+            // The storage of 0.13 has only the running release, which cannot use the data without its migrations.
+            if is_outdated && of_backup.is_none() {
+                print_line(&format!(
+                    "{name}: the storage lacks the backup's release {written_by}, so the jobs of {} run again; if \
                      they fail, deploy with --skip-jobs",
                     saved.version
                 ));

@@ -27,6 +27,8 @@ done
 [ ! -e $bin/verwalter ] || echo "version $($bin/verwalter --version)"
 
 [ ! -e /etc/orchestration.key ] || echo "cluster-key $(printf %s "$(cat /etc/orchestration.key)" | digest)"
+[ ! -e /etc/orchestration.key ] || echo "cluster-key-time $(stat -c %Y /etc/orchestration.key)"
+if [ -e /etc/orchestration.key.new ] || [ -e /etc/orchestration.key.old ]; then echo key-rotation yes; fi
 [ ! -e /etc/cantal/webhook ] || echo webhook yes
 [ ! -e /etc/lithos/keys/cluster ] || echo secrets-key yes
 if key=$(ssh-keygen -y -P '' -f /etc/lithos/keys/cluster 2> /dev/null); then echo "derived-public-key $key" | cut -d ' ' -f 1,3; fi
@@ -41,6 +43,7 @@ fi
 
 storage=/var/lib/verwalter
 [ ! -e $storage/members.json ] || printf 'members %s\n' "$(cat $storage/members.json)"
+[ ! -e $storage/clone ] || echo "clone-of $(cat $storage/clone)"
 # Ubuntu's AppArmor profile lets wg read the key only from a pipe.
 if has wg && [ -e $storage/wireguard.key ]; then echo "wireguard-key $(head -n 1 $storage/wireguard.key | wg pubkey)"; fi
 for name in cantal verwalter; do

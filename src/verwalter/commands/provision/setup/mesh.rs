@@ -1,6 +1,7 @@
 //! The steps of `verwalter setup` that concern the transport: its options, its plan, and changes to the member list.
 
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use cluster::subnet::IpSubnet;
 use common::cli::output::{print_line, print_stderr};
@@ -20,11 +21,14 @@ pub enum ClusterTransport {
 }
 
 const DEFAULT_TRANSPORT: ClusterTransport = ClusterTransport::Encrypted;
+/// From the size that every IPv4 host accepts up to jumbo frames.
+const MTU_RANGE: RangeInclusive<u16> = 576..=9000;
 
 pub struct TransportOptions {
     pub transport: Option<ClusterTransport>,
     endpoints: ConfiguredEndpoints,
     listen_also: Option<Vec<IpSubnet>>,
+    mtu: Option<u16>,
 }
 
 impl TransportOptions {
@@ -53,8 +57,14 @@ impl TransportOptions {
                 parse_endpoint(&text)
                     .ok_or_else(|| format!("--endpoint {text}: expected NODE=IP, NODE=IP:PORT or NODE=auto"))
             });
+        let parse_mtu = |text: &str| {
+            let (min, max) = (MTU_RANGE.start(), MTU_RANGE.end());
+            let mtu = text.parse().ok().filter(|mtu| MTU_RANGE.contains(mtu));
+            mtu.ok_or_else(|| format!("--mtu {text}: expected a number from {min} to {max}"))
+        };
         Ok(TransportOptions {
             transport,
+            mtu: parsed.last(ClusterSetupOption::Mtu).map(parse_mtu).transpose()?,
             endpoints: endpoints.collect::<Result<_, _>>()?,
             listen_also,
         })
@@ -191,6 +201,9 @@ impl ClusterSetup {
                     _ => format!("accept unencrypted HTTP from {}", IpSubnet::list(wanted)),
                 }),
         );
+        let current_mtu = self.members.as_ref().and_then(|list| list.mtu);
+        let new_mtu = self.options.mtu.filter(|mtu| Some(*mtu) != current_mtu);
+        changes.extend(new_mtu.map(|mtu| format!("set the MTU of the tunnel to {mtu}")));
         if let Some(list) = self.members.as_ref().filter(|list| list.is_encrypted()) {
             for server in self.servers.iter().filter(|server| server.is_member()) {
                 let mut updated = list.clone();
@@ -215,14 +228,17 @@ impl ClusterSetup {
             .keys()
             .find(|name| self.servers.iter().all(|server| server.name != **name))
         {
-            return Err(format!("--endpoint {name}: no reachable server has this host name; `verwalter nodes` lists the nodes"));
+            return Err(format!(
+                "--endpoint {name}: no reachable server has this name; `verwalter nodes` lists the nodes"
+            ));
         }
         let target = options.transport.or(self.current_transport());
         if target != Some(ClusterTransport::Encrypted)
-            && (options.listen_also.is_some() || !options.endpoints.is_empty())
+            && (options.listen_also.is_some() || options.mtu.is_some() || !options.endpoints.is_empty())
         {
             return Err(
-                "--endpoint and --listen-also need an encrypted cluster; add --transport encrypted".into(),
+                "--endpoint, --listen-also and --mtu need an encrypted cluster; add --transport encrypted"
+                    .into(),
             );
         }
         if target.is_none() {
@@ -286,6 +302,8 @@ impl ClusterSetup {
         server.refresh()?;
         // A rejected list must not become the basis of the next change.
         let mut updated = list.clone();
+        // The test of the new tunnels needs the final MTU.
+        updated.mtu = self.options.mtu.or(list.mtu);
         for node in self.servers.iter().chain([&*server]) {
             members::record(&mut updated, node, &self.options.endpoints)?;
         }
@@ -339,6 +357,7 @@ impl ClusterSetup {
             members::record(&mut list, server, &self.options.endpoints)?;
         }
         list.listen_also = self.options.listen_also.clone().unwrap_or(list.listen_also);
+        list.mtu = self.options.mtu.or(list.mtu);
         if self.members.as_ref() != Some(&list) {
             members::check_majority(&list, &self.servers)?;
         }

@@ -9,6 +9,7 @@ use cluster::ClockReading;
 use verwalter_model::application::variables::NETWORK_ROLE;
 
 use super::VerwalterDaemon;
+use crate::proxy::caddy_reload;
 
 impl VerwalterDaemon {
     /// Passes the results of the network role to the load balancer, and repairs a damaged network.
@@ -46,12 +47,23 @@ impl VerwalterDaemon {
             self.backends
                 .request_render("the firewall rules are missing or IP forwarding is off");
         }
+        if let Some(domain) = self.request_path.take_moved_domain() {
+            match caddy_reload::request_forced_reload() {
+                Ok(()) => self.backends.request_render(&format!(
+                    "{domain} has no certificate, and its DNS record has changed"
+                )),
+                Err(reason) => log::warn!("{reason}"),
+            }
+        }
         if has_changed {
             let mut report = self.request_path.report().clone();
             if let Some(problem) = self.mesh.problem(&self.options.hostname) {
                 report.problems.retain(|other| other.daemon != problem.daemon);
                 report.problems.push(problem);
             }
+            report
+                .problems
+                .extend(self.mesh.clone_problem(&self.options.hostname));
             self.instances.set_request_path(&report);
         }
         has_changed

@@ -1,5 +1,7 @@
 //! The daemon's part of the mesh. It probes the tunnels without blocking, and leaves all changes to child processes.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -10,7 +12,7 @@ use verwalter_model::instances::{ClusterProblem, ClusterProblemKind};
 
 use crate::builtin_templates::is_mesh_intact;
 use crate::mesh::links::SavedEndpoints;
-use crate::mesh::{own_command, restore_command, LocalMesh, MemberList, SignedMemberList};
+use crate::mesh::{clones, own_command, restore_command, LocalMesh, MemberList, SignedMemberList};
 use crate::probes::tunnel::TunnelProbes;
 use crate::probes::{REPORT_DELAY, ROUND_INTERVAL};
 
@@ -60,6 +62,7 @@ pub struct MeshMonitor {
     next_refresh_at: MonotonicTime,
     failing_since: Option<MonotonicTime>,
     problem: Option<String>,
+    clones: BTreeSet<IpAddr>,
 }
 
 impl MeshMonitor {
@@ -96,7 +99,7 @@ impl MeshMonitor {
         self.file_version.map(|_| self.next_round_at)
     }
 
-    /// Runs the probes if they are due. Returns whether the problem has changed.
+    /// Runs the probes if they are due. Returns whether the problems have changed.
     pub fn turn(&mut self, now: MonotonicTime) -> bool {
         if self.deadline().is_none_or(|due| now < due) {
             return false;
@@ -123,7 +126,8 @@ impl MeshMonitor {
             self.failing_since
                 .is_some_and(|since| now >= since + REPORT_DELAY)
         });
-        std::mem::replace(&mut self.problem, problem) != self.problem
+        let has_changed = std::mem::replace(&mut self.problem, problem) != self.problem;
+        has_changed | (std::mem::replace(&mut self.clones, clones::announced()) != self.clones)
     }
 
     /// Requests the tasks that the mesh needs, and describes the broken tunnels.
@@ -158,6 +162,21 @@ impl MeshMonitor {
                 .filter(|name| !self.endpoints.unreachable_nodes().contains(name)),
         );
         (!broken.is_empty()).then(|| TunnelProbes::describe_failure(&broken))
+    }
+
+    pub fn clone_problem(&self, node: &str) -> Option<ClusterProblem> {
+        let addresses = Vec::from_iter(self.clones.iter().map(IpAddr::to_string)).join(" and ");
+        Some(ClusterProblem {
+            node: node.into(),
+            daemon: "clone".into(),
+            address: Some(*self.clones.first()?),
+            text: format!(
+                "has a clone at {addresses}, which gets no traffic and runs no services; shut the clone down when \
+                 you no longer need it, because it has the cluster's keys"
+            ),
+            kind: ClusterProblemKind::DuplicateId,
+            ..ClusterProblem::default()
+        })
     }
 
     /// `node` is the name of this node in schedules.

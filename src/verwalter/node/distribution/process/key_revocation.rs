@@ -8,12 +8,13 @@ use cluster::ClockReading;
 use common::secrets::openssh;
 use verwalter_model::distribution::accept::key_file_fingerprint;
 use verwalter_model::distribution::manifest::{SignedReleaseManifest, CONFIGURATION};
+use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::distribution::revocation::{KeyRevocation, RevocationRequest, RevocationResponse};
 
 use super::deploy_api::{self, RequestedParts};
 use super::routes::{parse_body, DistributionApiRejection};
 use super::{configuration, deploy_audit, ImageDistributionProcess};
-use crate::distribution::store::revoked_keys::{key_name, KEYS_DIR};
+use crate::distribution::store::revoked_keys::KEYS_DIR;
 
 /// Revokes keys by name. The client repeats the request until no node accepts them.
 pub fn handle_request(

@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use common::config::document::read_limited;
 use verwalter_model::distribution::accept::key_file_fingerprint;
+use verwalter_model::distribution::revocation::key_name;
 use verwalter_model::distribution::revocation::{KeyRevocation, KeyRevocations};
 
 use super::{list_directory, load_state, save_state};
@@ -26,12 +27,6 @@ pub struct RevokedKeyList {
     records: KeyRevocations,
     /// The reason why the last change is not on the disk yet.
     error: Option<String>,
-}
-
-/// Returns the name of the key in the file at `path`, or `None` if nodes ignore that file.
-pub fn key_name(path: &Path) -> Option<&str> {
-    let name = path.file_name()?.to_str()?.strip_suffix(".yaml")?;
-    (!name.starts_with('.')).then_some(name)
 }
 
 /// Returns the fingerprint of each key file in `dir` by the key's name. An invalid file has none.

@@ -1,6 +1,7 @@
 //! Services with a volume run only on the node that has their data.
 
-use verwalter_model::application::data::{DataAssignment, RetirementReason};
+use sys::time::UnixTime;
+use verwalter_model::application::data::{DataAssignment, DataOperationKind, RetirementReason};
 
 use super::*;
 
@@ -257,4 +258,53 @@ fn a_lost_data_node_sets_its_directory_aside_when_it_returns_after_a_replacement
     cluster.wait(2);
     assert_eq!(cluster.role("b").data, None);
     assert_contains(cluster.problems(), "Warning shop: b has superseded data in /old");
+}
+
+/// Returns a cluster whose data node has reported the checkpoint 20, and now reports 10.
+fn with_old_disk() -> SimulatedCluster {
+    let mut cluster = running_with_backups();
+    for secs in [20, 10] {
+        assert_eq!(cluster.problems(), "");
+        cluster.node("b").data.checkpoint = Some(UnixTime::from_secs(secs));
+        cluster.wait(3);
+    }
+    cluster
+}
+
+fn required_checkpoint(cluster: &SimulatedCluster) -> Option<u64> {
+    let Some(DataAssignment::Active(data)) = &cluster.role("b").data else {
+        panic!("b is not the data node")
+    };
+    data.checkpoint.map(UnixTime::as_secs)
+}
+
+#[test]
+fn an_old_disk_is_reported_until_it_is_accepted() {
+    let mut cluster = with_old_disk();
+    cluster.wait_minutes(60);
+    assert_contains(cluster.problems(), "Error shop: b has older data");
+    assert_contains(cluster.problems(), "`vagga restore --on shop`");
+    assert_contains(cluster.problems(), "`verwalter action shop data host=b`");
+    assert_eq!(required_checkpoint(&cluster), Some(20));
+
+    confirm(&mut cluster, "b");
+    cluster.wait(5);
+    assert_lacks(cluster.problems(), "older data");
+    assert_eq!(
+        (required_checkpoint(&cluster), data_node(&cluster)),
+        (Some(10), ("b", 1))
+    );
+    assert!(cluster.status.needs_jobs);
+}
+
+#[test]
+fn a_restore_replaces_an_old_disk() {
+    let mut cluster = with_old_disk();
+    cluster.begin(DataOperationKind::Restore, "b");
+    cluster.wait(20);
+    assert_lacks(cluster.problems(), "older data");
+    assert_eq!(
+        (required_checkpoint(&cluster), data_node(&cluster)),
+        (Some(10), ("b", 1))
+    );
 }
