@@ -17,8 +17,9 @@ year() { "$BATS_TEST_DIRNAME/year/run" "$@" </dev/null 3>&-; }
 }
 
 # OPERATIONS replays a failure. By default, a failed migration is repeated before a pruning, a deployment starts during a restore, and
-# the only server is replaced. 0.13.0 loses data or writes in each of these.
+# the only server is replaced. 0.13.0 loses data or writes in each of these. Last, a new node recovers a release that predates it.
 # bats test_tags=long
 @test "the given operations keep every write and every promised backup" {
-    year ${OPERATIONS:-release:failing prune:1 restore-data:3+release backup backup add-node remove-node:data}
+    year ${OPERATIONS:-release:failing prune:1 restore-data:3+release backup backup add-node remove-node:data \
+        release:destructive-job add-node lose-node:data}
 }

@@ -61,7 +61,8 @@ class Operator:
             Command(line, stdin).interrupt_after(int(twist.removeprefix("interrupt")))
             accepted.append(already_done)
         backup = Command(f"{SHOP} _backup") if twist == "backup" else None
-        if succeed(line, stdin, unless="|".join(filter(None, accepted))).wait() and twist.startswith("interrupt"):
+        last = succeed(line, stdin, unless="|".join(filter(None, accepted)))
+        if last.wait() and twist.startswith("interrupt") and not (refusal and refusal in last.output):
             # The nodes finish the interrupted command, and no exit code has promised anything yet.
             self.observer.orders(seconds=120)
         if twist == "twice":

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_derive::{Deserialize, Serialize};
 use sys::time::UnixTime;
-use verwalter_model::application::data::{DataOperation, RestoreRecord, OPERATION_LEASE};
+use verwalter_model::application::data::{DataOperation, DataOperationKind, RestoreRecord, OPERATION_LEASE};
 use verwalter_model::application::status::ApplicationReleaseOutcome;
 
 use super::data_stores::keep_data_store;
@@ -107,10 +107,12 @@ impl ReleaseMachine<'_> {
             let uploaded = self.input.uploaded.get(version);
             let uploaded = uploaded.filter(|_| self.input.versions.contains(version));
             let uploaded = uploaded.ok_or_else(|| {
-                format!(
-                    "cannot return to release {version}, because its images are gone; deploy its commit with \
-                     --skip-jobs, and then restore only the data"
-                )
+                // Nothing can be deployed before a recovery.
+                let next_step = match operation.kind {
+                    DataOperationKind::Recovery => "recover only the data, and then deploy",
+                    _ => "deploy its commit with --skip-jobs, and then restore only the data",
+                };
+                format!("cannot return to release {version}, because its images are gone; {next_step}")
             })?;
             variable_sets.extend(uploaded.variable_sets.clone());
             let mut processes = uploaded.processes.clone();

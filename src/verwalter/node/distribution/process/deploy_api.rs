@@ -430,11 +430,11 @@ pub fn handle_manifest_upload(
     for name in release.image_names() {
         store.mark_uploading(name, now.monotonic);
     }
-    store.reconcile(&process.rules, &process.inputs, now);
+    process.reconcile_store(now);
     process.needs_reconcile = true;
     let mut parts = BTreeMap::new();
     for name in release.image_names() {
-        let missing = store.missing_blocks(name).map_err(storage_error)?;
+        let missing = process.store.missing_blocks(name).map_err(storage_error)?;
         let blocks = missing.map(|missing| ImagePartsToUpload::Blocks(block_ranges::encode(missing)));
         parts.insert(name.clone(), blocks.unwrap_or(ImagePartsToUpload::Unknown));
     }

@@ -338,7 +338,13 @@ impl ImageDistributionProcess {
     fn reconcile(&mut self, now: ClockReading) {
         self.needs_reconcile = false;
         self.refresh_applications();
-        self.store.reconcile(&self.rules, &self.inputs, now);
+        self.reconcile_store(now);
+    }
+
+    fn reconcile_store(&mut self, now: ClockReading) {
+        let nodes = self.exchange.announcements();
+        let has_source = |image: &str| nodes.clone().any(|node| node.image_fraction(image) >= 1.0);
+        self.store.reconcile(&self.rules, &self.inputs, has_source, now);
     }
 
     fn refresh_applications(&mut self) {

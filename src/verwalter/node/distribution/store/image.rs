@@ -39,6 +39,9 @@ pub struct LocallyStoredImage {
     /// Whether a failure to store this image has been logged. Only the first failure is logged.
     has_failed: bool,
     pub is_wanted: bool,
+    /// False once the image has been complete or has failed. An image that was removed to free space would otherwise
+    /// be fetched and removed in turns.
+    pub may_backfill: bool,
     /// Time at which this node decided to download the image, or at which it last received a block.
     pub last_progress_at: MonotonicTime,
     pub send_counts: BlockSendCounts,
@@ -61,6 +64,7 @@ impl LocallyStoredImage {
             failure: None,
             has_failed: false,
             is_wanted: false,
+            may_backfill: true,
             last_progress_at: now,
             send_counts: BlockSendCounts::default(),
             last_upload_at: None,
@@ -81,6 +85,7 @@ impl LocallyStoredImage {
     ) {
         let dir = sandbox.map(|sandbox| sandbox.image_dir.clone());
         let exists = dir.as_ref().is_some_and(|dir| dir.join(name).exists());
+        self.may_backfill &= !exists && !self.has_failed;
         if dir != self.dir || self.is_complete() && !exists || !self.is_wanted && !self.is_complete() {
             self.state = ImageDownloadPhase::NotStarted;
         }

@@ -17,6 +17,7 @@
 //! Everything except `good.json`, `revoked.json` and `restarts.json` can be recovered from other nodes.
 
 mod assembly;
+mod backfill;
 pub(crate) mod configuration;
 pub(crate) mod file_inspector;
 mod image;
@@ -85,6 +86,8 @@ pub struct ImageStore {
     needed: BTreeSet<String>,
     /// The names of the releases that a restore of a recent backup may need.
     backup_releases: BTreeSet<String>,
+    /// The image that this node is fetching only for such a restore.
+    backfill: Option<String>,
     /// For each configuration directory, the release from which it should be installed, indexed by directory
     /// name.
     effective_config: BTreeMap<String, Rc<SignedReleaseManifest>>,
@@ -130,6 +133,7 @@ impl ImageStore {
             images: BTreeMap::new(),
             needed: BTreeSet::new(),
             backup_releases: BTreeSet::new(),
+            backfill: None,
             effective_config: BTreeMap::new(),
             reconciled_at: MonotonicTime::ZERO,
             last_transfer_at: MonotonicTime::ZERO,
@@ -194,11 +198,13 @@ impl ImageStore {
     /// list of files and blocks) is available.
     ///
     /// The node stores the images that its scheduled applications need, the images that are being uploaded to
-    /// it, the newest version of each accepted application, and the current configuration.
+    /// it, the newest version of each accepted application, and the current configuration. `has_source` reports
+    /// whether a reachable peer has an image.
     pub fn reconcile(
         &mut self,
         rules: &DeployAcceptanceRules,
         inputs: &DaemonToDistributionUpdate,
+        has_source: impl Fn(&str) -> bool,
         now: ClockReading,
     ) {
         self.reconciled_at = now.monotonic;
@@ -232,10 +238,14 @@ impl ImageStore {
                 .last_upload_at
                 .is_some_and(|at| now.monotonic < at + PARTIAL_UPLOAD_TTL)
                 && !image.is_complete();
-            image.is_wanted = sandbox.is_some()
+            let is_required = sandbox.is_some()
                 && (newest.contains(name) || self.needed.contains(name) || has_partial_upload);
+            // The refresh discards the progress of an image that is not wanted.
+            image.is_wanted = is_required || self.backfill.as_ref() == Some(name);
             image.refresh_from_disk(name, sandbox, &self.indexes, now.monotonic);
+            image.is_wanted = is_required;
         }
+        self.advance_backfill(rules, has_source);
         for name in self.wanted_images(|image| image.has_index && !image.is_started()) {
             self.start_assembly(&name, &sandboxes, rules, now.monotonic);
         }
@@ -583,6 +593,7 @@ impl ImageStore {
     pub fn image_errors(&self) -> BTreeMap<String, String> {
         let wanted = self.images.iter().filter(|(_, image)| image.is_wanted);
         wanted
+            .filter(|(name, _)| self.backfill.as_ref() != Some(name))
             .filter_map(|(name, image)| Some((name.clone(), image.failure.as_ref()?.0.clone())))
             .collect()
     }
