@@ -99,7 +99,8 @@ starts_from_backup() {
 }
 
 @test "staging starts from production's backup" {
-    app staging _restore --from shop --yes
+    run -0 app staging _restore --from shop --yes
+    contains "$output" 'keeps the passwords of shop'
     has_production_data 33:34 --on staging
     has_production_data 33:34 --on shop
 }

@@ -254,6 +254,12 @@ fn restore(parsed: &ParsedArgs<VerwalterAppOption>, client: &DataClient) -> Comm
             backup.release
         );
     }
+    if source != application {
+        common::report!(
+            "warning: a restored database keeps the passwords of {source}; if those of {application} differ, change \
+             them in the database afterwards"
+        );
+    }
     let wanted = (source == application && volumes.is_empty()).then(|| backup.data_release());
     let release = data_release::choose(&client.view, &wanted.unwrap_or_default(), options)?;
     confirm(&format!("{source}'s backup {}", describe(backup)))?;
