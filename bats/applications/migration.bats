@@ -101,7 +101,7 @@ interrupt() {
         contains "$output" expected
     done
     run -1 set_up --endpoint beta=10.77.0.12 root@alpha
-    contains "$output" 'no reachable server has this host name'
+    contains "$output" 'no reachable server has this name'
     run -1 set_up --transport open --listen-also 10.77.0.0/24 root@alpha
     contains "$output" 'need an encrypted cluster'
     [ ! -e "$CLUSTER/alpha/local/bin/verwalter" ]

@@ -23,11 +23,13 @@ limit_server() {
     if [ -e "$(server_cgroup alpha)/memory.max" ]; then
         echo 1G >"$(server_cgroup alpha)/memory.max"
         echo "$device rbps=125000000 wbps=125000000" >"$(server_cgroup alpha)/io.max"
+        OOM_COUNTERS=$(server_cgroup alpha)/memory.events
         return
     fi
     LIMIT_GROUPS=(/sys/fs/cgroup/{memory,blkio}/"bats-${CLUSTER##*.}")
     mkdir "${LIMIT_GROUPS[@]}"
     echo 1G >"${LIMIT_GROUPS[0]}/memory.limit_in_bytes"
+    OOM_COUNTERS=${LIMIT_GROUPS[0]}/memory.oom_control
     for direction in read write; do echo "$device 125000000" >"${LIMIT_GROUPS[1]}/blkio.throttle.${direction}_bps_device"; done
     machine_kill alpha
     SERVER_LIMIT_GROUPS=${LIMIT_GROUPS[*]} server_boot alpha
@@ -64,9 +66,10 @@ take_sample() {
     commit 'Add the password'
     shop _deploy
     within 60 serves 0
-    # The disk is the host's, which may be almost full.
+    # The disk is the host's, which may be almost full. So is the kernel's counter of OOM kills, which other tests increase.
     mkdir -p "$CLUSTER/alpha/etc/cantal"
-    printf '%s\n' 'run: echo "$CANTAL_ALERT" >>/var/lib/cantal/notified' 'ignore: [{rule: disk-full}]' >"$CLUSTER/alpha/etc/cantal/alerts.yaml"
+    printf '%s\n' 'run: echo "$CANTAL_ALERT" >>/var/lib/cantal/notified' 'ignore: [{rule: disk-full}, {rule: out-of-memory}]' \
+        >"$CLUSTER/alpha/etc/cantal/alerts.yaml"
     on alpha systemctl reload cantal
 
     ACKNOWLEDGED=$CLUSTER/acknowledged MAX_SECONDS=$((2 * rounds * RELEASE_INTERVAL)) REQUESTS_PER_SECOND=$REQUEST_RATE \
@@ -92,6 +95,7 @@ take_sample() {
     [ "$status" -eq 0 ]
     [ $((heaps[-1] - heaps[rounds / 3])) -lt 2000000 ]
     not cat "$CLUSTER/alpha/lib/cantal/notified"
+    grep -x 'oom_kill 0' "$OOM_COUNTERS"
     on alpha verwalter status
     [ "$(shop _exec db psql -Atc 'select count(*) from orders' </dev/null)" -eq "$(wc -l <"$CLUSTER/acknowledged")" ]
 }

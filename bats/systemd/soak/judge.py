@@ -44,7 +44,7 @@ def read_series(paths):
     for kind, name in sorted(series, key=lambda key: len(key[1])):
         parent = (kind, name.rpartition("/")[0])
         if kind == "directory" and parent in series:
-            series[parent] = [own - child for own, child in zip(series[parent], series[kind, name])]
+            series[parent] = [own - child for own, child in zip(series[parent], series[kind, name], strict=True)]
     return series
 
 
@@ -65,7 +65,7 @@ def main(paths):
             problems.append(f"{line}, in the samples {values}")
         elif kind != "directory":
             print(line)
-    totals = [sum(sample) for sample in zip(*(values for (kind, _), values in series.items() if kind == "memory"))]
+    totals = [sum(sample) for sample in zip(*(values for (kind, _), values in series.items() if kind == "memory"), strict=True)]
     print(f"memory in total: at most {max(totals)} kB, and {statistics.median(totals[-third:]):.0f} kB in the last third")
     if max(totals) > MAX_TOTAL_KB:
         problems.append(f"the daemons need more than {MAX_TOTAL_KB} kB: {totals}")
