@@ -13,6 +13,10 @@ services:
     <<: *app
     command: gunicorn --bind :8000 --threads 4 shop.wsgi
     ports: ["8000:8000"]
+    # gunicorn keeps its port open even if Django cannot start, so only a request shows that the shop works.
+    healthcheck:
+      test: python -c "import urllib.request; urllib.request.urlopen('http://127.0.0.1:8000/health')"
+      timeout: 10s
   worker:
     <<: *app
     command: python manage.py worker
