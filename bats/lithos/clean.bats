@@ -224,3 +224,10 @@ left() {
     [ -z "$(find images -maxdepth 1 -name 'old*')" ]
     [ -d images/img.v1 ]
 }
+
+@test "a deletion waits for another one in the same image directory, and a listing does not" {
+    mkdir images/old
+    run -124 flock images timeout 1 lithos_clean -C etc/master.yaml --delete-unused
+    run -0 flock images timeout 60 lithos_clean -C etc/master.yaml --unused
+    [[ $output == *images/old* ]]
+}

@@ -10,6 +10,7 @@ mod protected;
 mod retention;
 mod usage;
 
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -19,6 +20,7 @@ use common::cli::ParsedArgs;
 use common::config::duration;
 use sys::calendar::UtcDateTime;
 use sys::error_hint::with_os_error_hint;
+use sys::fs::lock_file;
 use sys::path::ConfinedRootDir;
 
 use self::flags::{LithosCleanFlag, TOOL};
@@ -164,6 +166,10 @@ fn list_or_delete_unused(
 ) -> Result<(), String> {
     let root = ConfinedRootDir::open(&image_dir.dir)
         .map_err(|e| format!("cannot open the directory: {e}; check image-dir in the sandbox file"))?;
+    // verwalter and a timer can both start `lithos_clean`, and all deletions share `PENDING_DELETE_NAME`.
+    // NFS cannot lock a directory, so a failure to lock is ignored.
+    let _lock = (options.action == ImageCleanupAction::Delete)
+        .then(|| File::open(&image_dir.dir).and_then(lock_file));
     let since = options
         .keep_recent
         .and_then(|age| SystemTime::now().checked_sub(age));
@@ -223,22 +229,12 @@ fn delete(root: &ConfinedRootDir, image_dir: &ImageDirKeepList, image: &Path) ->
     }
     // Rename the image first, so that a killed process never leaves a partial image under the original name.
     // The next deletion removes any leftovers.
-    let removed = match root
+    match root
         .remove_all(PENDING_DELETE_NAME)
         .and_then(|()| root.rename(image, PENDING_DELETE_NAME))
     {
         Ok(()) => root.remove_all(PENDING_DELETE_NAME),
         Err(_) => root.remove_all(image),
-    };
-    // Another `lithos_clean` process may be deleting the same image, for example one that verwalter's image
-    // distribution started. Ignore the resulting error if the image is gone.
-    match removed {
-        Err(e) if matches!(e.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => image_dir
-            .dir
-            .join(image)
-            .symlink_metadata()
-            .map_or(Ok(()), |_| Err(e)),
-        removed => removed,
     }
 }
 

@@ -54,6 +54,11 @@ pub fn try_lock_file(file: File, exclusive: bool) -> io::Result<Option<FileLock>
     Ok(flock(&file, exclusive, false)?.then_some(FileLock { file }))
 }
 
+/// Takes an exclusive lock on an open file or directory, blocking if necessary.
+pub fn lock_file(file: File) -> io::Result<FileLock> {
+    flock(&file, true, true).map(|_| FileLock { file })
+}
+
 /// Locks `path` exclusively, blocking if necessary. Calls `on_wait` before it blocks.
 pub fn lock_waiting(path: &Path, on_wait: impl FnOnce()) -> io::Result<FileLock> {
     if let Some(held) = lock(path, true, false)? {

@@ -27,7 +27,7 @@ pub use copy::{
 };
 pub use dir_stack::DirTraversalStack;
 pub use identity::{identity, InodeAndBirthTime};
-pub use lock::{lock, lock_waiting, try_lock_file, FileLock};
+pub use lock::{lock, lock_file, lock_waiting, try_lock_file, FileLock};
 pub use remove::{force_remove_at, remove_at, remove_contents, remove_tree};
 pub use replace::{replace, replace_owned, replace_symlink, replace_symlink_at};
 pub use scratch::LockedTempDir;

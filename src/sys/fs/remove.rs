@@ -100,6 +100,8 @@ fn remove(dir: BorrowedFd<'_>, name: &OsStr, options: &DirTreeRemovalOptions) ->
     }
     match at::stat(dir, name) {
         Ok(stat) if stat.kind() == FileKind::Dir => {}
+        // Another process has removed the directory.
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         _ => return Err(error),
     }
     let fd = open_for_removal(dir, name)?;
