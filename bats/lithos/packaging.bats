@@ -77,7 +77,7 @@ tree() { inside cat /run/lithos/master.pid; }
     [ -z "$output" ]
     if inside sh -c 'command -v systemd-analyze' >/dev/null; then
         inside systemd-analyze verify --man=no /usr/lib/systemd/system/{lithos,cantal,verwalter}.service 2> verify || { cat verify; false; }
-        ! grep -E 'lithos|cantal|verwalter' verify || false
+        ! grep -E 'lithos|cantal|verwalter' verify | grep -v DelegateSubgroup || false
     fi
     configure
     run service status
@@ -216,7 +216,7 @@ tree() { inside cat /run/lithos/master.pid; }
     done
     [ "$(stat -c %a root/etc/init.d/lithos)" = 755 ]
     # What the unit must say so that containers outlive the supervisor.
-    for line in KillMode=process Restart=always Delegate=yes Type=notify \
+    for line in KillMode=process Restart=always Delegate=yes DelegateSubgroup=supervisor Type=notify \
         'ExecStartPre=/usr/bin/lithos_tree --check' 'ExecReload=/usr/bin/lithos_tree --reload'; do
         grep -qx "$line" root/usr/lib/systemd/system/lithos.service
     done

@@ -67,9 +67,7 @@ has_stopped_everything() {
     [ "${lines[0]}" = one ]
     prints 'worker one started' shop _logs worker
     for node in $NODES; do has_healthy_units "$node"; done
-    prints '^0::/lithos.slice/shop:db' on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"
-    # systemd 258 cannot restart a unit that has the containers' cgroups below its own.
-    prints '^0::/system.slice/lithos.service$' on alpha cat "/proc/$(main_pid alpha lithos)/cgroup"
+    prints '^0::/system.slice/lithos.service/lithos.slice/shop:db' on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"
     setup_changes_nothing
 }
 

@@ -59,7 +59,7 @@ serves_site() { [ "$(outside curl -fsS --noproxy '*' "http://$(machine_address a
     eventually serves_site
 }
 
-@test "after an upgrade from 0.13.0, a crashed lithos adopts its containers, and a reboot moves them out of its unit" {
+@test "after an upgrade from 0.13.0, a crashed lithos adopts its containers, which leave its unit only under systemd 258" {
     [ -d "$VAGGA_FIXTURES/release-0.13.0" ] || skip 'this clone lacks commit ad869241'
     PATH=$VAGGA_FIXTURES/release-0.13.0/bin:$PATH shop_create alpha
     cgroup_of_db() { on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"; }
@@ -74,7 +74,18 @@ serves_site() { [ "$(outside curl -fsS --noproxy '*' "http://$(machine_address a
     prints '/lithos.service/lithos.slice/supervisor$' on alpha cat "/proc/$(main_pid alpha lithos)/cgroup"
     shop _backup
 
+    # Debian 13 has systemd 257, so this checks only the precondition of a restart under 258: a unit without controllers.
+    printf '%s\n' '#!/bin/sh' '[ "$*" != --version ] || exec echo "systemd 258 (258.1-1)"' 'exec /usr/bin/systemctl "$@"' |
+        install /dev/stdin "$CLUSTER/alpha/local/bin/systemctl"
     server_reboot alpha
     within 90 serves one
     within 60 prints '^0::/lithos.slice/shop:db' cgroup_of_db
+    containers=$(instances '[a-z]+')
+    on alpha systemctl kill --kill-whom main --signal KILL lithos
+    eventually prints '^1$' on alpha systemctl show --value --property NRestarts lithos
+    eventually on alpha systemctl is-active lithos
+    [ "$(instances '[a-z]+')" = "$containers" ]
+    prints '^0::/system.slice/lithos.service$' on alpha cat "/proc/$(main_pid alpha lithos)/cgroup"
+    run -0 on alpha cat /sys/fs/cgroup/system.slice/lithos.service/cgroup.subtree_control
+    [ -z "$output" ]
 }

@@ -331,6 +331,20 @@ impl CgroupHierarchy {
         }
     }
 
+    /// Returns whether the base is a systemd service's cgroup that has no lithos slice yet.
+    pub fn is_in_unused_service(&self) -> bool {
+        self.version == CgroupVersion::V2
+            && self
+                .base
+                .extension()
+                .is_some_and(|extension| extension == "service")
+            && self.open_slice().is_err_and(|e| control::is_not_found(&e))
+    }
+
+    pub fn move_to_base(&self) -> io::Result<()> {
+        self.write(&self.base, "cgroup.procs", "0")
+    }
+
     fn create_slice(&self) -> io::Result<()> {
         match self.mount_root.mkdir(self.slice_path(), CGROUP_DIR_MODE) {
             Err(e) if e.kind() != io::ErrorKind::AlreadyExists => {

@@ -9,7 +9,7 @@ use crate::mount::unescape;
 
 /// Name of the cgroup that holds the `lithos_tree` processes on cgroup v2. It is a sibling of the container
 /// cgroups. The processes cannot be in the common parent cgroup, because a cgroup that enables controllers
-/// for its children cannot contain processes. The unit of 0.13 has the same name in `DelegateSubgroup=`.
+/// for its children cannot contain processes. The systemd unit uses the same name for `DelegateSubgroup=`.
 pub const SUPERVISOR_CGROUP: &str = "supervisor";
 
 /// A mounted cgroup hierarchy, as listed in `mountinfo`.

@@ -3,8 +3,8 @@
 //!
 //! The slice (`lithos.slice` by default) is a child of the *base* cgroup. Scopes are named
 //! `SANDBOX:PROCESS.N.scope`. On v2 the slice also contains a `supervisor` cgroup for `lithos_tree` and its
-//! helpers, because a cgroup that enables controllers for its children cannot contain processes. In a systemd service,
-//! `lithos_tree` stays in the service's cgroup instead.
+//! helpers, because a cgroup that enables controllers for its children cannot contain processes. If the slice
+//! is outside the systemd service of `lithos_tree`, that process stays in the service's cgroup instead.
 //!
 //! On v1 the base is the cgroup of PID 1. On v2 it depends on the cgroup in which the process started:
 //!
@@ -141,6 +141,19 @@ impl CgroupManager {
     /// process must be single-threaded.
     pub fn enter(&self) -> io::Result<()> {
         self.hierarchies.iter().try_for_each(CgroupHierarchy::enter)
+    }
+
+    /// Returns whether this process is in the subgroup `supervisor` of a systemd service that has no lithos
+    /// slice yet.
+    pub fn is_in_unused_service(&self) -> bool {
+        self.hierarchies.iter().any(CgroupHierarchy::is_in_unused_service)
+    }
+
+    /// Moves this process from the subgroup `supervisor` to the cgroup of its systemd service. The next
+    /// [`CgroupManager::detect`] then places the lithos slice outside the service.
+    pub fn leave_subgroup(&self) -> io::Result<()> {
+        let mut hierarchies = self.hierarchies.iter().filter(|h| h.is_in_unused_service());
+        hierarchies.try_for_each(CgroupHierarchy::move_to_base)
     }
 
     /// Creates or reuses the cgroup of `container`, an instance name of the form `SANDBOX/PROCESS.N`, and

@@ -4,6 +4,7 @@
 //!
 //! Only a completed shutdown may terminate the process.
 
+mod cgroup_placement;
 mod jobs;
 mod start;
 

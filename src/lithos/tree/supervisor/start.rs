@@ -15,7 +15,7 @@ use sys::poll::SignalReceiver;
 use sys::process::{self, close_from};
 use sys::time::MonotonicTime;
 
-use super::NodeContainerSupervisor;
+use super::{cgroup_placement, NodeContainerSupervisor};
 use crate::config::LithosMasterConfig;
 use crate::freeze;
 use crate::policy;
@@ -263,7 +263,7 @@ fn set_up_cgroups(
         controllers: &master.cgroup_controllers,
         tree_pid: None,
     };
-    let entered = CgroupManager::detect(&options).and_then(|groups| groups.enter().map(|()| groups));
+    let entered = cgroup_placement::detect(&options).and_then(|groups| groups.enter().map(|()| groups));
     match entered {
         Ok(groups) => Ok(Some(groups)),
         Err(e) if reloaded => {
