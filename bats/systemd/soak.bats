@@ -40,6 +40,8 @@ write_project() {
     git rm -qr .
     cp -r "$VAGGA_BATS/systemd/soak"/{compose.yaml,app} "$SITE_FILES/procedures/postgres" .
     cp busybox.tar postgres/
+    # With this file, the test can also measure release 0.13.0.
+    echo 'compose: {}' >vagga.yaml
     prefix=$(printf '%s\n' /usr/lib/postgresql/* | tail -n 1)
     postgres_archive postgres/postgres.tar "$prefix" "${POSTGRES_PROGRAMS[@]}"
     gunicorn_images
