@@ -31,7 +31,8 @@ teardown() {
     # Each command gets a new shell. The pages remove this file while the reader is in the home directory.
     touch "$home/.in-project"
     echo 'if [ -e ~/.in-project ]; then cd ~/shop; else cd; fi' >"$CLUSTER/bash-env"
-    run workstation env BASH_ENV="$CLUSTER/bash-env" TEST_TIMEOUT_SCALE="${TEST_TIMEOUT_SCALE:-1}" \
+    # The first deployment compresses and transfers 800 MB, on the share of a core that the other long tests leave.
+    run workstation env BASH_ENV="$CLUSTER/bash-env" COMMAND_TIMEOUT=1200 TEST_TIMEOUT_SCALE="${TEST_TIMEOUT_SCALE:-1}" \
         "$VAGGA_BATS/fixtures/guide" run "$VAGGA_DOCS"/getting-started/{develop,deploy}.md \
         "$VAGGA_DOCS"/operations/{rolling-updates,secrets,logs,jobs,scaling,backups,deploy-keys,staging}.md
     echo "$output"
