@@ -16,5 +16,5 @@ pub mod rotate_key;
 pub mod server;
 pub mod setup;
 mod ssh;
-mod wait;
+pub mod wait;
 mod webhook;

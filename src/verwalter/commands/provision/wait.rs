@@ -10,7 +10,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Polls `is_done`. Returns false after a minute.
-fn poll(mut is_done: impl FnMut() -> Result<bool, String>) -> Result<bool, String> {
+pub fn poll(mut is_done: impl FnMut() -> Result<bool, String>) -> Result<bool, String> {
     let deadline = MonotonicTime::now() + TIMEOUT;
     while !is_done()? {
         if MonotonicTime::now() > deadline {

@@ -6,6 +6,7 @@ use verwalter_model::failure::{CommandFailure, CommandResult};
 use crate::cluster_directory::apply::OwnedCluster;
 use crate::provision::rotate_key;
 use crate::provision::server::SetupServer;
+use crate::provision::wait::poll;
 
 pub fn run(selected: Option<&str>, lost: &[String]) -> CommandResult {
     if let Some(name) = lost.first() {
@@ -41,8 +42,19 @@ fn check_members(servers: &[SetupServer]) -> Result<(), String> {
         if !status["leader"].is_object() {
             return Err(format!("{} has no leader; see `verwalter status`", server.name));
         }
-        let count = status["peers"].as_u64().unwrap_or_default() + 1;
-        if count != servers.len() as u64 {
+        let mut count = node_count(&status);
+        if count < servers.len() {
+            // Shortly after `setup`, a node may not have discovered all the others yet.
+            print_line(&format!(
+                "{}: waiting until it has discovered all nodes",
+                server.name
+            ));
+            poll(|| {
+                count = node_count(&server.status()?);
+                Ok(count >= servers.len())
+            })?;
+        }
+        if count != servers.len() {
             return Err(format!(
                 "{} reports {count} nodes, whereas nodes.yaml lists {}; update it with `git pull` or `verwalter nodes add`",
                 server.name,
@@ -55,4 +67,8 @@ fn check_members(servers: &[SetupServer]) -> Result<(), String> {
         return Err("the nodes report different leaders; see `verwalter nodes`".into());
     }
     Ok(())
+}
+
+fn node_count(status: &serde_json::Value) -> usize {
+    status["peers"].as_u64().unwrap_or_default() as usize + 1
 }
