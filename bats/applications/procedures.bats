@@ -58,6 +58,16 @@ follow() {
     done
 }
 
+# leave_exclusive_lock REPOSITORY: imitates a server that was lost while it pruned. restic waits for the new password, and is killed.
+leave_exclusive_lock() {
+    rm -f "$1"/locks/*
+    mkfifo "$CLUSTER/new-password"
+    restic --no-cache -r "$1" -p "$CLUSTER/alpha/etc/verwalter-backup/password" key passwd --new-password-file "$CLUSTER/new-password" 3>&- &
+    # Opening the FIFO waits until restic holds the lock.
+    timeout 120 bash -c 'exec 9>"$0" && kill -KILL "$1"' "$CLUSTER/new-password" $!
+    wait $! || [ $? -eq 137 ]
+}
+
 @test "the manual: undo a migration" {
     local procedure=(backups 'Undo a migration')
     workstation sh -c "echo 'delete from orders;' >>schema.sql"
@@ -140,10 +150,15 @@ follow() {
     has_saved() { grep -l '"fingerprint":"[^"]' "$CLUSTER"/*/lib/verwalter/cluster-backup/record.json; }
     within 120 has_saved
     machine_kill $(running_nodes)
+    leave_exclusive_lock "$CLUSTER/storage/root/backups/_cluster"
     server_create delta
     NODES="delta"
     follow rebuild 'Rebuild a lost cluster' 3 <"$CLUSTER/storage-key"
     server_use_whole_disk delta
+    run ! follow rebuild 'Rebuild a lost cluster' 5 <"$CLUSTER/storage-key"
+    contains "$output" 'the lock of a lost server expires after 30 minutes'
+    # The test does not wait that long.
+    rm "$CLUSTER"/storage/root/backups/*/locks/*
     follow rebuild 'Rebuild a lost cluster' 5 <"$CLUSTER/storage-key"
     within 30 has_item shop
     orders shop '?rebuilt' -X POST

@@ -13,7 +13,7 @@ use sys::fs::LockedTempDir;
 use super::node_files::ClusterBackupSetup;
 use super::REPOSITORY_NAME;
 use crate::backups::child::{self, time_limit};
-use crate::backups::repository::{is_missing_repository, ResticRepository, QUERY_TIMEOUT};
+use crate::backups::repository::{is_locked, is_missing_repository, ResticRepository, QUERY_TIMEOUT};
 use crate::backups::settings::SETTINGS_DIR;
 use crate::host::files::write_file;
 
@@ -104,12 +104,18 @@ impl StagedStorage {
     }
 
     pub fn query(&self, password: RepositoryPassword, arguments: &[&str]) -> Result<String, String> {
+        let run = |arguments| {
+            child::run(
+                &mut self.command(password, arguments),
+                &mut time_limit(QUERY_TIMEOUT),
+            )
+        };
         let mut check = time_limit(QUERY_TIMEOUT);
         loop {
-            match child::run(&mut self.command(password, arguments), &mut check) {
+            match run(arguments) {
                 // The leader may be pruning, or a lost server may have left its lock.
-                Err(reason) if reason.contains("already locked") && check().is_ok() => {
-                    child::run(&mut self.command(password, &["unlock"]), &mut check).map_err(|_| reason)?;
+                Err(reason) if is_locked(&reason) && check().is_ok() => {
+                    run(&["unlock"]).map_err(|_| reason)?;
                 }
                 result => return result,
             }
@@ -144,7 +150,12 @@ pub fn test_unused(request: &StorageRequest) -> Result<(), String> {
 pub fn test(request: &StorageRequest) -> Result<(), String> {
     use RepositoryPassword::{Cluster, Owner};
     let storage = StagedStorage::new(request)?;
-    let explain = |reason| format!("{reason}; check the URL, the credentials and their permission to write");
+    let explain = |reason: String| match is_locked(&reason) {
+        true => {
+            format!("{reason}; try again later, because the lock of a lost server expires after 30 minutes")
+        }
+        false => format!("{reason}; check the URL, the credentials and their permission to write"),
+    };
     // This command writes and deletes a lock file.
     let is_new = match storage.query(Cluster, &["cat", "config"]) {
         Err(reason) if is_wrong_password(&reason) => return Err(FOREIGN_STORAGE.into()),
