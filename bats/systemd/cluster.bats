@@ -66,6 +66,7 @@ has_stopped_everything() {
     run -0 --separate-stderr shop query migrations
     [ "${lines[0]}" = one ]
     prints 'worker one started' shop _logs worker
+    prints '^inside$' shop _exec db echo inside </dev/null
     for node in $NODES; do has_healthy_units "$node"; done
     prints '^0::/system.slice/lithos.service/lithos.slice/shop:db' on alpha cat "/proc/$(instances db | cut -d: -f2)/cgroup"
     setup_changes_nothing
