@@ -63,5 +63,6 @@ has_upload() {
     machine_kill alpha
     server_boot alpha
     within 120 has_upload
-    workstation git diff --exit-code compose.yaml vagga.yaml
+    workstation git diff --exit-code compose.yaml
+    [ ! -e vagga.yaml ]
 }
