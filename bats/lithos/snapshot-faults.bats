@@ -75,13 +75,15 @@ survives_kills() {
 
 @test "a container that the previous release started is frozen" {
     [ -n "${PREVIOUS_RELEASE:-}" ] || skip 'needs PREVIOUS_RELEASE, the directory that bats/fixtures/previous-release prints'
+    # That release does not have this key.
+    sed -i /^scratch-dir:/d "$L/master.yaml"
     PATH=$PREVIOUS_RELEASE/bin:$PATH start_database
     kill_tree
     start_tree
     hold_freeze
     [ "$(frozen)" = db.0 ]
     resume_copier 0
-    lithos exec --master "$L/master.yaml" app/db true < /dev/null
+    eventually is_thawed
     [ "$(knots)" = "$DATABASE" ]
 }
 
