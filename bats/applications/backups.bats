@@ -153,6 +153,24 @@ SH
     prints "^shop .* v[0-9.]+ +$other " workstation verwalter apps
 }
 
+@test "a move copies zeros that replace the end of a file, and keeps the holes of a changed file" {
+    head -c 300000 /dev/urandom >"$volume/zeroed"
+    truncate -s 100M "$volume/sparse"
+    hold_after_first_pass "$other"
+    background verwalter move shop "$other"
+    within 60 test -e "$CLUSTER/$other/lib/copied"
+    dd if=/dev/zero of="$volume/zeroed" bs=1000 seek=200 count=100 conv=notrunc
+    echo changed | dd of="$volume/sparse" bs=1M seek=50 conv=notrunc
+    before=$(cd "$volume" && sha256sum zeroed sparse)
+    rm "$CLUSTER/$other/local/bin/rsync"
+    background_wait
+    moved=$CLUSTER/$other/lib/lithos-data/shop/db
+    (cd "$moved" && sha256sum --check <<<"$before")
+    [ "$(du -k "$moved/sparse" | cut -f 1)" -lt 1000 ]
+    rm "$moved"/{zeroed,sparse}
+    within 30 test ! -e "$volume"
+}
+
 # wrap_rsync NODE SHELL_CODE: the code runs after each rsync on the node.
 wrap_rsync() {
     rm -f "$CLUSTER/$1/lib/copied"

@@ -147,7 +147,12 @@ impl VolumeTransfer<'_> {
             let list = format!("--files-from={}", file.display());
             let mut options = vec![&*list, "--from0", "--ignore-times", "--ignore-missing-args"];
             // An update in place would also change the files that used to be links to the same inode.
-            options.extend((!listing.has_hard_links).then_some("--inplace"));
+            // With both options, rsync before 3.3 keeps the old end of a file that now ends with zeros.
+            options.push(if listing.has_hard_links {
+                "--sparse"
+            } else {
+                "--inplace"
+            });
             self.rsync(&options, is_final, check)?;
         } else {
             common::report!(
@@ -158,7 +163,7 @@ impl VolumeTransfer<'_> {
             self.request(&format!("create {}", listing.bytes), check)?;
         }
         self.copied = Some(listing);
-        self.rsync(&["--delete"], is_final, check)
+        self.rsync(&["--delete", "--sparse"], is_final, check)
     }
 
     fn rsync(&self, options: &[&str], is_final: bool, check: ProgressCheck) -> Result<(), String> {
@@ -169,7 +174,6 @@ impl VolumeTransfer<'_> {
                 "--hard-links",
                 "--acls",
                 "--xattrs",
-                "--sparse",
                 "--numeric-ids",
                 "--force",
             ])
