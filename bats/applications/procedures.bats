@@ -129,6 +129,7 @@ leave_exclusive_lock() {
     workstation verwalter nodes add --yes root@gamma
     server_use_whole_disk gamma
     within 60 workstation verwalter move shop gamma
+    has_item shop || { head -n 40 "$CLUSTER/gamma/log/lithos/stderr/shop.log"; false; }
     shop _backup
     machine_kill gamma
     within 60 prints 'unreachable' shop _ps
