@@ -155,12 +155,12 @@ SH
 
 @test "a move copies zeros that replace the end of a file, and keeps the holes of a changed file" {
     head -c 300000 /dev/urandom >"$volume/zeroed"
-    truncate -s 100M "$volume/sparse"
+    truncate -s 4M "$volume/sparse"
     hold_after_first_pass "$other"
     background verwalter move shop "$other"
     within 60 test -e "$CLUSTER/$other/lib/copied"
     dd if=/dev/zero of="$volume/zeroed" bs=1000 seek=200 count=100 conv=notrunc
-    echo changed | dd of="$volume/sparse" bs=1M seek=50 conv=notrunc
+    echo changed | dd of="$volume/sparse" bs=1M seek=2 conv=notrunc
     before=$(cd "$volume" && sha256sum zeroed sparse)
     rm "$CLUSTER/$other/local/bin/rsync"
     background_wait
