@@ -147,12 +147,10 @@ impl VolumeTransfer<'_> {
             let list = format!("--files-from={}", file.display());
             let mut options = vec![&*list, "--from0", "--ignore-times", "--ignore-missing-args"];
             // An update in place would also change the files that used to be links to the same inode.
-            // With both options, rsync before 3.3 keeps the old end of a file that now ends with zeros.
-            options.push(if listing.has_hard_links {
-                "--sparse"
-            } else {
-                "--inplace"
-            });
+            if !listing.has_hard_links {
+                // With --sparse, rsync 3.2 would keep the old end of a file that now ends with zeros.
+                options.extend(["--inplace", "--no-sparse"]);
+            }
             self.rsync(&options, is_final, check)?;
         } else {
             common::report!(
@@ -163,7 +161,7 @@ impl VolumeTransfer<'_> {
             self.request(&format!("create {}", listing.bytes), check)?;
         }
         self.copied = Some(listing);
-        self.rsync(&["--delete", "--sparse"], is_final, check)
+        self.rsync(&["--delete"], is_final, check)
     }
 
     fn rsync(&self, options: &[&str], is_final: bool, check: ProgressCheck) -> Result<(), String> {
@@ -174,6 +172,7 @@ impl VolumeTransfer<'_> {
                 "--hard-links",
                 "--acls",
                 "--xattrs",
+                "--sparse",
                 "--numeric-ids",
                 "--force",
             ])
