@@ -14,6 +14,10 @@ setup() {
     for file in "$VAGGA_SOURCE"/packaging/*.service; do sed "s|@BINDIR@|$PWD/bin|" "$file" > "${file##*/}"; done
     run systemd-analyze verify --man=no ./*.service
     [ "$status" -eq 0 ]
+    # DelegateSubgroup= is new in systemd 254. Earlier versions ignore it with a warning.
+    if [ "$(systemd-analyze --version | awk 'NR == 1 { print $2 + 0 }')" -lt 254 ]; then
+        output=$(sed "/lithos.service:[0-9]*: Unknown key.* 'DelegateSubgroup'/d" <<< "$output")
+    fi
     [ -z "$output" ] || { echo "$output"; false; }
 }
 
