@@ -79,8 +79,7 @@ pub fn trim_stack() {
     let stack_marker = 0u8;
     let end = (ptr::from_ref(&stack_marker) as usize - RESERVED_BYTES) & !(page_size() - 1);
     let start = end - STACK_TRIM_BYTES;
-    // SAFETY: both calls take no arguments and cannot fail.
-    let is_main_thread = unsafe { libc::gettid() == libc::getpid() };
+    let is_main_thread = nix::unistd::gettid() == nix::unistd::getpid();
     if is_main_thread {
         // SAFETY: in the main thread, this range contains only stack memory and ends below all live frames.
         // If part of it is unmapped, `madvise` handles the rest and then returns `ENOMEM`.

@@ -11,7 +11,7 @@ pub fn bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut filled = 0;
     while let Some(rest) = buffer.get_mut(filled..).filter(|r| !r.is_empty()) {
         // SAFETY: the pointer and length describe `rest`, which is writable.
-        let n = unsafe { libc::getrandom(rest.as_mut_ptr().cast(), rest.len(), 0) };
+        let n = unsafe { libc::syscall(libc::SYS_getrandom, rest.as_mut_ptr(), rest.len(), 0) };
         match usize::try_from(n) {
             Ok(n) => filled += n,
             Err(_) => retry_after_signal(io::Error::last_os_error())?,

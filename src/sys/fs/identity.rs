@@ -1,8 +1,9 @@
 //! Identifies a file or directory independently of its path.
 
 use std::io;
-use std::mem;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
+
+use super::statx::statx;
 
 /// A file's inode number and birth time in nanoseconds since the Unix epoch (0 if the file system does not
 /// record it).
@@ -13,20 +14,7 @@ pub type InodeAndBirthTime = (u64, i64);
 
 /// Returns the identity of the open file `fd`. An `O_PATH` descriptor is sufficient.
 pub fn identity(fd: BorrowedFd<'_>) -> io::Result<InodeAndBirthTime> {
-    // SAFETY: `statx` is a plain C struct for which all zeros is a valid value.
-    let mut metadata: libc::statx = unsafe { mem::zeroed() };
-    let mask = libc::STATX_INO | libc::STATX_BTIME;
-    // SAFETY: the path is an empty NUL-terminated string, and `metadata` is valid for writes.
-    let result = unsafe {
-        libc::statx(
-            fd.as_raw_fd(),
-            c"".as_ptr(),
-            libc::AT_EMPTY_PATH,
-            mask,
-            &mut metadata,
-        )
-    };
-    crate::process::check_errno(result)?;
+    let metadata = statx(fd, libc::STATX_INO | libc::STATX_BTIME)?;
     let birth_time_ns = match metadata.stx_mask & libc::STATX_BTIME {
         0 => 0,
         _ => metadata.stx_btime.tv_sec.saturating_mul(1_000_000_000) + i64::from(metadata.stx_btime.tv_nsec),

@@ -13,6 +13,7 @@ mod remove;
 pub mod replace;
 mod scratch;
 pub mod space;
+pub(crate) mod statx;
 pub mod walk;
 pub mod xattr;
 

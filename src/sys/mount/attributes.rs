@@ -12,6 +12,7 @@ use nix::fcntl::OFlag;
 
 use super::{is_syscall_unavailable, syscalls, MountFlags};
 use crate::at;
+use crate::fs::statx::statx;
 use crate::path::ConfinedRootDir;
 
 /// The `stx_mask` bit for `stx_mnt_id` (Linux 5.8).
@@ -51,20 +52,10 @@ pub fn same_mount(a: BorrowedFd<'_>, b: BorrowedFd<'_>) -> io::Result<bool> {
 
 /// Returns the ID of the mount that contains `fd`. The ID is unique among existing mounts.
 pub fn mount_id(fd: BorrowedFd<'_>) -> io::Result<u64> {
-    // SAFETY: `statx` is a plain C struct for which all zeros is a valid value.
-    let mut data: libc::statx = unsafe { std::mem::zeroed() };
-    // SAFETY: the path is NUL-terminated, `data` has the kernel's layout, and both outlive the call.
-    let n = unsafe {
-        libc::statx(
-            fd.as_raw_fd(),
-            c"".as_ptr(),
-            libc::AT_EMPTY_PATH,
-            STATX_MNT_ID,
-            &mut data,
-        )
-    };
-    if n == 0 && data.stx_mask & STATX_MNT_ID != 0 {
-        return Ok(data.stx_mnt_id);
+    if let Ok(metadata) = statx(fd, STATX_MNT_ID) {
+        if metadata.stx_mask & STATX_MNT_ID != 0 {
+            return Ok(metadata.stx_mnt_id);
+        }
     }
     let path = format!("/proc/self/fdinfo/{}", fd.as_raw_fd());
     let text = std::fs::read_to_string(path)?;
