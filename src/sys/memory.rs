@@ -73,6 +73,8 @@ const STACK_TRIM_BYTES: usize = 256 << 10;
 
 /// Releases the unused stack pages that earlier, more deeply nested function calls have touched. Does nothing
 /// unless it is called on the main thread.
+// If this function were inlined, the caller's frame could extend more than `RESERVED_BYTES` below the marker.
+#[inline(never)]
 pub fn trim_stack() {
     /// Stack space that is kept for this function and its callees.
     const RESERVED_BYTES: usize = 4 << 10;
