@@ -30,11 +30,9 @@ $(if $(filter arm64 amd64,$(ARCH)),,$(error cannot build for ARCH=$(ARCH); use A
 HOST    := $(CROSS_CPU)-unknown-linux-gnu
 CROSS_CC ?= $(CROSS_CPU)-linux-gnu-gcc
 endif
-# `make dist`, `make deb` and `make bench` use the Cargo profile `dist`, which is fully optimized and slow to compile.
-PROFILE := release
-OUT     := $(TARGET)/$(HOST)/$(PROFILE)
+OUT     := $(TARGET)/$(HOST)/release
 STATIC  := RUSTFLAGS="-C target-feature=+crt-static -C relocation-model=static$(if $(CROSS_CPU), -C linker=$(CROSS_CC))"$(if $(CROSS_CPU), TARGET_CC=$(CROSS_CC))
-CARGO   := $(STATIC) cargo build --profile $(PROFILE) --locked --target $(HOST) --package orchestration --no-default-features
+CARGO   := $(STATIC) cargo build --release --locked --target $(HOST) --package orchestration --no-default-features
 # The unit tests and the programs of `make test` share this unoptimized, incremental build.
 DEBUG_OUT   := $(TARGET)/$(HOST)/debug
 DEBUG_BUILD := $(STATIC) cargo build --locked --target $(HOST) --workspace --features "test-tools wasm"
@@ -130,7 +128,7 @@ test-bats: debug
 test-vm: build
 	@$(RUN_TESTS) vm
 
-# Cross-compiles all tools, and runs a smoke test on an emulated arm64 machine with 16 kB pages.
+# Cross-compiles the release archive, and runs a smoke test of its programs on an emulated arm64 machine with 16 kB pages.
 test-arm: NEEDS = arm
 test-arm: prepare
 	@$(MAKE) --no-print-directory cross-tools ARCH=arm64
@@ -150,9 +148,8 @@ demo demo-lithos demo-cluster demo-scheduler:
 	+@MAKE="$(MAKE)" PATH="$(abspath $(OUT)):$$PATH" exec examples/$@
 
 bench: NEEDS = bench
-bench: prepare
-	@$(MAKE) --no-print-directory PROFILE=dist build
-	@VAGGA_BIN=$(abspath $(TARGET)/$(HOST)/dist) benches/run
+bench: prepare build
+	@VAGGA_BIN=$(abspath $(OUT)) benches/run
 
 # The manual as a searchable site.
 docs:
@@ -241,11 +238,9 @@ ZIP     ?= gzip -9n
 RELEASE := orchestration-$(VERSION)-$(firstword $(subst -, ,$(HOST)))-linux
 EPOCH   := $(or $(SOURCE_DATE_EPOCH),$(shell git log -1 --format=%ct 2>/dev/null),0)
 
-dist deb:
-	@$(MAKE) --no-print-directory PROFILE=dist build
-	@$(MAKE) --no-print-directory PROFILE=dist $@-files
+dist deb: build
+	@$(MAKE) --no-print-directory $@-files
 
-# Cargo keeps the build scripts of the profile `dist` in the same directory, so only earlier archives are removed.
 dist-files:
 	rm -rf $(DIST)/orchestration-*
 	$(MAKE) install-files install-docs DESTDIR=$(abspath $(DIST))/$(RELEASE) PREFIX= AT=cat INIT=systemd
