@@ -30,6 +30,11 @@ jobs:
         cp target/dist/orchestration-* target/orchestration_*.deb release/
         cd release
         for package in *.deb; do sha256sum "$package" >"$package.sha256"; done
+    - name: Run the main path of each tool from the archive and the package
+      # The test runs vagga from a temporary directory, which no AppArmor profile covers.
+      run: |
+        sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+        sudo packaging/test-release release/*.tar.gz release/*.deb
     - uses: actions/upload-artifact@v4
       with:
         name: ${{ matrix.runner }}

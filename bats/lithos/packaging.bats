@@ -303,3 +303,13 @@ tree() { inside cat /run/lithos/master.pid; }
     [ -z "$(find "$prefix" -type f)" ]
     run -2 "$installer" --wrong
 }
+
+# bats test_tags=root,young
+@test "test-release refuses a damaged file, and an archive that installs no programs" {
+    echo damaged >damaged.deb
+    install -D /bin/true archive/install.sh
+    tar -czf incomplete.tar.gz archive
+    run -1 "$VAGGA_SOURCE/packaging/test-release" damaged.deb incomplete.tar.gz
+    [ "${lines[-1]}" = '0 passed, 2 failed, 0 skipped' ]
+    run -2 "$VAGGA_SOURCE/packaging/test-release" absent.tar.gz
+}
