@@ -161,7 +161,7 @@ fn vagga_config_does_not_call_build_code() {
         {
             let name = item.rsplit("::").next().unwrap();
             let is_data_type = name.starts_with(char::is_uppercase)
-                && (name.ends_with("Step") || name == "SubConfigFileLocation")
+                && (name.ends_with("Step") || name.starts_with("SubConfig"))
                 && name != "BuildStep";
             assert!(is_data_type, "config imports {name} from build");
             types.push(name.to_string());

@@ -22,9 +22,8 @@ use common::container::plan::FileOwnerOverride;
 use common::container::{BindMountSource, MountOperation};
 
 use crate::config::VaggaSettings;
-use crate::fetch;
-use crate::program::EnvironmentVariableMap;
-use crate::proxies;
+use crate::run::planning::environ_file::EnvironmentVariableMap;
+use crate::{fetch, proxies};
 
 /// Path of the host's CA bundle inside a container. It is under `/dev`, so it never ends up in an image.
 pub const CA_BUNDLE_PATH: &str = "/dev/.ca-certificates.crt";

@@ -23,6 +23,7 @@ pub mod failure;
 mod fetch;
 mod host_integration;
 mod host_program;
+mod hostname;
 mod ids;
 mod image;
 mod import;

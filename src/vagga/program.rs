@@ -1,6 +1,5 @@
 //! Finds and executes a command's program inside the container.
 
-use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -11,9 +10,7 @@ use sys::process;
 
 use crate::config::CommandScriptOrArgv;
 use crate::failure::{exit, VaggaError};
-
-/// Environment variables, keyed by name.
-pub type EnvironmentVariableMap = BTreeMap<OsString, OsString>;
+use crate::run::planning::environ_file::EnvironmentVariableMap;
 
 /// The `default-shell` for containers that do not set one. `$cmdline` is replaced by the script in the
 /// command's `run` key.
@@ -279,7 +276,7 @@ mod tests {
 
     #[test]
     fn detects_crlf_in_shebang_line() {
-        let t = crate::storage::tests::StorageTestDir::new("program");
+        let t = sys::testing::TestTempDir::new();
         for (text, expected) in [
             ("#!/bin/sh\r\nx", true),
             ("#!/bin/sh\nx\r\n", false),

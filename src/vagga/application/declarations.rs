@@ -8,7 +8,7 @@ use super::problems::DeploymentProblems;
 use super::question::{AnswerStep, QuestionStage};
 use crate::config::command::RootfsWriteMode;
 use crate::config::VaggaProject;
-use crate::network::topology::HOST_GATEWAY;
+use crate::hostname::HOST_GATEWAY;
 
 pub fn apply_limits(process: &mut PlannedReleaseProcess) {
     let Some(declared) = process.declared else { return };

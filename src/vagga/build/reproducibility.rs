@@ -200,8 +200,9 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
     use std::time::{Duration, SystemTime};
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     const EPOCH: i64 = 1_000_000_000;
 
@@ -216,7 +217,7 @@ mod tests {
 
     #[test]
     fn clamps_only_times_after_epoch() {
-        let t = StorageTestDir::new("settle");
+        let t = TestTempDir::new();
         let p = |name: &str| t.0.join(name);
         fs::create_dir_all(p("d/old")).unwrap();
         fs::write(p("d/old/f"), "").unwrap();
@@ -237,7 +238,7 @@ mod tests {
 
     #[test]
     fn updates_only_valid_pyc_timestamps() {
-        let t = StorageTestDir::new("settle");
+        let t = TestTempDir::new();
         let p = |name: &str| t.0.join(name);
         fs::create_dir_all(p("__pycache__")).unwrap();
         let header = |flags: u32, time: u32| -> Vec<u8> {
@@ -270,7 +271,7 @@ mod tests {
 
     #[test]
     fn replaces_machine_id_with_container_specific_id() {
-        let t = StorageTestDir::new("settle");
+        let t = TestTempDir::new();
         fs::create_dir_all(t.0.join("etc")).unwrap();
         let root = ConfinedRootDir::open(&t.0).unwrap();
         remove_volatile_data(&root, "c").unwrap();

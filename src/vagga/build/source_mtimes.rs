@@ -195,8 +195,9 @@ pub(super) fn now() -> FileTimestamp {
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn package_caches_are_not_build_output_caches() {
@@ -216,7 +217,7 @@ mod tests {
 
     #[test]
     fn refreshes_and_restores_source_mtimes() {
-        let t = StorageTestDir::new("keeping");
+        let t = TestTempDir::new();
         let root = ConfinedRootDir::open(&t.0).unwrap();
         let other = FileTimestamp { sec: 5, nsec: 0 };
         for (path, time) in [

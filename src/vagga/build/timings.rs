@@ -53,12 +53,13 @@ impl BuildTimingLog {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn writes_one_line_per_phase() {
-        let t = StorageTestDir::new("timings");
+        let t = TestTempDir::new();
         let path = t.0.join("timings.log");
         let mut log = BuildTimingLog::start(&path).unwrap();
         log.mark("Prepare");

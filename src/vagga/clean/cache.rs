@@ -113,12 +113,13 @@ fn is_idle(path: &Path, age: Duration) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn removes_idle_files_with_their_locks_and_skips_locked_ones() {
-        let t = StorageTestDir::new("cache");
+        let t = TestTempDir::new();
         let cache = t.0.join("cache");
         for name in [
             "debian/lock",

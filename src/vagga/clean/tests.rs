@@ -7,11 +7,12 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use sys::fs::lock;
+use sys::testing::TestTempDir;
 
 use super::select::{CurrentContainerVersion, StorageDirEntry};
 use super::*;
+use crate::config::samples::project;
 use crate::config::VaggaSettings;
-use crate::storage::tests::{project, StorageTestDir};
 
 fn dirs(names: &[&str]) -> Vec<StorageDirEntry> {
     names
@@ -104,7 +105,7 @@ fn keeps_referenced_volumes_and_their_leftovers() {
 
 #[test]
 fn removes_home_caches_of_deleted_containers() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let mut p = project(&t, VaggaSettings::default());
     p.config
         .containers
@@ -120,7 +121,7 @@ fn removes_home_caches_of_deleted_containers() {
 
 #[test]
 fn rejects_invalid_option_combinations() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let p = project(&t, VaggaSettings::default());
     let code = |actions: &StorageCleanupOptions| clean(&p, actions).unwrap_err().exit;
     assert_eq!(code(&StorageCleanupOptions::default()), exit::USAGE);
@@ -140,7 +141,7 @@ fn rejects_invalid_option_combinations() {
 
 #[test]
 fn leaves_unbuilt_project_unchanged() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let p = project(&t, VaggaSettings::default());
     for action in [
         StorageCleanupCategory::Tmp,
@@ -158,7 +159,7 @@ fn leaves_unbuilt_project_unchanged() {
 }
 
 /// Creates a project with one current image, one old image and the leftovers of a failed build.
-fn built_project(t: &StorageTestDir, settings: VaggaSettings) -> (VaggaProject, ProjectStorage) {
+fn built_project(t: &TestTempDir, settings: VaggaSettings) -> (VaggaProject, ProjectStorage) {
     let p = project(t, settings);
     let s = ProjectStorage::open(&p).unwrap();
     for name in ["a.00000001", "a.00000002", ".tmp.a"] {
@@ -172,7 +173,7 @@ fn built_project(t: &StorageTestDir, settings: VaggaSettings) -> (VaggaProject, 
 
 #[test]
 fn dry_run_removes_nothing_at_all() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let (p, s) = built_project(&t, VaggaSettings::default());
     for action in [
         StorageCleanupCategory::Tmp,
@@ -189,7 +190,7 @@ fn dry_run_removes_nothing_at_all() {
 
 #[test]
 fn removes_old_images_and_failed_builds() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let (p, s) = built_project(&t, VaggaSettings::default());
     let outside = t.0.join("precious");
     fs::create_dir(&outside).unwrap();
@@ -209,7 +210,7 @@ fn removes_old_images_and_failed_builds() {
 
 #[test]
 fn keeps_images_and_builds_that_are_in_use() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let (p, s) = built_project(&t, VaggaSettings::default());
     let image = crate::storage::ContainerImage {
         name: "a".to_string(),
@@ -233,7 +234,7 @@ fn keeps_images_and_builds_that_are_in_use() {
 
 #[test]
 fn everything_keeps_user_written_files() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let (p, _) = built_project(&t, VaggaSettings::default());
     fs::write(p.root.join(".vagga/settings.yaml"), "{}").unwrap();
     clean(&p, &single_action(StorageCleanupCategory::Everything)).unwrap();
@@ -246,7 +247,7 @@ fn everything_keeps_user_written_files() {
 
 #[test]
 fn age_is_measured_from_the_last_use() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let (p, s) = built_project(&t, VaggaSettings::default());
     let hours = |n: u64| SystemTime::now() - Duration::from_secs(n * 3600);
     let file = fs::File::create(s.roots().join("a.00000001/last_use")).unwrap();
@@ -266,7 +267,7 @@ fn age_is_measured_from_the_last_use() {
 
 #[test]
 fn global_removes_only_project_directories() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let storage = t.0.join("S");
     let cache = t.0.join("C");
     fs::create_dir_all(storage.join("letters")).unwrap();
@@ -294,7 +295,7 @@ fn global_removes_only_project_directories() {
 
 #[test]
 fn removes_images_with_outdated_version_hash() {
-    let t = StorageTestDir::new("clean");
+    let t = TestTempDir::new();
     let (mut p, s) = built_project(&t, VaggaSettings::default());
     let container = crate::config::samples::container();
     p.config.containers.insert("a".to_string(), container);

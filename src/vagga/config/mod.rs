@@ -42,7 +42,7 @@ pub use load::{load_file, load_orphaned_project, DefinitionFilesByName};
 pub use project::VaggaProject;
 pub use range::ConfiguredIdRange;
 pub use settings::VaggaSettings;
-pub use steps::SetupStep;
+pub use steps::{SetupStep, SubConfigRepository};
 pub use volume::VaggaVolumeConfig;
 
 /// Schema of the `containers` map. Container names are used as file names in `.vagga`, so they must not

@@ -10,8 +10,8 @@ use common::config::load_text;
 use common::config::schema::{ConfigKeyDefault, ConfigKeySchema, YamlMappingKeyConstraint, YamlTagSchema};
 use sys::fs::LockedTempDir;
 
-use super::*;
-use crate::version::fixture::{owner_as_root_maps, storage_in};
+use crate::config::samples::{owner_as_root_maps, storage_in};
+use crate::config::*;
 use crate::version::version;
 
 /// File names that build steps look for in a directory.

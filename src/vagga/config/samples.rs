@@ -1,12 +1,20 @@
-//! Sample configurations for vagga's unit tests.
+//! Sample configurations and projects for the unit tests of vagga's crates.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use sys::testing::TestTempDir;
 
 use crate::config::command::CommonCommandOptions;
 use crate::config::{
     CommandScriptOrArgv, ContainerCommandConfig, ProjectCommandConfig, ProjectConfig, ServiceGroupConfig,
-    VaggaContainerConfig,
+    VaggaContainerConfig, VaggaProject, VaggaSettings,
 };
+use crate::ids::ContainerIdMaps;
+use crate::storage::ProjectStorage;
 
 /// Returns a command that runs `true` in container `c` with default options.
 pub fn command() -> ContainerCommandConfig {
@@ -80,5 +88,45 @@ pub fn config<const N: usize>(commands: [(&str, ProjectCommandConfig); N]) -> Pr
         commands: commands.into_iter().map(|(n, c)| (n.to_string(), c)).collect(),
         containers: BTreeMap::from([("c".to_string(), container())]),
         ..ProjectConfig::default()
+    }
+}
+
+/// Creates a project in a new directory `app` under `t`.
+pub fn project(t: &TestTempDir, settings: VaggaSettings) -> VaggaProject {
+    let root = t.0.join("app");
+    fs::create_dir_all(&root).unwrap();
+    VaggaProject {
+        root,
+        settings,
+        ..VaggaProject::default()
+    }
+}
+
+/// Returns ID maps that map the owner of `dir` to root in the container.
+pub fn owner_as_root_maps(dir: &Path) -> ContainerIdMaps {
+    let meta = fs::metadata(dir).unwrap();
+    let single = |outside| {
+        UserNamespaceIdMap(vec![UidGidMapRange {
+            inside: 0,
+            outside,
+            count: 1,
+        }])
+    };
+    ContainerIdMaps {
+        uid: single(meta.uid()),
+        gid: single(meta.gid()),
+        method: IdMapWriteMethod::SingleId,
+    }
+}
+
+/// Returns a `ProjectStorage` in the project's `.vagga` directory, which does not need to exist.
+pub fn storage_in(project: &Path) -> ProjectStorage {
+    let base = project.join(".vagga");
+    ProjectStorage {
+        vagga_dir: base.clone(),
+        cache: base.join(".cache"),
+        shared: base.join(".cache"),
+        link_prefix: PathBuf::new(),
+        base,
     }
 }

@@ -5,6 +5,7 @@
 //! its `BuildStep` methods. `tests/module_layers.rs` checks both rules.
 
 use crate::build::step::containers::sub_config::SubConfigFileLocation;
+pub use crate::build::step::containers::sub_config::SubConfigRepository;
 pub use crate::build::step::{BaseContainerStep, DockerfileInstructionStep, DockerfileStep, SetupStep};
 
 impl SetupStep {

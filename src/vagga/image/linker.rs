@@ -223,10 +223,11 @@ mod tests {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::time::{Duration, SystemTime};
 
-    use super::*;
-    use crate::storage::tests::StorageTestDir;
+    use sys::testing::TestTempDir;
 
-    fn image(t: &StorageTestDir, name: &str, content: &str) -> HardLinkableImageDir {
+    use super::*;
+
+    fn image(t: &TestTempDir, name: &str, content: &str) -> HardLinkableImageDir {
         let root = t.0.join(name).join("root/etc");
         fs::create_dir_all(&root).unwrap();
         let file = fs::File::create(root.join("f")).unwrap();
@@ -241,7 +242,7 @@ mod tests {
     }
 
     fn link(
-        t: &StorageTestDir,
+        t: &TestTempDir,
         source: &HardLinkableImageDir,
         target: &HardLinkableImageDir,
         text: &[u8],
@@ -270,7 +271,7 @@ mod tests {
 
     #[test]
     fn links_identical_files_and_preserves_directory_mtime() {
-        let t = StorageTestDir::new("linker");
+        let t = TestTempDir::new();
         let (a, b) = (image(&t, "a", "text"), image(&t, "b", "text"));
         assert_eq!(link(&t, &a, &b, b"text"), HardLinkAttemptResult::Linked);
         let dir = fs::metadata(t.0.join("b/root/etc")).unwrap();
@@ -281,7 +282,7 @@ mod tests {
 
     #[test]
     fn skips_files_that_differ() {
-        let t = StorageTestDir::new("linker");
+        let t = TestTempDir::new();
         let (a, b) = (image(&t, "a", "text"), image(&t, "b", "text"));
         let f = t.0.join("b/root/etc/f");
         assert_eq!(link(&t, &a, &b, b"tent"), HardLinkAttemptResult::Skipped);

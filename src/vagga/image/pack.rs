@@ -409,9 +409,10 @@ mod tests {
     use std::os::unix::fs::{symlink, MetadataExt, PermissionsExt};
     use std::path::Path;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
     use crate::archive::{unpack_tar, ArchiveEntryWriter, ArchiveUnpackOptions};
-    use crate::storage::tests::StorageTestDir;
 
     fn create_sample_tree(dir: &Path) {
         let deep = dir.join("n".repeat(90)).join("m".repeat(90));
@@ -431,7 +432,7 @@ mod tests {
 
     #[test]
     fn archive_is_reproducible_and_round_trips() {
-        let t = StorageTestDir::new("pack");
+        let t = TestTempDir::new();
         let (from, to) = (t.0.join("from"), t.0.join("to"));
         for dir in [&from, &to] {
             fs::create_dir(dir).unwrap();
@@ -461,7 +462,7 @@ mod tests {
 
     #[test]
     fn every_compression_format_round_trips() {
-        let t = StorageTestDir::new("pack");
+        let t = TestTempDir::new();
         fs::write(t.0.join("f"), "text").unwrap();
         let root = ConfinedRootDir::open(&t.0).unwrap();
         let plain = write_archive(&root, 0, Vec::new()).unwrap();

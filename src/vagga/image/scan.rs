@@ -101,12 +101,13 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::{symlink, PermissionsExt};
 
+    use sys::testing::TestTempDir;
+
     use super::super::index::{ImageIndex, BLOCK_SIZE_BYTES};
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     /// Creates the example directory tree from the documentation of the image index format.
-    fn example(t: &StorageTestDir) -> ConfinedRootDir {
+    fn example(t: &TestTempDir) -> ConfinedRootDir {
         for dir in ["bin", "data", "data/empty dir"] {
             fs::create_dir(t.0.join(dir)).unwrap();
         }
@@ -122,7 +123,7 @@ mod tests {
 
     #[test]
     fn example_tree_has_expected_footers() {
-        let t = StorageTestDir::new("scan");
+        let t = TestTempDir::new();
         let root = example(&t);
         for (hash, footer) in [
             (
@@ -145,7 +146,7 @@ mod tests {
 
     #[test]
     fn mode_change_affects_only_attributes_digest() {
-        let t = StorageTestDir::new("scan");
+        let t = TestTempDir::new();
         let root = example(&t);
         let index = || {
             ImageIndex::parse(&scan(&root, IndexHashAlgorithm::Blake2b, BLOCK_SIZE_BYTES).unwrap()).unwrap()

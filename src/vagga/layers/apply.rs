@@ -110,12 +110,13 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn upper_layers_replace_merge_and_hide() {
-        let t = StorageTestDir::new("apply");
+        let t = TestTempDir::new();
         let dir = |name: &str| {
             let dir = t.0.join(name);
             fs::create_dir_all(&dir).unwrap();

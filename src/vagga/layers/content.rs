@@ -65,12 +65,13 @@ fn hash_entry(hasher: &mut Blake2b512, path: &[u8], stat: &FileStatMetadata) {
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn detects_edits_but_ignores_new_hard_links() {
-        let t = StorageTestDir::new("content");
+        let t = TestTempDir::new();
         let dir = t.0.join("diff");
         fs::create_dir(&dir).unwrap();
         fs::write(dir.join("f"), "one").unwrap();

@@ -331,8 +331,9 @@ fn remove_leftovers(root: &ConfinedRootDir) {
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     const KEY: &str = "0123456789abcdef0123456789abcdef";
 
@@ -358,7 +359,7 @@ mod tests {
 
     #[test]
     fn first_commit_wins_unless_its_files_were_modified() {
-        let t = StorageTestDir::new("layers");
+        let t = TestTempDir::new();
         let store = BuildLayerCache::open(&t.0).unwrap();
         let (one, two) = (
             store.create_staging_dir().unwrap(),
@@ -383,7 +384,7 @@ mod tests {
 
     #[test]
     fn truncated_and_renamed_layers_are_ignored() {
-        let t = StorageTestDir::new("layers");
+        let t = TestTempDir::new();
         let store = BuildLayerCache::open(&t.0).unwrap();
         let draft = store.create_staging_dir().unwrap();
         let complete = stage_layer(&draft, "x");
@@ -401,7 +402,7 @@ mod tests {
 
     #[test]
     fn leftovers_are_removed_only_when_no_build_is_running() {
-        let t = StorageTestDir::new("layers");
+        let t = TestTempDir::new();
         fs::create_dir_all(t.0.join(".tmp.0/1")).unwrap();
         let store = BuildLayerCache::open(&t.0).unwrap();
         let draft = store.create_staging_dir().unwrap();

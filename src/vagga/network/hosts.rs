@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use crate::hostname::is_hostname;
+
 /// The address for the hostname entry. Debian uses the same address.
 const HOSTNAME_ADDRESS: &str = "127.0.1.1";
 
@@ -69,11 +71,6 @@ pub fn with_trailing_newline(text: &str) -> String {
         "\n"
     };
     format!("{text}{end}")
-}
-
-/// Returns `true` if `name` is valid as a hostname in `/etc/hosts`.
-pub fn is_hostname(name: &str) -> bool {
-    !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c))
 }
 
 #[cfg(test)]

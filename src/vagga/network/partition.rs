@@ -22,7 +22,8 @@ use sys::process::NamespaceFlags;
 
 use super::{install_rules, NAMESPACES_DIR, NETWORK_TABLE_FILE};
 use crate::failure::{exit, VaggaError};
-use crate::program::{EnvironmentVariableMap, ProgramInvocation};
+use crate::program::ProgramInvocation;
+use crate::run::planning::environ_file::EnvironmentVariableMap;
 
 /// Name of the packet filter tables that hold the partition rules.
 const PARTITION_TABLE: &str = "vagga_partition";

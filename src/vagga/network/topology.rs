@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::config::command::ServiceNetworkConfig;
 use crate::failure::VaggaError;
-use crate::network::hosts::{self, is_hostname, with_trailing_newline};
+use crate::hostname::{is_hostname, HOST_GATEWAY};
+use crate::network::hosts::{self, with_trailing_newline};
 
 /// Address of the bridge, which is the default gateway of the services.
 pub const BRIDGE_ADDRESS: Ipv4Addr = Ipv4Addr::new(172, 23, 0, 254);
@@ -56,9 +57,6 @@ impl GatewayUplink {
         Ipv4Addr::from(first + u32::from(self.0 % GatewayUplink::MAX_COUNT) * 4 + host)
     }
 }
-
-/// The value in a service's `hosts` that stands for the address of `host.docker.internal`.
-pub const HOST_GATEWAY: &str = "host-gateway";
 
 /// A service that has its own network namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,11 +9,11 @@ use serde_derive::Deserialize;
 use sys::path::ConfinedRootDir;
 
 use super::image::{
-    self, LocalOciImage, OciImageConfig, OciImageIndex, OciManifestOrIndex, OciPlatform,
-    FULL_NAME_ANNOTATION, REF_NAME_ANNOTATION,
+    self, LocalOciImage, OciImageConfig, OciImageIndex, OciManifestOrIndex, FULL_NAME_ANNOTATION,
+    REF_NAME_ANNOTATION,
 };
 use super::reference::matches_archive_name;
-use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
+use super::{OciDescriptor, OciDigest, OciPlatform, MAX_DOCUMENT_BYTES};
 use crate::failure::VaggaError;
 
 /// A directory in OCI image layout, or an unpacked `docker save` archive. Symlinks in the directory cannot

@@ -16,15 +16,17 @@ mod image;
 mod layout;
 mod login;
 mod lookup;
+mod platform;
 mod reference;
 mod registry;
 mod rootfs;
 
 pub use digest::OciDigest;
 pub use host_config::HostRegistryConfig;
-pub use image::{LocalOciImage, OciDescriptor, OciImageConfig, OciImageIndex, OciLayerFile, OciPlatform};
+pub use image::{LocalOciImage, OciDescriptor, OciImageConfig, OciImageIndex, OciLayerFile};
 pub use layout::OciLayoutDir;
 pub use lookup::ImageLookup;
+pub use platform::OciPlatform;
 pub use reference::{is_file, RegistryImageRef, DOCKER_HUB};
 pub use registry::OciRegistryClient;
 pub use rootfs::unpack;

@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use sys::fs::LockedTempDir;
 
-use super::image::{
-    LocalOciImage, OciImageConfig, OciManifest, OciManifestOrIndex, OciPlatform, MANIFEST_ACCEPT_HEADER,
-};
+use super::image::{LocalOciImage, OciImageConfig, OciManifest, OciManifestOrIndex, MANIFEST_ACCEPT_HEADER};
 use super::login::RegistryAuthenticator;
 use super::reference::{is_loopback, RegistryImageRef};
-use super::{OciDescriptor, OciDigest, MAX_DOCUMENT_BYTES};
+use super::{OciDescriptor, OciDigest, OciPlatform, MAX_DOCUMENT_BYTES};
 use crate::failure::VaggaError;
 use crate::fetch::{self, BatchFileDownloadRequest, DownloadClient, FallbackProxies, ProxySettingsSource};
 

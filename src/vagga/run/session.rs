@@ -12,7 +12,7 @@ use serde_derive::{Deserialize, Serialize};
 use sys::path::ConfinedRootDir;
 
 use super::planning::spec::VaggaProcessSpec;
-use crate::program::EnvironmentVariableMap;
+use crate::run::planning::environ_file::EnvironmentVariableMap;
 
 const SESSION_DIR: &str = "/dev/.session";
 const SETTINGS_FILE: &str = "/dev/.session/command.json";

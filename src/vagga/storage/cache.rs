@@ -83,13 +83,15 @@ fn link_in_cache(path: &Path) -> VaggaError {
 mod tests {
     use std::os::unix::fs::symlink;
 
-    use super::super::tests::{project, StorageTestDir};
+    use sys::testing::TestTempDir;
+
     use super::*;
+    use crate::config::samples::project;
     use crate::config::VaggaSettings;
 
     #[test]
     fn rejects_symlinks_that_containers_could_have_created() {
-        let t = StorageTestDir::new("cache");
+        let t = TestTempDir::new();
         let cache_dir = Some(t.0.join("cache"));
         let shared = VaggaSettings {
             cache_dir: cache_dir.clone(),
@@ -117,7 +119,7 @@ mod tests {
             (".cache/git-config/checkout/link", false),
             (".cache/npm/link", false),
         ] {
-            let t = StorageTestDir::new("cache");
+            let t = TestTempDir::new();
             let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
             let link = storage.vagga_dir.join(path);
             fs::create_dir_all(link.parent().unwrap()).unwrap();

@@ -10,7 +10,7 @@ use rustc_serialize::hex::ToHex;
 use sha2::{Digest, Sha256};
 
 use super::ProjectStorage;
-use crate::build::step::containers::sub_config::SubConfigRepository;
+use crate::config::SubConfigRepository;
 
 impl ProjectStorage {
     /// Returns the directory that holds all cached Git checkouts, `<cache>/git-config`. It may not exist.

@@ -147,8 +147,10 @@ fn replace_link(link: &Path, target: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{project, StorageTestDir};
+    use sys::testing::TestTempDir;
+
     use super::*;
+    use crate::config::samples::project;
     use crate::config::VaggaSettings;
 
     fn image(s: &ProjectStorage, name: &str, short: &str) -> ContainerImage {
@@ -162,7 +164,7 @@ mod tests {
 
     #[test]
     fn names_with_dots_do_not_share_a_temporary_link() {
-        let t = StorageTestDir::new("image");
+        let t = TestTempDir::new();
         let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let (a, b) = (image(&s, "v3.15", "00000001"), image(&s, "v3.16", "00000002"));
         s.set_current(&a).unwrap();
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn links_point_into_the_storage_dir() {
-        let t = StorageTestDir::new("image");
+        let t = TestTempDir::new();
         let dir = t.0.join("S");
         fs::create_dir(&dir).unwrap();
         let p = project(
@@ -200,7 +202,7 @@ mod tests {
 
     #[test]
     fn image_in_use_cannot_be_locked_for_removal() {
-        let t = StorageTestDir::new("image");
+        let t = TestTempDir::new();
         let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let i = image(&s, "x", "00000001");
         let used = s.use_image(&i);
@@ -213,7 +215,7 @@ mod tests {
     #[test]
     fn ignores_image_behind_a_symlink() {
         use std::os::unix::fs::symlink;
-        let t = StorageTestDir::new("image");
+        let t = TestTempDir::new();
         let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let i = image(&s, "x", "00000001");
         s.set_current(&i).unwrap();

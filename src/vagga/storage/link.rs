@@ -5,9 +5,8 @@
 //! link points to another path and no project at that path uses the directory, the project is assumed to have
 //! moved from there. It then still owns the directory.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::{fail, VaggaError};
 
@@ -145,12 +144,13 @@ pub(super) fn same_dir(a: &Path, b: &Path) -> bool {
 mod tests {
     use std::os::unix::fs::symlink;
 
-    use super::super::tests::StorageTestDir;
+    use sys::testing::TestTempDir;
+
     use super::*;
 
     #[test]
     fn directory_belongs_to_back_linked_project_while_in_use() {
-        let t = StorageTestDir::new("link");
+        let t = TestTempDir::new();
         let at = |path: &str| t.0.join(path);
         for dir in ["S/app", "S/shared", "app/.vagga", "copy/.vagga"] {
             fs::create_dir_all(at(dir)).unwrap();

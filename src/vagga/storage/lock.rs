@@ -61,13 +61,15 @@ pub fn archive_lock(dir: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{project, StorageTestDir};
+    use sys::testing::TestTempDir;
+
     use super::*;
+    use crate::config::samples::project;
     use crate::config::VaggaSettings;
 
     #[test]
     fn second_build_fails_until_the_first_releases_the_lock() {
-        let t = StorageTestDir::new("lock");
+        let t = TestTempDir::new();
         let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         s.create_dir(&s.roots()).unwrap();
         let dir = s.build_dir("x", None).unwrap();

@@ -240,9 +240,9 @@ impl ImageVerification {
 #[cfg(test)]
 mod tests {
     use sys::namespace::IdMapWriteMethod;
+    use sys::testing::TestTempDir;
 
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn both_maps_are_compared() {
@@ -258,7 +258,7 @@ mod tests {
             gid: map(gid),
             method: IdMapWriteMethod::SingleId,
         };
-        let t = StorageTestDir::new("maps");
+        let t = TestTempDir::new();
         assert_eq!(
             same_maps(&t.0, &ids(1, 2)).unwrap_err().kind(),
             io::ErrorKind::NotFound

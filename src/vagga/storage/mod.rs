@@ -240,50 +240,19 @@ fn fail(message: String) -> VaggaError {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use std::os::unix::fs::symlink;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::config::{ProjectConfig, VaggaSettings};
+    use crate::config::samples::project;
+    use crate::config::VaggaSettings;
     use crate::failure::exit;
-
-    /// A temporary directory that is removed at the end of the test.
-    pub(crate) struct StorageTestDir(pub PathBuf);
-
-    impl StorageTestDir {
-        pub(crate) fn new(name: &str) -> StorageTestDir {
-            use std::sync::atomic::{AtomicU32, Ordering};
-            static NEXT: AtomicU32 = AtomicU32::new(0);
-            let n = NEXT.fetch_add(1, Ordering::Relaxed);
-            let dir = std::env::temp_dir().join(format!("vagga-test-{name}-{}-{n}", std::process::id()));
-            fs::create_dir_all(&dir).unwrap();
-            StorageTestDir(dir)
-        }
-    }
-
-    impl Drop for StorageTestDir {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
-
-    /// Creates a project in a new directory `app` under `t`.
-    pub(crate) fn project(t: &StorageTestDir, settings: VaggaSettings) -> VaggaProject {
-        let root = t.0.join("app");
-        fs::create_dir_all(&root).unwrap();
-        VaggaProject {
-            root,
-            work_dir: PathBuf::new(),
-            config: ProjectConfig::default(),
-            origins: Default::default(),
-            settings,
-            ..VaggaProject::default()
-        }
-    }
 
     #[test]
     fn plain_project_keeps_everything_below_dot_vagga() {
-        let t = StorageTestDir::new("storage");
+        let t = TestTempDir::new();
         let p = project(&t, VaggaSettings::default());
         let s = ProjectStorage::open(&p).unwrap();
         assert_eq!(s.base, p.root.join(".vagga"));
@@ -296,7 +265,7 @@ pub(crate) mod tests {
 
     #[test]
     fn linked_vagga_dir_is_refused() {
-        let t = StorageTestDir::new("storage");
+        let t = TestTempDir::new();
         let p = project(&t, VaggaSettings::default());
         symlink("/tmp", p.root.join(".vagga")).unwrap();
         let e = ProjectStorage::open(&p).unwrap_err();
@@ -306,7 +275,7 @@ pub(crate) mod tests {
 
     #[test]
     fn file_in_place_of_mnt_is_refused() {
-        let t = StorageTestDir::new("storage");
+        let t = TestTempDir::new();
         let p = project(&t, VaggaSettings::default());
         fs::create_dir(p.root.join(".vagga")).unwrap();
         fs::write(p.root.join(".vagga/.mnt"), "").unwrap();
@@ -315,7 +284,7 @@ pub(crate) mod tests {
 
     #[test]
     fn cache_dir_must_exist() {
-        let t = StorageTestDir::new("storage");
+        let t = TestTempDir::new();
         let dir = t.0.join("cache");
         let p = project(
             &t,
@@ -335,7 +304,7 @@ pub(crate) mod tests {
 
     #[test]
     fn container_names_cannot_leave_the_storage() {
-        let t = StorageTestDir::new("storage");
+        let t = TestTempDir::new();
         let s = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         for name in ["x/../../../pictures", "/etc", "..", ""] {
             let image = ContainerImage {
@@ -356,7 +325,7 @@ pub(crate) mod tests {
 
     #[test]
     fn no_backup_tag_is_written_through_a_link() {
-        let t = StorageTestDir::new("storage");
+        let t = TestTempDir::new();
         let p = project(&t, VaggaSettings::default());
         let pictures = t.0.join("pictures");
         fs::create_dir(&pictures).unwrap();
@@ -370,7 +339,7 @@ pub(crate) mod tests {
 
     #[test]
     fn chown_is_suggested_only_in_the_users_own_project() {
-        let t = StorageTestDir::new("storage");
+        let t = TestTempDir::new();
         let dir = t.0.join(".vagga/.roots");
         let project_owner = fs::metadata(&t.0).unwrap().uid();
         assert!(ownership_hint(&dir, 4711, project_owner).contains("chown"));

@@ -72,12 +72,14 @@ fn create_private_dir(dir: &Path) -> io::Result<()> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use super::super::tests::{project, StorageTestDir};
+    use sys::testing::TestTempDir;
+
     use super::*;
+    use crate::config::samples::project;
 
     #[test]
     fn shared_cache_must_be_private_to_the_user() {
-        let t = StorageTestDir::new("shared");
+        let t = TestTempDir::new();
         let home = t.0.join("home");
         fs::create_dir(&home).unwrap();
         let env = |name: &str| (name == "HOME").then(|| home.display().to_string());

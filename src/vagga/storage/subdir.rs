@@ -1,10 +1,9 @@
 //! Assigns each project a subdirectory of the directory in the `storage-dir` setting, and maintains the
 //! symlinks between the project and that subdirectory.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::{symlink, DirBuilderExt};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use sys::fs::{lock, replace_symlink};
 
@@ -233,12 +232,14 @@ fn sanitize(value: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{project, StorageTestDir};
+    use sys::testing::TestTempDir;
+
     use super::super::ProjectStorage;
     use super::*;
+    use crate::config::samples::project;
     use crate::config::VaggaSettings;
 
-    fn with_storage(t: &StorageTestDir, var: Option<&str>) -> VaggaProject {
+    fn with_storage(t: &TestTempDir, var: Option<&str>) -> VaggaProject {
         let dir = t.0.join("S");
         fs::create_dir_all(&dir).unwrap();
         project(
@@ -260,7 +261,7 @@ mod tests {
 
     #[test]
     fn first_use_links_both_ways_and_is_remembered() {
-        let t = StorageTestDir::new("subdir");
+        let t = TestTempDir::new();
         let p = with_storage(&t, None);
         let s = ProjectStorage::open(&p).unwrap();
         assert_eq!(s.base, t.0.join("S/app"));
@@ -274,7 +275,7 @@ mod tests {
 
     #[test]
     fn env_var_selects_a_directory_without_back_link() {
-        let t = StorageTestDir::new("subdir");
+        let t = TestTempDir::new();
         let p = with_storage(&t, Some("V"));
         let e = ProjectStorage::open_with(&p, &|_| None).unwrap_err();
         assert!(
@@ -293,7 +294,7 @@ mod tests {
 
     #[test]
     fn foreign_and_dangling_links_are_errors() {
-        let t = StorageTestDir::new("subdir");
+        let t = TestTempDir::new();
         let p = with_storage(&t, None);
         let link = p.root.join(".vagga/.lnk");
         fs::create_dir(p.root.join(".vagga")).unwrap();

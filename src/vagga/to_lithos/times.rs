@@ -68,12 +68,13 @@ fn content_based_time(visit: &DirWalkEntry<'_>, epoch: i64) -> io::Result<FileTi
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn changed_file_of_the_same_size_gets_a_different_mtime() {
-        let t = StorageTestDir::new("times");
+        let t = TestTempDir::new();
         let root = ConfinedRootDir::open(&t.0).unwrap();
         let (epoch, packaged) = (1_000_000_000, FileTimestamp { sec: 5, nsec: 0 });
         let time = |text: &str, time: FileTimestamp| {

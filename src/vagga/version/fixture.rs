@@ -1,48 +1,19 @@
 //! A temporary project on disk for tests of version hashes.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
 
-use sys::namespace::{IdMapWriteMethod, UidGidMapRange, UserNamespaceIdMap};
+use sys::testing::TestTempDir;
 
 use super::*;
 use crate::config::range::default_ranges;
+use crate::config::samples::owner_as_root_maps;
 use crate::config::{ProjectConfig, SetupStep, VaggaContainerConfig, VaggaSettings};
-use crate::storage::tests::StorageTestDir;
-
-/// Returns ID maps that map the owner of `dir` to root in the container.
-pub(crate) fn owner_as_root_maps(dir: &Path) -> ContainerIdMaps {
-    let meta = fs::metadata(dir).unwrap();
-    let single = |outside| {
-        UserNamespaceIdMap(vec![UidGidMapRange {
-            inside: 0,
-            outside,
-            count: 1,
-        }])
-    };
-    ContainerIdMaps {
-        uid: single(meta.uid()),
-        gid: single(meta.gid()),
-        method: IdMapWriteMethod::SingleId,
-    }
-}
-
-/// Returns a `ProjectStorage` in the project's `.vagga` directory, which does not need to exist.
-pub(crate) fn storage_in(project: &Path) -> ProjectStorage {
-    let base = project.join(".vagga");
-    ProjectStorage {
-        vagga_dir: base.clone(),
-        cache: base.join(".cache"),
-        shared: base.join(".cache"),
-        link_prefix: PathBuf::new(),
-        base,
-    }
-}
 
 /// A temporary project whose files belong to root in its containers.
 pub(super) struct VersionTestProject {
-    pub dir: StorageTestDir,
+    pub dir: TestTempDir,
     pub project: VaggaProject,
     pub storage: ProjectStorage,
     pub ids: ContainerIdMaps,
@@ -50,7 +21,7 @@ pub(super) struct VersionTestProject {
 
 impl VersionTestProject {
     pub(super) fn new(containers: Vec<(&str, VaggaContainerConfig)>) -> VersionTestProject {
-        let dir = StorageTestDir::new("version");
+        let dir = TestTempDir::new();
         let project = VaggaProject {
             root: dir.0.clone(),
             work_dir: PathBuf::new(),

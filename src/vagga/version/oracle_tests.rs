@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::fixture::{owner_as_root_maps, storage_in};
 use super::*;
 use crate::config;
+use crate::config::samples::{owner_as_root_maps, storage_in};
 
 fn corpus() -> Option<PathBuf> {
     let default = || sys::testing::repository_root().join("../shared");

@@ -148,12 +148,13 @@ fn write_atomically(
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
-    use crate::storage::tests::StorageTestDir;
 
     #[test]
     fn output_file_is_replaced_atomically() {
-        let t = StorageTestDir::new("into");
+        let t = TestTempDir::new();
         let path = t.0.join("x.tar");
         fs::write(&path, "old").unwrap();
         let failed = write_atomically(&path, |mut out| {

@@ -6,9 +6,8 @@ use std::net::IpAddr;
 use super::ports;
 use super::service::{string_list, ComposeServiceTranslator};
 use super::tree::ComposeYamlNode;
+use crate::hostname::{is_hostname, HOST_GATEWAY};
 use crate::import::ConfigImportWarning;
-use crate::network::hosts::is_hostname;
-use crate::network::topology::HOST_GATEWAY;
 use crate::yaml::{GeneratedYamlMappingEntry, GeneratedYamlValue};
 
 impl ComposeServiceTranslator<'_> {

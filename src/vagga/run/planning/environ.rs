@@ -10,11 +10,9 @@ use super::environ_file;
 use super::volumes::PROJECT_MOUNT_POINT;
 use crate::config::VaggaSettings;
 use crate::failure::VaggaError;
-use crate::fetch;
-use crate::host_integration;
 use crate::options::VaggaGlobalOptions;
-use crate::program::EnvironmentVariableMap;
-use crate::proxies;
+use crate::run::planning::environ_file::EnvironmentVariableMap;
+use crate::{fetch, host_integration, proxies};
 
 /// The value of `PATH` if the container does not set one.
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

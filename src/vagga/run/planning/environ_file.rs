@@ -1,6 +1,7 @@
 //! Parser for `environ-file`, which contains `NAME=VALUE` lines in the format used by shells, `docker
 //! compose` and `/etc/environment`.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
@@ -9,7 +10,9 @@ use std::path::Path;
 use sys::path::ConfinedRootDir;
 
 use crate::failure::{exit, VaggaError};
-use crate::program::EnvironmentVariableMap;
+
+/// Environment variables, keyed by name.
+pub type EnvironmentVariableMap = BTreeMap<OsString, OsString>;
 
 /// Maximum number of bytes read from `environ-file`.
 const MAX_FILE_BYTES: u64 = 1 << 20;

@@ -15,27 +15,23 @@ use std::time::Instant;
 
 use common::container::enter::overlay_in_memory;
 use common::container::{MountOpError, MountOperation, MountPlan};
-use sys::namespace;
 use sys::path::ConfinedRootDir;
 use sys::poll::{self, SignalReceiver};
 use sys::process::{
     self, ChildProcess, ChildWaitOptions, ChildWaitStatus, ExecPlan, ExecPlanError, ForkParentOrChild,
     NamespaceFlags,
 };
-use sys::{descriptors, loopback, mount};
+use sys::{descriptors, loopback, mount, namespace};
 
-use super::console;
-use super::exec_report;
-use super::oversized_variables;
+use super::{console, exec_report, oversized_variables};
 use crate::config::command::Pid1Mode;
 use crate::failure::{exit, VaggaError};
 use crate::ids::{lock_mounts, privileges, start_with_locked_mounts};
-use crate::program::{EnvironmentVariableMap, ProgramInvocation};
+use crate::program::ProgramInvocation;
 use crate::repository::GitRepositoryMounts;
-use crate::run::planning::environ_file;
-use crate::run::planning::home;
+use crate::run::planning::environ_file::EnvironmentVariableMap;
 use crate::run::planning::spec::VaggaProcessSpec;
-use crate::run::planning::terminal_name;
+use crate::run::planning::{environ_file, home, terminal_name};
 use crate::run::session;
 use crate::run::supervision::init_channel::{
     InitProcessChannel, InitToLauncherMessage, LauncherToInitMessage,

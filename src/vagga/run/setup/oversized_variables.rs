@@ -14,7 +14,8 @@ use std::path::Path;
 use common::container::dev::GENERATED_FILES_DIR;
 
 use crate::failure::{exit, VaggaError};
-use crate::program::{EnvironmentVariableMap, ProgramInvocation};
+use crate::program::ProgramInvocation;
+use crate::run::planning::environ_file::EnvironmentVariableMap;
 
 /// Maximum length of `NAME=VALUE`: Linux's `MAX_ARG_STRLEN` minus the terminating NUL.
 const MAX_VARIABLE_BYTES: usize = (128 << 10) - 1;

@@ -10,8 +10,7 @@ use super::storage_task::StorageSetupTask;
 use crate::config::volume::PersistentVolumeOptions;
 use crate::config::{references, VaggaProject};
 use crate::failure::{exit, VaggaError};
-use crate::storage::volume_protection;
-use crate::storage::{is_real_dir, ProjectStorage};
+use crate::storage::{is_real_dir, volume_protection, ProjectStorage};
 
 /// A persistent volume that has been resolved for one run of a command.
 #[derive(Debug)]
@@ -233,9 +232,11 @@ fn setup_error(message: String) -> VaggaError {
 mod tests {
     use std::fs;
 
+    use sys::testing::TestTempDir;
+
     use super::*;
+    use crate::config::samples::project;
     use crate::config::VaggaSettings;
-    use crate::storage::tests::{project, StorageTestDir};
 
     fn volume(name: &str, init: Option<&str>) -> PersistentVolumeOptions {
         PersistentVolumeOptions {
@@ -249,7 +250,7 @@ mod tests {
 
     #[test]
     fn rejects_names_that_escape_volumes_directory() {
-        let t = StorageTestDir::new("persistent");
+        let t = TestTempDir::new();
         let p = project(&t, VaggaSettings::default());
         let s = ProjectStorage::open(&p).unwrap();
         for name in ["../x", "/etc", "a/b", "", "..", ".tmp.x"] {
@@ -264,7 +265,7 @@ mod tests {
 
     #[test]
     fn only_init_command_can_mount_uninitialized_volume() {
-        let t = StorageTestDir::new("persistent");
+        let t = TestTempDir::new();
         let p = project(&t, VaggaSettings::default());
         let s = ProjectStorage::open(&p).unwrap();
         let v = volume("db", Some("_init"));

@@ -323,9 +323,11 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
 
 #[cfg(test)]
 mod tests {
+    use sys::testing::TestTempDir;
+
     use super::*;
+    use crate::config::samples::project;
     use crate::config::VaggaSettings;
-    use crate::storage::tests::{project, StorageTestDir};
 
     fn group(process: u32) -> ServiceGroupRecord {
         ServiceGroupRecord {
@@ -337,7 +339,7 @@ mod tests {
 
     #[test]
     fn lists_running_groups_and_removes_stale_files() {
-        let t = StorageTestDir::new("registry");
+        let t = TestTempDir::new();
         let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let open = || ServiceGroupRegistry::open(&storage).unwrap();
         let first = open().register(&group(1)).unwrap();
@@ -358,7 +360,7 @@ mod tests {
 
     #[test]
     fn skips_locked_file_with_invalid_contents() {
-        let t = StorageTestDir::new("registry");
+        let t = TestTempDir::new();
         let storage = ProjectStorage::open(&project(&t, VaggaSettings::default())).unwrap();
         let registry = ServiceGroupRegistry::open(&storage).unwrap();
         let path = registry.dir.join("5.json");

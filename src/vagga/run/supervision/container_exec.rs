@@ -31,7 +31,8 @@ use crate::account::ImageUserAccount;
 use crate::config::CommandScriptOrArgv;
 use crate::failure::{exit, IoErrorContextExt, VaggaError};
 use crate::ids::privileges;
-use crate::program::{EnvironmentVariableMap, ProgramInvocation};
+use crate::program::ProgramInvocation;
+use crate::run::planning::environ_file::EnvironmentVariableMap;
 use crate::run::planning::terminal_name;
 use crate::run::session::{CommandStartSettings, InteractiveDefaults, ServiceSettingOverrides};
 

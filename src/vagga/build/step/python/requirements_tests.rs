@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use super::*;
-use crate::storage::tests::StorageTestDir;
+use sys::testing::TestTempDir;
 
-fn project(files: &[(&str, &[u8])]) -> StorageTestDir {
-    let dir = StorageTestDir::new("requirements");
+use super::*;
+
+fn project(files: &[(&str, &[u8])]) -> TestTempDir {
+    let dir = TestTempDir::new();
     for (name, bytes) in files {
         let path = dir.0.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();

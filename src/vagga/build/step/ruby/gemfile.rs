@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn finds_files_referenced_by_gemfile() {
-        let dir = crate::storage::tests::StorageTestDir::new("gemfile");
+        let dir = sys::testing::TestTempDir::new();
         for (name, text) in [
             (
                 "Gemfile",

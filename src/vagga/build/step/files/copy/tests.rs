@@ -5,12 +5,13 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{symlink, PermissionsExt};
 
+use sys::testing::TestTempDir;
+
 use super::*;
-use crate::storage::tests::StorageTestDir;
 
 /// Creates the source tree `dir/{exe.sh,hello,second,subdir/file}`.
-fn create_source_tree() -> (StorageTestDir, ConfinedRootDir) {
-    let t = StorageTestDir::new("copy");
+fn create_source_tree() -> (TestTempDir, ConfinedRootDir) {
+    let t = TestTempDir::new();
     fs::create_dir_all(t.0.join("dir/subdir")).unwrap();
     for (name, mode) in [
         ("exe.sh", 0o755),
